@@ -116,6 +116,14 @@ test('a lock whose engine has failed is not held, also before the loop turned', 
   while (!signal.aborted) await later(1)
 })
 
+test('a wake-up that was meant for an earlier reply ends no engine', async (t) => {
+  const guard = await new Client(memory()).mutex('a').acquire()
+  t.mock.method(Atomics, 'wait', () => 'ok')
+  for (let asked = 0; asked < 20; asked++) assert.equal(guard.isHeld, true)
+  t.mock.restoreAll()
+  assert.equal((await guard.release()).result, 'released')
+})
+
 test('a fake nextTick stops no call', async (t) => {
   const client = new Client(memory())
   const guard = await client.mutex('a').acquire()

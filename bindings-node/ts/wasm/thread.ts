@@ -150,7 +150,18 @@ export class EngineThread {
   /** Closes all clients, and waits for that as long as a process may that exits. */
   readonly #exit = (): void => {
     this.#order('exit')
-    Atomics.wait(this.#replied, 0, this.#taken, EXIT_MAX_MS)
+    this.#hasRepliedWithin(EXIT_MAX_MS)
+  }
+
+  /**
+   * Waits for the next reply. Being woken proves nothing: the thread counts a reply first and notifies afterwards, by which
+   * time this side may have taken it and be waiting for the next.
+   */
+  #hasRepliedWithin(limitMs: number): boolean {
+    while (Atomics.load(this.#replied, 0) === this.#taken) {
+      if (Atomics.wait(this.#replied, 0, this.#taken, limitMs) === 'timed-out') return false
+    }
+    return true
   }
 
   #order(kind: Order[0]): void {
@@ -162,7 +173,7 @@ export class EngineThread {
   #reply(): string | undefined {
     if (this.#whyEnded !== undefined) return undefined
     let slices = 0
-    while (Atomics.wait(this.#replied, 0, this.#taken, SLICE_MS) === 'timed-out') {
+    while (!this.#hasRepliedWithin(SLICE_MS)) {
       if (++slices < SLICES_MAX) continue
       this.#whyEnded = 'its thread does not answer'
       void this.#worker.terminate()
@@ -178,7 +189,8 @@ export class EngineThread {
       this.#whyEnded = error
       return undefined
     }
-    this.#taken += 1
+    // The shared count wraps around at 32 bits.
+    this.#taken = (this.#taken + 1) | 0
     if (error !== undefined) throw new TypeError(error)
     return answer
   }
