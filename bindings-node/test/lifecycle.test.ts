@@ -312,6 +312,19 @@ test('every way to end leaves the exit code alone, and no lock behind', async ()
   }
 })
 
+test('an exit handler finds its lock given back, and gets the answers to its own questions', async () => {
+  const { code, out } = await run(`
+    const guard = await client.mutex('asked at exit').acquire()
+    process.on('exit', () => {
+      // On a busy machine the exit may have stopped waiting for the engine.
+      for (const end = Date.now() + 5000; guard.isHeld && Date.now() < end; );
+      console.log(JSON.stringify([guard.isHeld, guard.resources, guard.remainingMs]))
+    })
+    process.exit(3)
+  `)
+  assert.deepEqual([code, out.trim()], [3, '[false,["asked at exit"],0]'])
+})
+
 test('servers that hang do not hold up the exit', async () => {
   const [hung] = await startServers(1)
   const script = `

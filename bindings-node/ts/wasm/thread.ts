@@ -53,6 +53,7 @@ export class EngineThread {
   readonly #hearer: Hearer
   readonly #replies: MessageChannel
   readonly #replied = new Int32Array(new SharedArrayBuffer(4))
+  readonly #closed = new Int32Array(new SharedArrayBuffer(4))
   /** How many replies were taken. */
   #taken = 0
   #calls: string[] = []
@@ -67,6 +68,7 @@ export class EngineThread {
       file,
       place: { machine: machine(), process: process.pid },
       replied: this.#replied,
+      closed: this.#closed,
       replies: this.#replies.port2,
     }
     this.#worker = loading.runInAsyncScope(
@@ -150,7 +152,7 @@ export class EngineThread {
   /** Closes all clients, and waits for that as long as a process may that exits. */
   readonly #exit = (): void => {
     this.#order('exit')
-    this.#hasRepliedWithin(EXIT_MAX_MS)
+    Atomics.wait(this.#closed, 0, 0, EXIT_MAX_MS)
   }
 
   /**

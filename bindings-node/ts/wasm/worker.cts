@@ -9,6 +9,8 @@ export interface Beginning {
   readonly place: Place
   /** Counts what was replied to those who wait for it. */
   readonly replied: Int32Array
+  /** Set once the clients are closed at exit. It is not a reply: a later `exit` handler would take that for its own. */
+  readonly closed: Int32Array
   readonly replies: MessagePort
 }
 
@@ -24,7 +26,7 @@ const CLOSING = -1
 /** How long a process that exits may be kept to give its locks back. */
 const EXIT_LIMIT_MS = 100
 
-const { file, place, replied, replies } = workerData as Beginning
+const { file, place, replied, closed, replies } = workerData as Beginning
 const port = parentPort as unknown as MessagePort
 
 // Whoever waits for a reply must not do so for ever, nor where one of the imports below fails.
@@ -55,13 +57,14 @@ const engine = new Engine(
     closing -= batch.filter(
       (value, index) => index % 3 === 1 && (value as number) <= CLOSING,
     ).length
-    if (closing === 0) closed()
+    if (closing === 0) finish()
   },
 )
 
-function closed(): void {
+function finish(): void {
   if (isEnding) process.exit()
-  reply([''])
+  Atomics.store(closed, 0, 1)
+  Atomics.notify(closed, 0)
 }
 
 function reply(message: Reply): void {
@@ -92,7 +95,7 @@ port.on('message', ([kind, calls]: Order) => {
     closing = Number(
       engine.call(JSON.stringify([[bridge, 'closeClients', CLOSING, EXIT_LIMIT_MS]])),
     )
-    if (closing === 0) closed()
+    if (closing === 0) finish()
   }
 })
 
