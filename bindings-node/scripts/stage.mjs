@@ -23,7 +23,7 @@ function write(folder, described) {
 export function stageMain(folder, platforms) {
   mkdirSync(join(folder, 'native'), { recursive: true })
   // From a git URL the package is made without WebAssembly.
-  const wasm = 'native/quorlock.wasm.br'
+  const wasm = 'native/quorlock.wasm'
   const built = existsSync(join(binding, wasm)) ? [wasm] : []
   for (const path of ['dist', 'native/index.d.ts', 'README.md', ...built]) {
     cpSync(join(binding, path), join(folder, path), { recursive: true })

@@ -8,7 +8,7 @@ import { afterEnd, failureOf } from './ended.js'
 import { nextTick } from './outside.js'
 import { EngineThread } from './thread.js'
 
-const MODULE = join(__dirname, '../../native/quorlock.wasm.br')
+const MODULE = join(__dirname, '../../native/quorlock.wasm')
 // An error now, where whoever loads this can do without it.
 statSync(MODULE)
 

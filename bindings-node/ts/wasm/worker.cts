@@ -36,7 +36,6 @@ process.on('uncaughtExceptionMonitor', (error) => {
 })
 
 import { readFileSync } from 'node:fs'
-import { brotliDecompressSync } from 'node:zlib'
 
 import { Engine } from './engine.js'
 import { Module } from './webassembly.js'
@@ -46,7 +45,7 @@ let closing = 0
 let isEnding = false
 
 const engine = new Engine(
-  new Module(brotliDecompressSync(readFileSync(file))),
+  new Module(readFileSync(file)),
   place,
   (answers) => {
     if (closing === 0) {
