@@ -1,5 +1,5 @@
 // bridge.d.ts
-import { Bridge } from '../native/index.js';
+import { Bridge, type NativeGuard } from '../native/index.js';
 import type { LossReason } from './reports.js';
 /** Something that hears of what happens to it. */
 export interface Listener {
@@ -21,9 +21,9 @@ export declare const bridge: Bridge;
 export declare function call<T>(start: (id: number) => void, abortable?: Abortable, holder?: Holder): Promise<T>;
 /** A number under which news reach `listener` as long as somebody else keeps it. */
 export declare function listen(listener: Listener): number;
-/** Listeners that are there until the news have come, though nobody else keeps them. */
-export declare const kept: Set<Listener>;
-export declare function keep(listener: Listener): void;
+/** Listeners that are there until the news have come, though nobody else keeps them, each with its lock. */
+export declare const kept: Map<Listener, NativeGuard>;
+export declare function keep(listener: Listener, guard: NativeGuard): void;
 export declare function letGo(listener: Listener): void;
 
 // bullmq/giving-back.d.ts

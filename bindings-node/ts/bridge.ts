@@ -7,8 +7,13 @@ import type { LossReason } from './reports.js'
 /** Kinds of deliveries, as `src/answer.rs` numbers them. */
 const DONE = 0
 const FAILED = 1
-/** The engine itself has ended, and with it all that is kept: only as WebAssembly, see `wasm/index.ts`. */
+/** An engine has ended, and with it all that is kept of it: only as WebAssembly, see `wasm/session.ts`. */
 const ENDED = 3
+/** The same where its callers have ended too, as with a request to a Cloudflare Worker. */
+const DROPPED = 4
+
+/** Whether a guard is one of the engine that has ended. */
+type Owns = (guard: NativeGuard) => boolean
 
 /** Something that hears of what happens to it. */
 export interface Listener {
@@ -87,12 +92,12 @@ export function listen(listener: Listener): number {
   return id
 }
 
-/** Listeners that are there until the news have come, though nobody else keeps them. */
-export const kept = new Set<Listener>()
+/** Listeners that are there until the news have come, though nobody else keeps them, each with its lock. */
+export const kept = new Map<Listener, NativeGuard>()
 
-export function keep(listener: Listener): void {
+export function keep(listener: Listener, guard: NativeGuard): void {
   if (kept.size === 0) bridge.keepListening(true)
-  kept.add(listener)
+  kept.set(listener, guard)
 }
 
 export function letGo(listener: Listener): void {
@@ -131,7 +136,11 @@ function dispatch(batch: unknown[]): void {
     if (word === DONE || word === FAILED) {
       settle(id, word === FAILED, value)
     } else if (word === ENDED) {
-      for (const listener of kept) listener.hear(value)
+      for (const [listener, guard] of kept) if ((value as Owns)(guard)) listener.hear(undefined)
+    } else if (word === DROPPED) {
+      const { ids, owns } = value as { ids: number[]; owns: Owns }
+      for (const dropped of ids) calls.delete(dropped)
+      for (const [listener, guard] of kept) if (owns(guard)) letGo(listener)
     } else {
       listeners.get(id)?.deref()?.hear(value)
     }

@@ -182,7 +182,7 @@ export class Guard {
         // Not AsyncLocalStorage.snapshot(), which takes many times as long: using() reads every signal.
         this.#context = new AsyncResource('QuorlockGuard')
         // The work that listens to the signal may not know its guard.
-        if (this.isHeld) keep(this)
+        if (this.isHeld) keep(this, this.#native)
         this.#native.watch(bridge, listen(this))
       }
     }
@@ -395,5 +395,5 @@ export function guardOf(
 
 /** The locks of `client` have ended with it. */
 export function forget(client: Client): void {
-  for (const one of kept) if (one instanceof Guard && one.client === client) letGo(one)
+  for (const one of kept.keys()) if (one instanceof Guard && one.client === client) letGo(one)
 }

@@ -116,6 +116,18 @@ test('a lock whose engine has failed is not held, also before the loop turned', 
   while (!signal.aborted) await later(1)
 })
 
+test('a lock that was on its way when its engine failed is given to nobody', async () => {
+  const client = new Client(memory())
+  const guard = await client.mutex('a').acquire()
+  await later(1)
+  const coming = client.mutex('b').acquire()
+  // The loop does not turn, so the answer stays in the port.
+  while (client.stats().acquired < 2);
+  breakEngine()
+  while (guard.isHeld);
+  await assert.rejects(coming, InternalError)
+})
+
 test('a wake-up that was meant for an earlier reply ends no engine', async (t) => {
   const guard = await new Client(memory()).mutex('a').acquire()
   t.mock.method(Atomics, 'wait', () => 'ok')

@@ -1,13 +1,9 @@
 import { uptime } from 'node:os'
 
+import type { Clocks } from './host.js'
+
 /** So far may the date be off against the other clock before somebody looks why: it has whole milliseconds. */
 const DRIFT_MAX_MS = 5
-
-/** The date, with more than its whole milliseconds, and a clock that goes on while the machine sleeps. In milliseconds. */
-export interface Clocks {
-  readonly date: () => number
-  readonly steady: () => number
-}
 
 /**
  * `performance.now` may stand still while the machine sleeps. The date skips that time, but it skips as well where somebody

@@ -1,6 +1,6 @@
 import type { Failure } from '../../native/index.js'
 
-/** What objects answer at once whose engine has ended by itself; all else is answered by the failure. */
+/** What objects answer at once whose engine has ended or is out of reach; all else is answered by the failure. */
 const ANSWERS: Readonly<Record<string, unknown>> = {
   isHeld: false,
   remainingMs: 0,
@@ -15,11 +15,12 @@ const ANSWERS: Readonly<Record<string, unknown>> = {
   value: '',
 }
 
-export function failureOf(why: string, code = 'QUORLOCK_INTERNAL'): Failure {
+/** A failure that no engine has worded. */
+export function failureOf(code: string, message: string): Failure {
   return {
     code,
     isRetryable: false,
-    message: `the engine has ended, and with it all locks of this thread's clients; make new ones (${why})`,
+    message,
     field: null,
     argument: null,
     resource: null,
@@ -31,7 +32,12 @@ export function failureOf(why: string, code = 'QUORLOCK_INTERNAL'): Failure {
   }
 }
 
-export function afterEnd(method: string, why: string): unknown {
+export function engineEnded(why: string): Failure {
+  const message = `the engine has ended, and with it all locks of its clients; make new ones (${why})`
+  return failureOf('QUORLOCK_INTERNAL', message)
+}
+
+export function afterEnd(method: string, failure: Failure): unknown {
   if (method in ANSWERS) return ANSWERS[method]
-  return failureOf(why, method === 'check' ? 'QUORLOCK_LEASE_LOST' : undefined)
+  return method === 'check' ? { ...failure, code: 'QUORLOCK_LEASE_LOST' } : failure
 }

@@ -1,4 +1,4 @@
-import { Sockets, type Exports } from './sockets.js'
+import type { Exports, Host, Network, Timers } from './host.js'
 import { wasi } from './wasi.js'
 import { Instance } from './webassembly.js'
 
@@ -17,60 +17,61 @@ interface EngineExports extends Exports {
   turn(): void
 }
 
-/** Who uses an engine, and where. */
-export interface Place {
-  readonly machine: string
-  readonly process: number
-}
-
 /** How a method answers: at once, never, or later to the call whose number is the argument at this index. */
 export type Answered = 'now' | 'never' | number
 
 /** The methods of the module's classes. */
 export type Classes = Readonly<Record<string, Readonly<Record<string, Answered>>>>
 
+/** What a module begins with: its bridge, and the methods of its classes. */
+export interface Begun {
+  readonly bridge: { readonly $: number }
+  readonly classes: Classes
+}
+
 /**
  * The engine as WebAssembly, on this thread. It has a turn after each call, when something came from a server, and when
  * it is time for what it waits for.
  */
 export class Engine {
-  /** The bridge, as the module names it. */
-  readonly bridge: string
-  readonly classes: Classes
+  readonly begun: Begun
+  readonly network: Network
+  readonly #timers: Timers
   readonly #exports: EngineExports
   readonly #tell: (answers: string) => void
   /** What the module has told last. */
   #told = ''
   #isDue = false
-  #alarm: NodeJS.Timeout | undefined
+  #clearAlarm: (() => void) | undefined
   #alarmAt = Infinity
   /** How long the engine believes to sleep; less than 0 where it has more to do. */
   #pauseMs = -1
 
   /** Answers and news go to `tell`, as `dispatch` takes them and in JSON. */
-  constructor(module: object, place: Place, tell: (answers: string) => void) {
+  constructor(module: object, host: Host, tell: (answers: string) => void) {
     this.#tell = tell
-    const sockets = new Sockets(() => {
+    this.#timers = host.timers
+    this.network = host.network(() => {
       this.#soon()
     })
-    const system = wasi((pauseMs) => {
+    const system = wasi(host, (pauseMs) => {
       this.#pauseMs = pauseMs
     })
-    const host = {
-      ...sockets.imports,
+    const imports = {
+      ...this.network.imports,
       reply: (at: number, length: number): void => {
         this.#told = decoder.decode(new Uint8Array(this.#exports.memory.buffer, at, length))
       },
     }
-    const instance = new Instance(module, { ...system.imports, host })
+    const instance = new Instance(module, { ...system.imports, host: imports })
     this.#exports = instance.exports as unknown as EngineExports
     system.serve(this.#exports.memory)
-    sockets.serve(this.#exports)
+    this.network.serve(this.#exports)
     this.#exports._initialize?.()
-    this.#exports.begin(place.process, this.#put(place.machine))
-    this.bridge = this.#told
+    this.#exports.begin(host.place.process, this.#put(host.place.machine))
+    const bridge = JSON.parse(this.#told) as Begun['bridge']
     this.#exports.describe()
-    this.classes = JSON.parse(this.#told) as Classes
+    this.begun = { bridge, classes: JSON.parse(this.#told) as Classes }
   }
 
   /** Makes the calls in `calls`, in JSON. What the last one returns, in JSON as well. */
@@ -93,11 +94,17 @@ export class Engine {
     if (this.#told !== '') this.#tell(this.#told)
   }
 
+  /** Clears the timer, so that the engine has no turn before the next call. */
+  sleep(): void {
+    this.#clearAlarm?.()
+    this.#alarmAt = Infinity
+  }
+
   /** Gives the engine its turn once everything has come that is there. */
   #soon(): void {
     if (this.#isDue) return
     this.#isDue = true
-    setImmediate(() => {
+    this.#timers.soon(() => {
       if (this.#isDue) this.turn()
     })
   }
@@ -106,13 +113,13 @@ export class Engine {
     const at = performance.now() + pauseMs
     // One that rings too early does no harm; to set it anew each time costs more.
     if (at >= this.#alarmAt) return
-    clearTimeout(this.#alarm)
+    this.#clearAlarm?.()
     this.#alarmAt = at
     const ring = (): void => {
       this.#alarmAt = Infinity
       this.turn()
     }
-    this.#alarm = setTimeout(ring, Math.min(Math.ceil(pauseMs), PAUSE_MAX_MS))
+    this.#clearAlarm = this.#timers.after(Math.min(Math.ceil(pauseMs), PAUSE_MAX_MS), ring)
   }
 
   /** Puts `text` where the module reads it, and tells how long it is there. */

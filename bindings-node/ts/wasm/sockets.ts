@@ -3,18 +3,7 @@ import net from 'node:net'
 import tls from 'node:tls'
 
 import { whyNoConnection, whyNoTls } from './failures.js'
-import type { Memory } from './webassembly.js'
-
-/** What the module has for whoever gives it sockets. */
-export interface Exports {
-  readonly memory: Memory
-  /** Room for so many bytes, which the next call is about. */
-  room(length: number): number
-  socket_ready(socket: number, length: number): void
-  socket_received(socket: number, length: number): void
-  socket_drained(socket: number): void
-  socket_ended(socket: number, length: number): void
-}
+import type { Exports, Network } from './host.js'
 
 /** Whom to trust, and what to show. */
 interface TlsTerms {
@@ -33,7 +22,7 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
 /** Node's sockets for the module, by numbers that it gives them. */
-export class Sockets {
+export class Sockets implements Network {
   /** Something happened that the engine has to look at. */
   readonly #happened: () => void
   readonly #open = new Map<number, net.Socket>()
@@ -88,6 +77,14 @@ export class Sockets {
     this.#engine = engine
   }
 
+  get isInUse(): boolean {
+    return this.#open.size > 0
+  }
+
+  closeAll(): void {
+    for (const number of this.#open.keys()) this.imports.close(number)
+  }
+
   #listen(
     number: number,
     socket: net.Socket,
@@ -104,6 +101,8 @@ export class Sockets {
     const end = (words: string): void => {
       tell(this.#engine.socket_ended, encoder.encode(words))
     }
+    // Only pending calls keep a process alive.
+    socket.unref()
     socket.on(ready, () => {
       const { address, port } = socket.address() as Partial<net.AddressInfo>
       const own =

@@ -1,19 +1,13 @@
 import { AsyncResource } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
-import { hostname } from 'node:os'
 import { join } from 'node:path'
-import process from 'node:process'
 import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_threads'
 
-import type { Classes } from './engine.js'
+import type { Begun } from './engine.js'
+import type { Place } from './host.js'
 import { nextTick, outside } from './outside.js'
+import type { Hearer, Runner } from './runner.js'
 import type { Beginning, Order, Reply } from './worker.cjs'
-
-/** What a module begins with: its bridge, and the methods of its classes. */
-export interface Begun {
-  readonly bridge: { readonly $: number }
-  readonly classes: Classes
-}
 
 /** How long a process that exits is kept at most. */
 const EXIT_MAX_MS = 150
@@ -27,25 +21,8 @@ const SLICES_MAX = 100
 /** The context of whoever loads this, and not of the caller who happens to need the engine first. */
 const loading = new AsyncResource('QuorlockEngine')
 
-/** Who hears of an engine. */
-export interface Hearer {
-  /** Answers and news came. */
-  hear(answers: string): void
-  /** The engine has ended by itself; nothing comes any more. */
-  end(): void
-}
-
-/** What the machine is called; nothing where the program may not ask. */
-function machine(): string {
-  try {
-    return hostname()
-  } catch {
-    return ''
-  }
-}
-
 /** An engine on a thread of its own. */
-export class EngineThread {
+export class EngineThread implements Runner {
   readonly begun: Begun
   readonly #worker: Worker
   /** What the worker tells. It belongs to Node, so that a thread keeps this copy of the module only while it listens. */
@@ -61,12 +38,12 @@ export class EngineThread {
   #isListening = false
   #whyEnded: string | undefined
 
-  constructor(file: string, hearer: Hearer) {
+  constructor(file: string, place: Place, hearer: Hearer) {
     this.#hearer = hearer
     this.#replies = new MessageChannel()
     const beginning: Beginning = {
       file,
-      place: { machine: machine(), process: process.pid },
+      place,
       replied: this.#replied,
       closed: this.#closed,
       replies: this.#replies.port2,

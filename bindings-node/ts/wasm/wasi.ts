@@ -1,5 +1,4 @@
-import { clocks } from './clocks.js'
-import { files } from './files.js'
+import type { Host } from './host.js'
 import type { Imports, Memory } from './webassembly.js'
 
 const SUCCESS = 0
@@ -12,16 +11,16 @@ const HALF = 2 ** 32
 const WALL_CLOCK = 0
 
 /** Random bytes, many of which are fetched at a time: to ask for each few costs more than a call. */
-function randomness(): (into: Uint8Array) => void {
+function randomness(host: Host): (into: Uint8Array) => void {
   const pool = new Uint8Array(4096)
   let left = 0
   return (into) => {
     if (into.length > pool.length) {
-      crypto.getRandomValues(into)
+      host.random(into)
       return
     }
     if (left < into.length) {
-      crypto.getRandomValues(pool)
+      host.random(pool)
       left = pool.length
     }
     const taken = pool.subarray(left - into.length, left)
@@ -40,7 +39,7 @@ export interface System {
 }
 
 /** Clocks, randomness and files for a module. It never sleeps: `sleep` hears for how long it would. */
-export function wasi(sleep: (pauseMs: number) => void): System {
+export function wasi(host: Host, sleep: (pauseMs: number) => void): System {
   let memory: Memory
   let view = new DataView(new ArrayBuffer(0))
   /** The module's memory, which moves when it grows. */
@@ -48,8 +47,8 @@ export function wasi(sleep: (pauseMs: number) => void): System {
     if (view.buffer !== memory.buffer) view = new DataView(memory.buffer)
     return view
   }
-  const { date, steady } = clocks()
-  const fill = randomness()
+  const { date, steady } = host.clocks
+  const fill = randomness(host)
   const decoder = new TextDecoder()
   const none = (): number => NOT_SUPPORTED
 
@@ -99,7 +98,7 @@ export function wasi(sleep: (pauseMs: number) => void): System {
       throw new Error(`the engine has ended with ${code}`)
     },
     sched_yield: (): number => SUCCESS,
-    ...files(at, () => memory),
+    ...host.files(at, () => memory),
   }
   // There are no threads, and nothing is written but what a panic says.
   const orNone = { get: (known: object, name: string): unknown => Reflect.get(known, name) ?? none }

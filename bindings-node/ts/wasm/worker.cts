@@ -1,7 +1,7 @@
 // The thread that has the engine, so that it goes on where the caller's loop is blocked.
 import { parentPort, workerData, type MessagePort } from 'node:worker_threads'
 
-import type { Place } from './engine.js'
+import type { Place } from './host.js'
 
 /** What the thread begins with. */
 export interface Beginning {
@@ -38,27 +38,22 @@ process.on('uncaughtExceptionMonitor', (error) => {
 import { readFileSync } from 'node:fs'
 
 import { Engine } from './engine.js'
+import { nodeHost } from './node-host.js'
 import { Module } from './webassembly.js'
 
 /** How many clients have yet to close before the process may end, or this thread. */
 let closing = 0
 let isEnding = false
 
-const engine = new Engine(
-  new Module(readFileSync(file)),
-  place,
-  (answers) => {
-    if (closing === 0) {
-      port.postMessage(answers)
-      return
-    }
-    const batch = JSON.parse(answers) as unknown[]
-    closing -= batch.filter(
-      (value, index) => index % 3 === 1 && (value as number) <= CLOSING,
-    ).length
-    if (closing === 0) finish()
-  },
-)
+const engine = new Engine(new Module(readFileSync(file)), nodeHost(place), (answers) => {
+  if (closing === 0) {
+    port.postMessage(answers)
+    return
+  }
+  const batch = JSON.parse(answers) as unknown[]
+  closing -= batch.filter((value, index) => index % 3 === 1 && (value as number) <= CLOSING).length
+  if (closing === 0) finish()
+})
 
 function finish(): void {
   if (isEnding) process.exit()
@@ -90,7 +85,7 @@ port.on('message', ([kind, calls]: Order) => {
   } else {
     isEnding = kind === 'end'
     engine.call(calls)
-    const { $: bridge } = JSON.parse(engine.bridge) as { $: number }
+    const { $: bridge } = engine.begun.bridge
     closing = Number(
       engine.call(JSON.stringify([[bridge, 'closeClients', CLOSING, EXIT_LIMIT_MS]])),
     )
@@ -98,4 +93,4 @@ port.on('message', ([kind, calls]: Order) => {
   }
 })
 
-reply([JSON.stringify({ bridge: JSON.parse(engine.bridge) as unknown, classes: engine.classes })])
+reply([JSON.stringify(engine.begun)])
