@@ -1,6 +1,6 @@
 import type { Exports, Host, Network, Timers } from './host.js'
 import { wasi } from './wasi.js'
-import { Instance } from './webassembly.js'
+import { webAssembly } from './webassembly.js'
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
@@ -63,6 +63,7 @@ export class Engine {
         this.#told = decoder.decode(new Uint8Array(this.#exports.memory.buffer, at, length))
       },
     }
+    const { Instance } = webAssembly()
     const instance = new Instance(module, { ...system.imports, host: imports })
     this.#exports = instance.exports as unknown as EngineExports
     system.serve(this.#exports.memory)

@@ -1,12 +1,14 @@
 // The engine as WebAssembly behind the names of the native module, in whose place `native/index.js` gives it.
 import { statSync } from 'node:fs'
+import { createRequire } from 'node:module'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 
 import type * as Native from '../../native/index.js'
-import type { Hearer, Runner } from './runner.js'
+import type { Runner } from './runner.js'
 import { Session, SessionBridge } from './session.js'
 import { EngineThread } from './thread.js'
+import type * as Threadless from './threadless.js'
 
 export { NativeAsked, NativeClient, NativeElection, NativeGuard } from './remote.js'
 
@@ -28,9 +30,16 @@ function engine(): Session {
   return session
 }
 
-function run(hearer: Hearer): Runner {
+function run(hearer: Session): Runner {
   const place = { machine: machine(), process: process.pid }
-  return new EngineThread(MODULE, place, hearer)
+  try {
+    return new EngineThread(MODULE, place, hearer)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ERR_ACCESS_DENIED') throw error
+    // Only now: it needs globals that a test runner's sandbox may lack.
+    const { ThreadlessEngine } = createRequire(__filename)('./threadless.js') as typeof Threadless
+    return new ThreadlessEngine(MODULE, place, hearer)
+  }
 }
 
 /** What the machine is called; nothing where the program may not ask. */

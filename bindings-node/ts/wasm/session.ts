@@ -59,6 +59,11 @@ export class Session implements Callee, Hearer {
     return undefined
   }
 
+  /** Gives up all calls that have no answer yet. */
+  cancelAll(): void {
+    for (const [id, session] of pending) if (session === this) this.#send(bridge, 'cancel', [id])
+  }
+
   forget(number: number): void {
     this.#remotes -= 1
     this.#send(number, 'forget', [])

@@ -15,7 +15,8 @@ interface WebAssembly {
   readonly Instance: new (module: object, imports: Imports) => Instance
 }
 
-const { WebAssembly: here } = globalThis as { WebAssembly?: WebAssembly }
-if (here === undefined) throw new Error('WebAssembly is switched off, as by --jitless')
-
-export const { Module, Instance } = here
+export function webAssembly(): WebAssembly {
+  const { WebAssembly: here } = globalThis as { WebAssembly?: WebAssembly }
+  if (here === undefined) throw new Error('WebAssembly is switched off, as by --jitless')
+  return here
+}

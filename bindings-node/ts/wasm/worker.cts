@@ -39,12 +39,13 @@ import { readFileSync } from 'node:fs'
 
 import { Engine } from './engine.js'
 import { nodeHost } from './node-host.js'
-import { Module } from './webassembly.js'
+import { webAssembly } from './webassembly.js'
 
 /** How many clients have yet to close before the process may end, or this thread. */
 let closing = 0
 let isEnding = false
 
+const { Module } = webAssembly()
 const engine = new Engine(new Module(readFileSync(file)), nodeHost(place), (answers) => {
   if (closing === 0) {
     port.postMessage(answers)
