@@ -37,7 +37,7 @@ pub use node_list::{parse_nodes, split_nodes};
 pub(crate) use options::RETENTION_MAX;
 pub use options::{AcquireOptions, Settings, Terms, retention_ms, wait_for_change};
 pub use planted::{Planted, PlantedBug};
-pub use slot::{SLOTS, tag_of};
+pub use slot::{END_TAGS, SLOTS, tag_of};
 pub use stance::{Mode, Stance};
 pub use ticket::{Ticket, TicketId};
 pub use tls::{TlsSettings, pem_of};

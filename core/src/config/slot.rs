@@ -8,6 +8,9 @@ use crate::config::name::hash_tag;
 /// How many slots a cluster has.
 pub const SLOTS: u16 = 16384;
 
+/// The tags of the first and the last slot. Every handshake needs them, and finding all tags takes milliseconds.
+pub const END_TAGS: [u32; 2] = [3560, 39296];
+
 /// For each slot the smallest number whose digits are in it: a tag to name keys of that slot by.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     const NONE: u32 = u32::MAX;
@@ -93,6 +96,7 @@ mod tests {
         assert_eq!(slot_of("foo"), 12182);
         assert_eq!(slot_of("a{foo}b{bar}"), 12182);
         assert_ne!(slot_of("{}foo"), slot_of("foo"));
+        assert_eq!(END_TAGS, [0, SLOTS - 1].map(tag_of));
         for slot in 0..SLOTS {
             assert_eq!(slot_of(&format!("x:{{{}}}:1", tag_of(slot))), slot);
         }

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::config::{SLOTS, Target, fence_key, tag_of};
+use crate::config::{END_TAGS, Target, fence_key};
 use crate::error::{Fault, FaultClass};
 use crate::node::Standing;
 use crate::node::redis::connection::Connection;
@@ -109,7 +109,7 @@ pub(super) async fn shake_hands(
     // Where shards hide behind the address, a script may not have keys of several slots. The first slot and the last
     // are never on one shard.
     let mut across = Speech::new();
-    let ends = [0, SLOTS - 1].map(|slot| own_key(&key, Some(tag_of(slot))));
+    let ends = END_TAGS.map(|tag| own_key(&key, Some(tag)));
     across.call(&DELETE, ends.iter());
     across.word(b"x");
     questions.push(probe);
