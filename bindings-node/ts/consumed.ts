@@ -13,6 +13,7 @@ import { Worker } from 'node:worker_threads'
 
 import { invalid, NotHeldError } from './errors.js'
 import type { Guard } from './guard.js'
+import { buffer, hasUnwatchableBody, isUnwatchable } from './web-streams.js'
 
 /** How long a result may lie about before somebody begins to read it. */
 const UNREAD_MS_MAX = 10_000
@@ -50,6 +51,7 @@ export interface Rest {
  * @throws {InvalidArgumentError} naming `field`, where there is something whose end cannot be seen
  */
 export async function restsOf(field: string, value: unknown): Promise<Rest[]> {
+  if (hasUnwatchableBody(value)) return restsOf(field, [value])
   if (!Array.isArray(value)) return [restOf(field, value)].filter((rest) => rest !== undefined)
   const promises = value.filter((one) => types.isPromise(one))
   const settled = promises.length === 0 ? [] : await Promise.allSettled(promises)
@@ -59,6 +61,7 @@ export async function restsOf(field: string, value: unknown): Promise<Rest[]> {
     results.push(one.value)
   }
   if (results.length > WATCHED_MAX) return []
+  for (const response of results.filter(hasUnwatchableBody)) await buffer(response)
   return results
     .filter(isObject)
     .map((one) => restOf(field, one))
@@ -201,7 +204,9 @@ function readLater(value: object): Rest | undefined {
       : undefined
   }
   if (value instanceof Worker) return value.threadId < 0 ? undefined : running(value, THREAD)
-  if (value instanceof ReadableStream) return toBeRead(value, WEB_STREAM)
+  if (value instanceof ReadableStream) {
+    return isUnwatchable(value) ? undefined : toBeRead(value, WEB_STREAM)
+  }
   if (isStream(value)) return streaming(value)
   return isIterator(value) ? toBeRead(value, ITERATOR) : undefined
 }
