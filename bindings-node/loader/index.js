@@ -101,4 +101,4 @@ function chosen() {
   }
 }
 
-module.exports = chosen()
+module.exports = load.only?.() ?? chosen()
