@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type AddressInfo } from 'node:net'
-import { tmpdir } from 'node:os'
+import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, mock, test } from 'node:test'
 import threads, { type WorkerOptions } from 'node:worker_threads'
@@ -134,6 +134,14 @@ test('a wake-up that was meant for an earlier reply ends no engine', async (t) =
   for (let asked = 0; asked < 20; asked++) assert.equal(guard.isHeld, true)
   t.mock.restoreAll()
   assert.equal((await guard.release()).result, 'released')
+})
+
+test('inspect names the machine and the process of a holder', async () => {
+  const client = new Client(memory(), { label: 'shift' })
+  const { holder } = await client.mutex('a').using(() => client.inspect('a'))
+  const [machine = '', ...rest] = holder?.split('/') ?? []
+  assert.ok(machine !== '' && hostname().startsWith(machine), machine)
+  assert.deepEqual(rest, [String(process.pid), 'node', 'shift'])
 })
 
 test('a fake nextTick stops no call', async (t) => {
