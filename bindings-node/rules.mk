@@ -46,10 +46,16 @@ wasm: ## Build the engine as WebAssembly, for the npm package
 	bash scripts/wasm/cargo.sh build --profile wasm -p quorlock-node --lib
 	node bindings-node/scripts/wasm.mjs target/wasm/wasm32-wasip1/wasm/quorlock_node.wasm
 
+# workerd, Deno and Bun, which only `test-wasm` needs.
+RUNTIMES := tests/support/runtimes/node_modules/.package-lock.json
+$(RUNTIMES): tests/support/runtimes/package-lock.json
+	cd $(<D) && $(NPM) ci --loglevel=error
+	@touch $@
+
 # The package's tests on it, and the scenarios beside clients in Rust.
 .PHONY: test-wasm
 test-wasm: export QUORLOCK_ENGINE := webassembly
-test-wasm: build-node wasm | $(SERVERS) ## The tests of the Node.js package, on WebAssembly
+test-wasm: build-node build-python build-c wasm $(RUNTIMES) | $(SERVERS) ## The tests of the Node.js package, on WebAssembly
 	$(IN_NODE) $(NPM) run --silent test-wasm
 	target/debug/scenarios --languages rust,node
 
@@ -70,7 +76,7 @@ package-node: release-node wasm
 
 # Not part of `test`: the tools come from the registry, some hundred MB of them.
 .PHONY: test-bundlers
-test-bundlers: package-node ## Take a lock with each tool of the table in docs/install.md (ARGS="Next.js Deno")
+test-bundlers: package-node | $(SERVERS) ## Take a lock with each tool of the table in docs/install.md (ARGS="Next.js Deno")
 	node tests/release/bundlers.mjs target/npm $(ARGS)
 
 .PHONY: bench-node

@@ -52,7 +52,8 @@ export const inspectionOf = ({ holder, quorum, nodes, slots }) => ({
   })),
 })
 
-export const healthOf = ({ hasQuorum, quorum, nodes, warnings }) => ({
+export const healthOf = ({ engine, hasQuorum, quorum, nodes, warnings }) => ({
+  engine,
   has_quorum: hasQuorum,
   quorum,
   nodes: nodes.map(({ node, fault }) => ({ node, fault: fault?.class ?? null })),
