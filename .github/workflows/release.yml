@@ -120,6 +120,7 @@ jobs:
         with:
           name: packages-0
           path: packages
+      - run: make setup
       - run: node tests/release/bundlers.mjs packages
 
   attest:

@@ -1,10 +1,11 @@
 // Uses the npm packages with the tools of the table in docs/install.md: `bundlers.mjs FOLDER [TOOL…]`.
 //
 // Each is installed from the registry into a clean folder, with the packages in FOLDER, and has to take a lock as the table
-// says: with the line that it names, and not without. Where the native package is missing, the error has to name it.
+// says: with the line that it names, and not without. Where the native package is missing, a warning or an error has to name it.
 import { readFileSync, readdirSync, renameSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 
+import { startServers } from '../support/node/index.js'
 import { Place } from './bundlers/place.mjs'
 import { TAKEN, TOOLS } from './bundlers/tools.mjs'
 
@@ -115,12 +116,37 @@ async function useWithoutNative(place, { elsewhere, omit }, way) {
 }
 
 /**
+ * Runs the example for Cloudflare with a server, since a Worker has no embedded node.
+ * @param {Place} place
+ * @param {string} command
+ */
+async function checkWorker(place, command) {
+  for (const file of ['worker.mjs', 'wrangler.json']) {
+    const source = new URL(`../../examples/node/cloudflare/${file}`, import.meta.url)
+    place.write({ [file]: readFileSync(source, 'utf8') })
+  }
+  const [server] = await startServers(1)
+  try {
+    const serve = `${command} --var QUORLOCK_NODES:${server.url}`
+    for (const [page, answer] of [
+      ['/report/may', 'written'],
+      ['/report/may', 'was written before'],
+      ['/edit/ann', 'editing'],
+    ]) {
+      expect(`\n${await place.ask(serve, page)}`, `\n${answer}\n`)
+    }
+  } finally {
+    await server.stop()
+  }
+}
+
+/**
  * Uses a tool in each of its ways.
  * @param {Place} place
  * @param {Tool} tool
  */
 async function check(place, tool) {
-  const { name, packages, files, install, omit, ways, example } = tool
+  const { name, packages, files, install, omit, ways, example, worker } = tool
   if (install) {
     await place.install(packages, true)
     place.write(allFilled(files))
@@ -137,13 +163,20 @@ async function check(place, tool) {
     expect(said, 'may: written\nmay: was written before\n')
     console.log(`${name}: ${example}: works`)
   }
+  if (worker) {
+    await checkWorker(place, worker)
+    console.log(`${name}: ${worker}: works`)
+  }
   for (const way of ways) {
     const { line, run, moved } = way
     if (line) expect(await build(place, way, ''), TAKEN, false)
     expect(await build(place, way, line), TAKEN)
     const isLast = way === ways.at(-1)
     if (!moved && (!omit || isLast)) {
-      expect(await useWithoutNative(place, tool, way), `npm install ${NAME}@`)
+      const said = await useWithoutNative(place, tool, way)
+      expect(said, `npm install ${NAME}@`)
+      // Whichever package manager left it out, WebAssembly takes its place.
+      if (omit) expect(said, TAKEN)
     }
     const needed = line ? `, and none without ${line}` : ''
     console.log(`${name}: ${filled(way.build ?? run, line)}: ${TAKEN}${needed}`)

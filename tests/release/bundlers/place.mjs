@@ -23,6 +23,12 @@ export class Place {
     NEXT_TELEMETRY_DISABLED: '1',
     YARN_ENABLE_TELEMETRY: '0',
     DENO_NO_UPDATE_CHECK: '1',
+    WRANGLER_SEND_METRICS: 'false',
+    WRANGLER_SEND_ERROR_REPORTS: 'false',
+    // The banner is what checks for updates.
+    WRANGLER_HIDE_BANNER: 'true',
+    CLOUDFLARE_CF_FETCH_ENABLED: 'false',
+    XDG_CONFIG_HOME: join(this.#root, 'config'),
     DENO_DIR: join(this.#root, 'deno'),
     YARN_GLOBAL_FOLDER: join(this.#root, 'yarn'),
     BUN_INSTALL_CACHE_DIR: join(this.#root, 'bun'),

@@ -23,6 +23,7 @@
  * @property {string} [omit] how it leaves the native package out
  * @property {Way[]} ways
  * @property {string} [example] runs a program of examples/node
+ * @property {string} [worker] serves examples/node/cloudflare
  */
 
 /** What a program says that has a lock. */
@@ -194,5 +195,11 @@ export const TOOLS = [
       { line: '--allow-read --allow-sys', run: 'deno run LINE program.mjs' },
     ],
     example: 'deno run --allow-env --allow-read --allow-sys --allow-net deno.mjs',
+  },
+  {
+    name: 'Wrangler',
+    packages: ['wrangler@4.173.1', 'node@22.23.3'],
+    ways: [],
+    worker: 'wrangler dev --local --ip 127.0.0.1 --port $PORT --inspector-port 0',
   },
 ]
