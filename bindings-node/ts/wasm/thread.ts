@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
+import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_threads'
 
@@ -20,6 +21,12 @@ const SLICES_MAX = 100
 
 /** The context of whoever loads this, and not of the caller who happens to need the engine first. */
 const loading = new AsyncResource('QuorlockEngine')
+
+/** The thread loads nothing of the program's, except Yarn's Plug'n'Play: this package is in an archive then. */
+function preloads(): string[] {
+  if (process.versions.pnp === undefined) return []
+  return ['--require', createRequire(__filename).resolve('pnpapi')]
+}
 
 /** An engine on a thread of its own. */
 export class EngineThread implements Runner {
@@ -54,7 +61,7 @@ export class EngineThread implements Runner {
           name: 'quorlock',
           workerData: beginning,
           transferList: [this.#replies.port2],
-          execArgv: [],
+          execArgv: preloads(),
           // Nor what NODE_OPTIONS would load.
           env: {},
         }),
