@@ -13,8 +13,10 @@ pub(crate) struct Arguments {
     names: Vec<String>,
     /// How long each contender is measured in each case.
     pub(crate) span: Duration,
-    /// The one contender that is measured, as tables name it: for a profile.
-    who: Option<String>,
+    /// The contenders that are measured, as tables name them; all where there is none.
+    who: Vec<String>,
+    /// What the titles of the cases that are measured contain.
+    pub(crate) case: String,
     /// Where the figures go besides the terminal.
     pub(crate) json: Option<PathBuf>,
 }
@@ -38,7 +40,8 @@ impl Arguments {
         let mut arguments = Arguments {
             names: Vec::new(),
             span: Duration::from_secs(2),
-            who: None,
+            who: Vec::new(),
+            case: String::new(),
             json: None,
         };
         while let Some(word) = words.next() {
@@ -46,7 +49,8 @@ impl Arguments {
             match word.as_str() {
                 "--help" | "-h" => return Ok(Request::Help),
                 Leg::FLAG => return Leg::decode(&value()?).map(Request::Relay),
-                "--who" => arguments.who = Some(value()?),
+                "--who" => arguments.who.push(value()?),
+                "--case" => arguments.case = value()?,
                 "--json" => arguments.json = Some(value()?.into()),
                 "--seconds" => {
                     let value = value()?;
@@ -72,6 +76,6 @@ impl Arguments {
 
     /// True where the contender `who` shall be measured.
     pub(crate) fn measures(&self, who: &str) -> bool {
-        self.who.as_ref().is_none_or(|wanted| wanted == who)
+        self.who.is_empty() || self.who.iter().any(|wanted| wanted == who)
     }
 }

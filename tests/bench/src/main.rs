@@ -98,13 +98,16 @@ fn main() -> ExitCode {
 }
 
 fn help() {
-    println!("usage: quorlock-bench [name…] [--seconds S] [--who NAME] [--json FILE]\n");
+    println!(
+        "usage: quorlock-bench [name…] [--seconds S] [--who NAME]… [--case TEXT] [--json FILE]\n"
+    );
     for (name, about, _) in BENCHES {
         println!("  {name:<12} {about}");
     }
     println!("\n  --seconds S  how long each contender is measured in each case (2)");
     println!(
-        "  --who NAME   this contender of `uncontended` alone, as its table names it: for a profile"
+        "  --who NAME   only these contenders of `uncontended`, as its table names them: for a profile"
     );
+    println!("  --case TEXT  only its cases with this in their titles");
     println!("  --json FILE  all figures as JSON, for tests/bench/plot.py");
 }

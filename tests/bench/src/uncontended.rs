@@ -87,7 +87,9 @@ pub(crate) fn run(arguments: &Arguments, figures: &mut Figures) {
                     lanes,
                     names,
                 };
-                measure(&case, &contenders, arguments, figures);
+                if case.title().contains(&arguments.case) {
+                    measure(&case, &contenders, arguments, figures);
+                }
             }
         }
     }

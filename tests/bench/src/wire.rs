@@ -1,6 +1,6 @@
 //! The commands of the two floors: the smallest correct lock, and the engine's own words.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::config::{Keys, OwnerToken, Ttl};
@@ -46,7 +46,7 @@ impl Words {
     /// The words for `name`, owned by a token made of `number`.
     pub(crate) fn new(dialect: Dialect, name: &str, number: u64, release_digest: &str) -> Self {
         // As long as the engine's, but not random: the floor spends nothing on the client's side.
-        let token = format!("q1.{number:040x}.bench-host/{}/rust/", std::process::id());
+        let token = format!("q1.{number:040x}.bench-host/12345/rust/");
         Words {
             dialect,
             keys: Keys::new("", name).expect("short and not empty"),
@@ -134,7 +134,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What the servers of the rig can do; none of it is probed here.
 fn abilities() -> Abilities {
-    let valkey = rig::kind().is_ok_and(|kind| kind == ServerKind::Valkey);
+    // Finding the server searches folders, which takes longer than a cycle.
+    static IS_VALKEY: LazyLock<bool> =
+        LazyLock::new(|| rig::kind().is_ok_and(|kind| kind == ServerKind::Valkey));
+    let valkey = *IS_VALKEY;
     Abilities {
         scripts: true,
         time: true,
