@@ -1,5 +1,7 @@
 //! A command in the words that go over the wire (RESP), side by side in one piece of memory.
 
+use smallvec::SmallVec;
+
 use crate::protocol::script::Script;
 
 /// The lines that one command is said in, each a command for the server.
@@ -7,7 +9,7 @@ use crate::protocol::script::Script;
 pub struct Speech {
     /// Every word as a bulk string.
     bytes: Vec<u8>,
-    lines: Vec<Line>,
+    lines: SmallVec<[Line; 4]>,
 }
 
 /// One line of a speech.
@@ -25,7 +27,7 @@ impl Speech {
     pub fn new() -> Self {
         Speech {
             bytes: Vec::with_capacity(384),
-            lines: Vec::with_capacity(3),
+            lines: SmallVec::new(),
         }
     }
 

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::smallvec;
+
 use crate::config::{Fencing, FencingToken, Keys, Moment, OwnerToken, PlantedBug, Terms, deadline};
 use crate::error::Error;
 use crate::node::Void;
 use crate::protocol::{Claim, Command, Counted, Reply, Request, Spent};
 use crate::quorum::fencing::{Agreement, agree};
+use crate::quorum::tally::PerNode;
 use crate::quorum::{Defeat, Held, Nodes, Round, Tally, Vote, Work};
 
 /// A lock won.
@@ -54,7 +57,7 @@ pub(crate) struct Ballot<'a> {
     pub(crate) round: Round<'a>,
     pub(crate) tally: Tally,
     pub(crate) held: Held,
-    counted: Vec<Counted>,
+    counted: PerNode<Counted>,
     /// What was proposed as the fencing token.
     proposed: Option<FencingToken>,
     start: Moment,
@@ -93,7 +96,7 @@ impl<'a> Ballot<'a> {
                 sent: Vec::new(),
                 void: Void::never(),
             },
-            counted: vec![Counted::No; nodes.size()],
+            counted: smallvec![Counted::No; nodes.size()],
             proposed: None,
             start,
             end,

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use crate::config::{
@@ -24,6 +25,21 @@ pub trait Spawn: Send + Sync + 'static {
     fn begin(&self, task: Task) {
         self.spawn(task);
     }
+
+    /// The same for a task that its caller awaits at once, and so may poll by itself.
+    fn lend(&self, task: Task) -> Option<Arc<dyn Loan>> {
+        self.spawn(task);
+        None
+    }
+}
+
+/// A task that its caller polls. It comes to its end even if the caller stops doing so.
+pub trait Loan: Send + Sync {
+    /// Polls the task, unless it is over or the engine has taken it back.
+    fn poll(&self, context: &mut Context<'_>);
+
+    /// Leaves the rest to the engine. Whoever drops the loan before the task's end has to.
+    fn give_back(&self);
 }
 
 /// What the operations of one client need beside its nodes: the same whichever list of nodes it uses.

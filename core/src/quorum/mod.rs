@@ -28,7 +28,7 @@ pub use busy::{Busy, Work};
 pub use claim::{Approach, Bid, NotWon, Told, claim};
 pub use confirmed::{Confirmed, Connections};
 pub use crowd::{Crowd, others_wait};
-pub use environment::{Environment, Spawn, Task};
+pub use environment::{Environment, Loan, Spawn, Task};
 pub use extend::{Extension, add_refilled, refill};
 pub use fencing::{Proposals, reserve};
 pub use homes::Homes;

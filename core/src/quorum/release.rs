@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::smallvec;
 use tokio::time::sleep;
 
 use crate::config::{FencingToken, Keys, Mode, Moment, OwnerToken, PlantedBug, Stance, Ttl};
 use crate::error::{Fault, NodeOutcome, NodeStatus, words};
 use crate::node::Void;
 use crate::protocol::{Command, Place, Release, ReleaseWord, Spent, Wake};
+use crate::quorum::tally::PerNode;
 use crate::quorum::{Nodes, Sent, Sweep};
 
 /// What became of a release.
@@ -101,7 +103,7 @@ pub async fn outcome(
     timeout: Duration,
 ) -> Released {
     let mut late = std::pin::pin!(sleep(timeout));
-    let mut words: Vec<Option<Result<ReleaseWord, Fault>>> = vec![None; nodes.size()];
+    let mut words: PerNode<Option<Result<ReleaseWord, Fault>>> = smallvec![None; nodes.size()];
     loop {
         let (node, word) = tokio::select! {
             biased;

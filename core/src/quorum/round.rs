@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::config::{Keys, Moment};
@@ -258,7 +259,7 @@ impl<'a> Round<'a> {
             biased;
             answered = self.answers.mailbox.next(), if self.open > 0 => answered,
             () = self.timer.as_mut() => return Next::Over,
-            () = sleep_until(pause.unwrap_or(self.by)), if pause.is_some() => return Next::Pause,
+            Some(()) = OptionFuture::from(pause.map(sleep_until)) => return Next::Pause,
         };
         let asked = &mut self.asked[answered.node];
         asked.open -= 1;

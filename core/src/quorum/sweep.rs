@@ -11,6 +11,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::{Answered, Link, Listener, Mailbox};
 use crate::protocol::{Command, ReleaseWord, Reply, Request};
 use crate::quorum::nodes::Cleaning;
+use crate::quorum::tally::PerNode;
 use crate::quorum::{Nodes, Sent};
 
 /// A timer that fires this late means that the process was stopped, or the machine suspended.
@@ -40,7 +41,7 @@ struct Job {
     command: Command,
     ttl: Ttl,
     /// Where the plain command was sent behind an unanswered one, which it must not overtake.
-    behind: Vec<Sent>,
+    behind: PerNode<Sent>,
     /// Where what is cleaned up may come late.
     late: Vec<Sent>,
     since: Instant,
@@ -62,10 +63,18 @@ impl Sweep {
         // A node that is down and was never asked needs no cleaning up; insisting on it would keep a
         // client from closing for as long as a key could live there.
         let asked = asked.iter().filter(|sent| !sent.was_kept(nodes)).cloned();
-        let (late, mut behind): (Vec<Sent>, Vec<Sent>) =
-            asked.partition(|sent| sent.may_come_late(nodes));
+        let (mut late, mut behind) = (Vec::new(), PerNode::new());
+        for sent in asked {
+            match sent.may_come_late(nodes) {
+                true => late.push(sent),
+                false => behind.push(sent),
+            }
+        }
         // Whoever waits is called from there, and need not wait for what is said to the others.
-        behind.sort_by_key(|sent| home != Some(sent.node));
+        if let Some(at) = behind.iter().position(|sent| home == Some(sent.node)) {
+            behind[..=at].rotate_right(1);
+        }
+        let since = Instant::now();
         let open = late.len() + behind.len();
         let job = Arc::new(Job {
             nodes: Arc::clone(nodes),
@@ -73,9 +82,9 @@ impl Sweep {
             ttl,
             behind,
             late,
-            since: Instant::now(),
+            since,
             // What is undone may come as late as its ttl is long, and the key then lives for one more.
-            until: Instant::now() + 2 * ttl.as_duration(),
+            until: since + 2 * ttl.as_duration(),
             mailbox: Mailbox::default(),
         });
         for sent in job.late.iter().chain(&job.behind) {

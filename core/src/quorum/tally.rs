@@ -1,5 +1,10 @@
 //! Counting votes: one per configured node, and a majority of them decides.
 
+use smallvec::{SmallVec, smallvec};
+
+/// One value for each node. The usual lists need no allocation for it.
+pub(super) type PerNode<T> = SmallVec<[T; 5]>;
+
 /// Where one node's vote stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vote {
@@ -41,7 +46,7 @@ pub enum Defeat {
 #[derive(Debug, Clone)]
 pub struct Tally {
     quorum: usize,
-    votes: Vec<Vote>,
+    votes: PerNode<Vote>,
     /// Votes counted beside the table; only a planted bug adds any.
     surplus: usize,
 }
@@ -51,7 +56,7 @@ impl Tally {
     pub fn new(nodes: usize, quorum: usize) -> Self {
         Tally {
             quorum,
-            votes: vec![Vote::Open; nodes],
+            votes: smallvec![Vote::Open; nodes],
             surplus: 0,
         }
     }

@@ -97,6 +97,9 @@ impl Lease {
         if state.ttl != self.terms.ttl {
             return Left::Last;
         }
+        let Some(local_waiter) = state.local_waiter.as_ref().filter(|own| own.has_company()) else {
+            return Left::Last;
+        };
         let now = self.context.nodes.now();
         let ttl = self.terms.ttl.as_duration();
         // Who renews needs time for that; who does not counts on a whole ttl.
@@ -109,9 +112,6 @@ impl Lease {
         if !held || state.lease.deadline().since(now) < least || !state.cohort.may_pass(now) {
             return Left::Last;
         }
-        let Some(local_waiter) = &state.local_waiter else {
-            return Left::Last;
-        };
         let next_caller = local_waiter.next_caller(&self.terms);
         if next_caller.is_none() && (state.cohort.is_kept || !local_waiter.is_wanted_here()) {
             return Left::Last;

@@ -124,6 +124,11 @@ impl LocalWaiter {
         self.queue.expecting.load(Ordering::Relaxed) > 0
     }
 
+    /// True where anybody else is in this queue.
+    pub(super) fn has_company(&self) -> bool {
+        self.queue.members.load(Ordering::Relaxed) > 1
+    }
+
     /// How often this client has released the resource.
     pub(crate) fn releases(&self) -> u64 {
         self.queue.releases.load(Ordering::Acquire)

@@ -8,6 +8,7 @@ use std::pin::pin;
 use futures_util::future::{Either, select};
 
 use crate::client::Client;
+use crate::client::runtime::calls::Caller;
 use crate::client::runtime::pending::Pending;
 use crate::client::waiting::acquiring::{LockRequest, acquire, try_acquire};
 use crate::client::waiting::guard::Guard;
@@ -136,7 +137,7 @@ impl<K> Lock<K> {
     /// `Timeout` where somebody else has it for all the wait (`Contended` where the wait is zero),
     /// `QuorumUnavailable` where too few nodes answered, `InvalidArgument`, `Config`, `Closed`.
     pub async fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
-        self.start_acquire(options.into()).await
+        self.begin_acquire(options.into(), Caller::Awaits).await
     }
 
     /// Takes the lock if it can be had at once; `None` where somebody else has it, or waits for it and
@@ -145,7 +146,7 @@ impl<K> Lock<K> {
     /// # Errors
     /// Those of [`Lock::acquire`] but `Timeout` and `Contended`.
     pub async fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
-        self.start_try_acquire(options.into()).await
+        self.begin_try_acquire(options.into(), Caller::Awaits).await
     }
 
     /// Runs `work` under the lock and releases it whatever comes of it. If the lock is lost
@@ -180,25 +181,33 @@ impl<K> Lock<K> {
 
     /// Begins [`Lock::acquire`]: the same, to be waited for, awaited or delivered.
     pub fn start_acquire(&self, options: AcquireOptions) -> Pending<Guard> {
+        self.begin_acquire(options, Caller::Starts)
+    }
+
+    fn begin_acquire(&self, options: AcquireOptions, caller: Caller) -> Pending<Guard> {
         let call = ("acquire", Some(self.name()));
         let ready = self.request(options);
         self.client.begin(call, ready, |engine, (request, terms)| {
             engine
                 .clone()
                 .calls
-                .run_now(acquire(engine, request, terms))
+                .run_now((caller, terms.ttl), acquire(engine, request, terms))
         })
     }
 
     /// Begins [`Lock::try_acquire`].
     pub fn start_try_acquire(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
+        self.begin_try_acquire(options, Caller::Starts)
+    }
+
+    fn begin_try_acquire(&self, options: AcquireOptions, caller: Caller) -> Pending<Option<Guard>> {
         let call = ("try_acquire", Some(self.name()));
         let ready = self.request(options);
         self.client.begin(call, ready, |engine, (request, terms)| {
             engine
                 .clone()
                 .calls
-                .run_now(try_acquire(engine, request, terms))
+                .run_now((caller, terms.ttl), try_acquire(engine, request, terms))
         })
     }
 

@@ -7,10 +7,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 use tokio::sync::Notify;
 
+use crate::client::runtime::lending::NODE_TIMEOUT_MIN;
 use crate::client::runtime::pending::{Call, Pending};
 use crate::client::runtime::process::{Life, process_id};
+use crate::config::Ttl;
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::{Busy, Roster};
+
+/// What a caller does with its call.
+#[derive(Clone, Copy)]
+pub(crate) enum Caller {
+    /// It awaits the call at once.
+    Awaits,
+    /// It starts the call, and gets the result in any way, at any time.
+    Starts,
+}
+
+/// Where a call's task runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// On the engine's thread, where the commands of many calls leave together.
+    Engine,
+    /// On the caller's thread until it waits, for a call that is alone: its answer wakes the engine anyway.
+    BeginsHere,
+    /// In the task that awaits it.
+    Lent,
+}
 
 /// Begins the calls of one client in one process. The connections to its nodes end with the last who can call.
 pub(crate) struct Calls {
@@ -78,30 +100,29 @@ impl Calls {
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (running, pending) = Call::begin(self.life);
-        self.spawn(running.run(operation), false);
-        pending
+        self.start(running.run(operation), Place::Engine, pending)
     }
 
-    /// As [`Calls::run`], for what talks to the nodes at once: it begins here where that is faster.
+    /// As [`Calls::run`], for what talks to the nodes at once about a lease of `ttl`: it runs here where that is faster.
     pub(crate) fn run_now<T: Send + 'static>(
         &self,
+        (caller, ttl): (Caller, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (running, pending) = Call::begin(self.life);
-        let (operation, is_alone) = self.alone(operation);
-        self.spawn(running.run(operation), is_alone);
-        pending
+        let (operation, place) = self.place(caller, ttl, operation);
+        self.start(running.run(operation), place, pending)
     }
 
     /// As [`Calls::run_now`], for what goes on where nobody wants the result any more.
     pub(crate) fn run_through<T: Send + 'static>(
         &self,
+        (caller, ttl): (Caller, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (running, pending) = Call::begin(self.life);
-        let (operation, is_alone) = self.alone(operation);
-        self.spawn(operation.map(|done| running.end(done)), is_alone);
-        pending
+        let (operation, place) = self.place(caller, ttl, operation);
+        self.start(operation.map(|done| running.end(done)), place, pending)
     }
 
     /// As [`Calls::run_through`], behind every task that is ready to run.
@@ -110,8 +131,11 @@ impl Calls {
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (running, pending) = Call::begin(self.life);
-        self.spawn(operation.map(|done| running.end(done)), false);
-        pending
+        self.start(
+            operation.map(|done| running.end(done)),
+            Place::Engine,
+            pending,
+        )
     }
 
     /// Runs the closing of the engine, which waits for all work and so is none itself.
@@ -124,24 +148,39 @@ impl Calls {
         pending
     }
 
-    /// A call's `operation`, and whether it may begin on its caller's thread, because no other is under way.
-    /// Several are put into words by the engine, beside their callers, and leave together.
-    fn alone<O: Future>(&self, operation: O) -> (impl Future<Output = O::Output> + use<O>, bool) {
-        let call = self.begun_here.is_idle().then(|| self.begun_here.begin());
-        let is_alone = call.is_some();
+    /// A call's `operation`, and where it runs.
+    fn place<O: Future>(
+        &self,
+        caller: Caller,
+        ttl: Ttl,
+        operation: O,
+    ) -> (impl Future<Output = O::Output> + use<O>, Place) {
+        let has_time = || self.nodes.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
+        let place = match caller {
+            _ if self.begun_here.is_idle() => Place::BeginsHere,
+            Caller::Awaits if has_time() => Place::Lent,
+            _ => Place::Engine,
+        };
+        let call = (place != Place::Engine).then(|| self.begun_here.begin());
         // Over before its caller hears of it, who may begin the next at once.
-        (operation.inspect(move |_| drop(call)), is_alone)
+        (operation.inspect(move |_| drop(call)), place)
     }
 
-    /// Starts a task that closing waits for, `here` on this thread or on the engine's.
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static, here: bool) {
+    /// Starts the task behind `pending`. Closing waits for it.
+    fn start<T>(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+        place: Place,
+        mut pending: Pending<T>,
+    ) -> Pending<T> {
         let work = self.nodes.busy.begin();
         let task = Box::pin(task.map(move |()| drop(work)));
-        if here {
-            self.nodes.spawner.begin(task);
-        } else {
-            self.nodes.spawner.spawn(task);
+        match place {
+            Place::Engine => self.nodes.spawner.spawn(task),
+            Place::BeginsHere => self.nodes.spawner.begin(task),
+            Place::Lent => pending.loan = self.nodes.spawner.lend(task),
         }
+        pending
     }
 }
 
@@ -173,7 +212,7 @@ mod tests {
         let engine = client.engine().expect("open");
         let (said, heard) = mpsc::channel();
         let watched = Arc::clone(&engine.calls);
-        let call = watched.run_now(async {
+        let call = watched.run_now((Caller::Starts, Ttl::MINUTE), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(())
         });

@@ -9,6 +9,7 @@ use std::task::{Context, Wake, Waker};
 
 use crate::client::runtime::locked;
 use crate::client::runtime::thread::OwnRuntime;
+use crate::node::Batch;
 use crate::quorum::Task;
 
 /// A task that was begun and waits to be woken for the first time.
@@ -29,19 +30,16 @@ enum Stage {
 }
 
 /// Polls `task` once, here; whatever is left of it is up to `runtime`. Never panics, as a task does not.
-pub(super) fn launch(runtime: &Arc<OwnRuntime>, mut task: Task) {
+pub(super) fn launch(runtime: &Arc<OwnRuntime>, task: Task) {
     let begun = Arc::new(Begun {
         runtime: Arc::clone(runtime),
         stage: Mutex::new(Stage::Polled),
     });
     let waker = Waker::from(Arc::clone(&begun));
-    // A task that panics is dropped while it does, so that it can say so.
-    let poll = move || {
-        let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
-        polled.is_pending().then_some(task)
-    };
-    let left = runtime.enter(|| catch_unwind(AssertUnwindSafe(poll)));
-    let Some(task) = left.unwrap_or_default() else {
+    let context = &mut Context::from_waker(&waker);
+    // It is alone, so no command is worth waiting for.
+    let (left, _) = Batch::collect(1, || poll_here(runtime, task, context));
+    let Some(task) = left else {
         *locked(&begun.stage) = Stage::Gone;
         return;
     };
@@ -53,6 +51,17 @@ pub(super) fn launch(runtime: &Arc<OwnRuntime>, mut task: Task) {
     } else {
         *stage = Stage::Waiting(task);
     }
+}
+
+/// Polls `task` on this thread with the timers of `runtime`, and gives it back unless it is over. Never panics.
+pub(super) fn poll_here(
+    runtime: &OwnRuntime,
+    mut task: Task,
+    context: &mut Context<'_>,
+) -> Option<Task> {
+    // A task that panics is dropped while it does, so that it can say so.
+    let poll = move || task.as_mut().poll(context).is_pending().then_some(task);
+    runtime.enter(|| catch_unwind(AssertUnwindSafe(poll)).unwrap_or_default())
 }
 
 impl Wake for Begun {

@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod launch;
+pub(crate) mod lending;
 pub(crate) mod pending;
 pub(crate) mod process;
 pub(crate) mod system;

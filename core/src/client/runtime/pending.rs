@@ -16,6 +16,7 @@ use crate::client::runtime::process::{Life, began_anew, process_id};
 use crate::client::runtime::thread::Patience;
 use crate::client::runtime::thread::may_block;
 use crate::error::{Error, ErrorKind, Result};
+use crate::quorum::Loan;
 
 /// How long a thread waits before it looks whether the engine is still there.
 const LOOK_AFTER: Duration = Duration::from_millis(500);
@@ -109,6 +110,7 @@ impl<T> Call<T> {
         let (call, given_up) = Call::new(State::Open, pid);
         let pending = Pending {
             call: Some(Arc::clone(&call)),
+            loan: None,
         };
         let running = Running {
             call: Some(call),
@@ -135,6 +137,14 @@ impl<T> Call<T> {
         }
     }
 
+    /// The caller is about to look by itself, and need not be woken.
+    fn forget_waker(&self) {
+        let mut state = locked(&self.state);
+        if let State::Awaited(_) = *state {
+            *state = State::Open;
+        }
+    }
+
     fn is_elsewhere(&self) -> bool {
         self.pid != process_id()
     }
@@ -154,6 +164,8 @@ pub(crate) fn forked() -> Error {
 #[must_use = "dropping it cancels the call"]
 pub struct Pending<T> {
     call: Option<Arc<Call<T>>>,
+    /// The call's task, where whoever awaits this polls it.
+    pub(super) loan: Option<Arc<dyn Loan>>,
 }
 
 impl<T> Pending<T> {
@@ -161,6 +173,7 @@ impl<T> Pending<T> {
     pub(crate) fn ready(result: Result<T>) -> Self {
         Pending {
             call: Some(Call::new(State::Done(result), process_id()).0),
+            loan: None,
         }
     }
 
@@ -252,6 +265,10 @@ impl<T> Future for Pending<T> {
             // Its lock may be held by a thread that does not exist here.
             return Poll::Ready(Err(forked()));
         }
+        if let Some(loan) = &self.loan {
+            call.forget_waker();
+            loan.poll(context);
+        }
         let mut state = locked(&call.state);
         let done = match std::mem::replace(&mut *state, State::Over) {
             State::Done(done) => done,
@@ -277,11 +294,14 @@ impl<T> Drop for Pending<T> {
         };
         if call.is_elsewhere() {
             // Cancelling would wake a task of the parent's runtime, behind locks nobody frees here.
-            std::mem::forget(call);
+            std::mem::forget((call, self.loan.take()));
             return;
         }
         let before = std::mem::replace(&mut *locked(&call.state), State::Over);
         call.given_up.abort();
+        if let Some(loan) = &self.loan {
+            loan.give_back();
+        }
         drop(before);
     }
 }

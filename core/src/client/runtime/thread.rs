@@ -17,6 +17,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
 use crate::client::runtime::launch::launch;
+use crate::client::runtime::lending::{Loans, lend};
 use crate::client::runtime::locked;
 use crate::client::runtime::process::{ProcessLocal, begin_anew};
 use crate::error::{Error, ErrorKind, Result};
@@ -24,7 +25,7 @@ use crate::platform::{
     HAS_THREADS, off_standard_streams, runtime_of_host, spawn_without_signals, watch_descriptors,
     were_descriptors_closed,
 };
-use crate::quorum::{Spawn, Task};
+use crate::quorum::{Loan, Spawn, Task};
 
 /// Stack of the engine's thread; nothing there recurses.
 const STACK_BYTES: usize = 512 * 1024;
@@ -69,8 +70,11 @@ fn is_polled() -> bool {
 
 /// Notices before a call that the process has closed the engine's descriptors: clients go on with new ones.
 pub(crate) fn look_after() {
-    if were_descriptors_closed()
-        && let Some(runtime) = SHARED.get()
+    // While calls are lent the engine looks often enough: a program that awaits them has a runtime, whose descriptors it
+    // cannot close.
+    if let Some(runtime) = SHARED.get()
+        && !runtime.loans.is_watched()
+        && were_descriptors_closed()
     {
         runtime.watch.lose();
     }
@@ -164,6 +168,18 @@ impl Spawn for Executor {
             _ => self.spawn(task),
         }
     }
+
+    fn lend(&self, task: Task) -> Option<Arc<dyn Loan>> {
+        match self {
+            Executor::Own(runtime) if !is_engine_thread() && Handle::try_current().is_ok() => {
+                Some(lend(runtime, task))
+            }
+            _ => {
+                self.spawn(task);
+                None
+            }
+        }
+    }
 }
 
 /// False where this thread ends: its destructors can call the engine, and not be part of a runtime.
@@ -176,6 +192,7 @@ pub(crate) struct OwnRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
     watch: Arc<Watch>,
+    pub(super) loans: Loans,
 }
 
 impl OwnRuntime {
@@ -224,6 +241,7 @@ impl OwnRuntime {
             tasks,
             handle,
             watch,
+            loans: Loans::default(),
         })
     }
 

@@ -10,6 +10,7 @@ use crate::client::engine::Engine;
 use crate::client::lease::Lease;
 use crate::client::lease::local_queue::LocalWaiter;
 use crate::client::lease::neighbours;
+use crate::client::runtime::lending::return_to_engine;
 use crate::client::waiting::guard::Guard;
 use crate::client::waiting::intents::Intents;
 use crate::client::waiting::taking_over::Got;
@@ -273,8 +274,9 @@ impl Acquisition {
         };
     }
 
-    /// What may take long ends when the client is closed.
+    /// What may take long runs in the engine, and ends when the client is closed.
     async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
+        return_to_engine();
         tokio::select! {
             biased;
             done = waiting => Ok(done),

@@ -10,6 +10,7 @@ use crate::client::engine::Engine;
 use crate::client::lease::Lease;
 use crate::client::lease::handing::{detach, extend};
 use crate::client::lease::share::{Left, Share};
+use crate::client::runtime::calls::Caller;
 use crate::client::runtime::pending::{Pending, forked};
 use crate::client::waiting::upgrading::{downgrade, upgrade};
 use crate::config::{
@@ -183,16 +184,16 @@ impl Guard {
     /// `NotHeld` where the lock was handed over, `Forked` in a forked child. That the lease had
     /// expired, or that too few nodes answered, is a result and not an error.
     pub async fn release(&self) -> Result<Released> {
-        self.start_release().await
+        self.start_ending(false, Caller::Awaits).await
     }
 
     /// Begins [`Guard::release`]: the same, to be waited for, awaited or delivered.
     pub fn start_release(&self) -> Pending<Released> {
-        self.start_ending(false)
+        self.start_ending(false, Caller::Starts)
     }
 
     /// Begins to give the lock back. Who has to be `sure` that its work counts as done has the nodes asked first.
-    fn start_ending(&self, sure: bool) -> Pending<Released> {
+    fn start_ending(&self, sure: bool, caller: Caller) -> Pending<Released> {
         if self.is_elsewhere() {
             return Pending::ready(Err(forked()));
         }
@@ -213,8 +214,9 @@ impl Guard {
             }
             (Left::Last, is_new) => {
                 let lease = Arc::clone(self.lease());
+                let ttl = lease.terms.ttl;
                 let releasing = async move { lease.release(sure && is_new).await };
-                self.engine.calls.run_through(releasing)
+                self.engine.calls.run_through((caller, ttl), releasing)
             }
         }
     }
@@ -283,7 +285,7 @@ impl Guard {
                 .run(async move { giving_up.await.and(Err(lost)) });
         }
         let limit = Instant::now() + self.remaining();
-        let releasing = self.start_ending(true);
+        let releasing = self.start_ending(true, Caller::Starts);
         self.engine.calls.run(async move {
             let released = releasing.await?;
             let is_open = matches!(released, Released::Unknown(_)) && lease.terms.done_ms.is_some();
@@ -322,7 +324,7 @@ impl Guard {
             (Left::Last, is_new) => {
                 let lease = Arc::clone(self.lease());
                 let pending_release = is_new.then(|| lease.give_up()).flatten();
-                calls.run_through(async move {
+                calls.run_through((Caller::Starts, lease.terms.ttl), async move {
                     lease.finish_release(pending_release).await;
                     Ok(())
                 })

@@ -5,6 +5,7 @@
 //! whoever makes the node decides where it runs.
 
 mod backoff;
+mod batch;
 mod cluster;
 mod connection;
 mod dial;
@@ -45,6 +46,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::{Link, MarkerTerms, Node, Submission};
 use crate::protocol::Abilities;
 
+pub(crate) use batch::Batch;
 pub use cluster::ClusterNode;
 pub use identity::{check_identity, check_urls};
 use owner::{Owner, Plan};

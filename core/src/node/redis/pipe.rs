@@ -100,11 +100,16 @@ impl Pipe {
         self.sent.is_empty() && self.promises.asked_at().is_none()
     }
 
-    /// True where everything before is said and most of it answered.
-    pub(super) fn is_quiet(&self) -> bool {
+    /// True where everything before is said, and more may follow at once.
+    pub(super) fn is_clear(&self) -> bool {
         let is_said = self.again.is_empty() && self.connection.unsent() == 0;
         let goes_on = self.outdated.is_none() && !self.promises.hold_up();
-        is_said && goes_on && self.sent.len() <= UNANSWERED_MAX
+        is_said && goes_on
+    }
+
+    /// True where most of what was said is answered.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.sent.len() <= UNANSWERED_MAX
     }
 
     /// Logs in anew behind what was said, once it is time.

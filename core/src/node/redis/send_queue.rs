@@ -2,13 +2,14 @@
 //! while there is one.
 //!
 //! A caller that submits a command while little else is under way sends it at once, because waking the owner for that
-//! takes longer.
+//! takes longer. Callers that poll their own calls also send when much is under way, in batches.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::error::{Fault, FaultClass};
+use crate::node::redis::batch::Batch;
 use crate::node::redis::closed;
 use crate::node::redis::cluster::ClusterNode;
 use crate::node::redis::owner::Plan;
@@ -112,7 +113,7 @@ impl SendQueue {
     }
 
     /// Takes in a command.
-    pub(super) fn submit(&self, submission: Submission) {
+    pub(super) fn submit(self: &Arc<Self>, submission: Submission) {
         let mut told = Told::default();
         let mut state = self.lock();
         if let Some(group) = self.group() {
@@ -125,12 +126,37 @@ impl SendQueue {
         }
         state.queue.push_back(submission);
         state.fresh += 1;
-        if !state.say_now(&self.plan) {
-            let owner = state.owner.take();
-            drop(state);
-            if let Some(owner) = owner {
-                owner.wake();
+        match Batch::size_max() {
+            Some(most) if state.fresh >= most => self.send(state, true),
+            Some(_) if state.fresh == 1 => Batch::add(self),
+            // It leaves with the first, for which a batch or the owner answers.
+            Some(_) => {}
+            None => {
+                // Who ends its process once a majority has its release has then told the others, too.
+                let is_quiet = state.pipe.as_ref().is_some_and(Pipe::is_quiet);
+                let is_alone = is_quiet && state.queue.len() == 1;
+                self.send(state, is_alone && !were_descriptors_closed());
             }
+        }
+    }
+
+    /// Sends what a batch has left waiting.
+    pub(super) fn flush(&self) {
+        let state = self.lock();
+        if state.fresh > 0 {
+            self.send(state, true);
+        }
+    }
+
+    /// Has the queue sent: `here` where that is possible, else by the owner.
+    fn send(&self, mut state: MutexGuard<'_, State>, here: bool) {
+        if here && state.say_now(&self.plan) {
+            return;
+        }
+        let owner = state.owner.take();
+        drop(state);
+        if let Some(owner) = owner {
+            owner.wake();
         }
     }
 
@@ -167,20 +193,19 @@ impl State {
         }
     }
 
-    /// Says the one command in the queue where little is under way: who ends its process once a majority has its
-    /// release has then told the others, too. True where the owner need not know
-    /// before its answer comes.
+    /// Says what is in the queue, if the connection is ready for it. True where the owner need not know before an answer
+    /// comes.
     fn say_now(&mut self, plan: &Plan) -> bool {
         let (Some(pipe), Some(owner)) = (&mut self.pipe, &self.owner) else {
             return false;
         };
-        if self.queue.len() > 1 || !pipe.is_quiet() || were_descriptors_closed() {
+        if !pipe.is_clear() {
             return false;
         }
-        self.fresh = 0;
         pipe.fill(&mut self.queue, plan, &mut self.refused);
+        self.fresh = self.fresh.min(self.queue.len());
         let is_sent = pipe.connection.send(&mut Context::from_waker(owner));
-        is_sent && pipe.is_watched && self.refused.is_empty()
+        is_sent && pipe.is_watched && self.queue.is_empty() && self.refused.is_empty()
     }
 
     /// The connection ended by `end`, or because the node was closed.

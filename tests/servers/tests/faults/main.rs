@@ -4,6 +4,7 @@
 //! run beside each other.
 
 mod abandoned;
+mod awaiting;
 mod campaign;
 mod closing;
 mod cluster;

@@ -1,0 +1,204 @@
+//! Lending a call to the task that awaits it, so that it runs on the caller's runtime.
+//!
+//! The call keeps the engine's timers and connections, and asks nothing of that runtime but to be polled. It does not
+//! depend on that either: after a few milliseconds the engine takes it back, whether the caller is blocked or gone.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::mem::{replace, take};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, TryLockError};
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use crate::client::runtime::launch::poll_here;
+use crate::client::runtime::locked;
+use crate::client::runtime::thread::OwnRuntime;
+use crate::node::Batch;
+use crate::quorum::{Loan, Task};
+
+/// The engine looks this often while calls are lent, and takes back those that it finds for the second time.
+const LOOK_EVERY: Duration = Duration::from_millis(4);
+
+/// A call whose nodes have less time than this is not lent: a blocked caller could use it up.
+pub(super) const NODE_TIMEOUT_MIN: Duration = LOOK_EVERY.saturating_mul(10);
+
+/// So many commands leave without waiting for more, so that the server works on them while the callers go on.
+const BATCH_MAX: usize = 50;
+
+thread_local! {
+    /// The call that is being polled has asked to go on in the engine.
+    static RETURNS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The running call is about to wait for others. Waiters are the engine's, which runs them in order.
+pub(crate) fn return_to_engine() {
+    RETURNS.set(true);
+}
+
+/// The calls of one runtime that were lent since it last looked.
+#[derive(Default)]
+pub(super) struct Loans {
+    recent: Mutex<VecDeque<Arc<Lent>>>,
+    /// Changed only while `recent` is locked.
+    is_watched: AtomicBool,
+}
+
+impl Loans {
+    /// True while the engine wakes every few milliseconds to look after them.
+    pub(super) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed)
+    }
+}
+
+/// One call.
+struct Lent {
+    runtime: Arc<OwnRuntime>,
+    /// Its task and what that has yet to send; `None` once it is over or the engine's.
+    rest: Mutex<Option<(Task, Batch)>>,
+}
+
+/// Lends `task` to its caller, who polls it next.
+pub(super) fn lend(runtime: &Arc<OwnRuntime>, task: Task) -> Arc<dyn Loan> {
+    let lent = Arc::new(Lent {
+        runtime: Arc::clone(runtime),
+        rest: Mutex::new(Some((task, Batch::default()))),
+    });
+    let mut recent = locked(&runtime.loans.recent);
+    // Its caller is done with it. Memory is freed faster by the thread that allocated it.
+    let is_over = |oldest: &Arc<Lent>| Arc::strong_count(oldest) == 1;
+    if recent.front().is_some_and(is_over) {
+        recent.pop_front();
+    }
+    recent.push_back(Arc::clone(&lent));
+    let was_watched = runtime.loans.is_watched.swap(true, Ordering::Relaxed);
+    drop(recent);
+    if !was_watched {
+        runtime.spawn(Box::pin(watch(Arc::clone(runtime))));
+    }
+    lent
+}
+
+/// Takes back what is overdue, until nothing is lent any more.
+async fn watch(runtime: Arc<OwnRuntime>) {
+    let mut seen = VecDeque::new();
+    loop {
+        sleep(LOOK_EVERY).await;
+        let mut recent = locked(&runtime.loans.recent);
+        if recent.is_empty() && seen.is_empty() {
+            runtime.loans.is_watched.store(false, Ordering::Relaxed);
+            return;
+        }
+        let overdue = replace(&mut seen, take(&mut *recent));
+        drop(recent);
+        for lent in overdue {
+            match lent.rest.try_lock() {
+                Ok(mut rest) => lent.move_to_engine(&mut rest),
+                Err(TryLockError::Poisoned(rest)) => lent.move_to_engine(&mut rest.into_inner()),
+                // It is being polled, and the engine waits for no caller.
+                Err(TryLockError::WouldBlock) => seen.push_back(Arc::clone(&lent)),
+            }
+        }
+    }
+}
+
+impl Lent {
+    fn move_to_engine(&self, rest: &mut Option<(Task, Batch)>) {
+        if let Some((task, unsent)) = rest.take() {
+            drop(unsent);
+            self.runtime.spawn(task);
+        }
+    }
+}
+
+impl Loan for Lent {
+    fn poll(&self, context: &mut Context<'_>) {
+        let mut rest = locked(&self.rest);
+        let Some((task, unsent)) = rest.take() else {
+            return;
+        };
+        drop(unsent);
+        RETURNS.set(false);
+        let (task, unsent) = Batch::collect(BATCH_MAX, || poll_here(&self.runtime, task, context));
+        if !unsent.is_empty() {
+            // It is sent by the next poll, once the other tasks that are ready have added theirs. A task that simply wakes
+            // itself would go before those that the engine woke.
+            let _ = pin!(yield_now()).poll(context);
+        }
+        *rest = task.map(|task| (task, unsent));
+        if RETURNS.get() {
+            self.move_to_engine(&mut rest);
+        }
+    }
+
+    fn give_back(&self) {
+        self.move_to_engine(&mut locked(&self.rest));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::mpsc;
+    use std::task::{Poll, Waker};
+
+    use super::*;
+    use crate::client::runtime::thread::is_engine_thread;
+
+    const LONG: Duration = Duration::from_secs(30);
+
+    /// A task that does `step` at each poll, tells whether the engine polled it, and ends once that is so.
+    fn lent(runtime: &Arc<OwnRuntime>, step: fn()) -> (Arc<dyn Loan>, mpsc::Receiver<bool>) {
+        let (said, heard) = mpsc::channel();
+        let task = poll_fn(move |_| {
+            step();
+            said.send(is_engine_thread()).expect("open");
+            match is_engine_thread() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        });
+        (lend(runtime, Box::pin(task)), heard)
+    }
+
+    /// A runtime that takes nothing back by itself.
+    fn unwatched() -> Arc<OwnRuntime> {
+        let runtime = Arc::new(OwnRuntime::start().expect("a thread"));
+        runtime.loans.is_watched.store(true, Ordering::Relaxed);
+        runtime
+    }
+
+    #[test]
+    fn what_is_given_back_or_has_to_wait_goes_on_in_the_engine() {
+        let context = &mut Context::from_waker(Waker::noop());
+        let (waiter, heard_of_waiter) = lent(&unwatched(), return_to_engine);
+        waiter.poll(context);
+        let (other, heard_of_other) = lent(&unwatched(), || {});
+        other.poll(context);
+        other.poll(context);
+        other.give_back();
+        let all = |heard: mpsc::Receiver<bool>| {
+            Vec::from_iter(std::iter::from_fn(|| heard.recv_timeout(LONG).ok()))
+        };
+        assert_eq!(all(heard_of_waiter), [false, true]);
+        assert_eq!(all(heard_of_other), [false, false, true]);
+    }
+
+    #[test]
+    fn the_engine_takes_back_what_nobody_polls_and_then_rests() {
+        let runtime = Arc::new(OwnRuntime::start().expect("a thread"));
+        for _ in 0..2 {
+            let (_loan, heard) = lent(&runtime, || {});
+            assert_eq!(heard.recv_timeout(LONG), Ok(true));
+            let rests = (0..5_000).any(|_| {
+                std::thread::sleep(LOOK_EVERY);
+                !runtime.loans.is_watched()
+            });
+            assert!(rests);
+        }
+    }
+}
