@@ -311,8 +311,8 @@ impl ClientBuilder {
     }
 
     /// Tells `observer` of everything that happens to this client's locks, beside `tracing` and
-    /// `metrics`. It is called on the engine's thread, or on a caller's: it must be short and must
-    /// not block.
+    /// `metrics`. It is called on the engine's thread, or on a caller's, and so for different calls at the same time and in
+    /// any order: it must be short and must not block.
     pub fn on_event(mut self, observer: impl Fn(&Event) + Send + Sync + 'static) -> Self {
         self.host.observer = Some(Arc::new(observer));
         self

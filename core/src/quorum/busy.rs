@@ -19,13 +19,13 @@ pub struct Work(Arc<Busy>);
 impl Busy {
     /// Begins a piece of work.
     pub fn begin(self: &Arc<Self>) -> Work {
-        self.count.fetch_add(1, Ordering::AcqRel);
+        self.count.fetch_add(1, Ordering::SeqCst);
         Work(Arc::clone(self))
     }
 
     /// True where nothing is under way.
     pub fn is_idle(&self) -> bool {
-        self.count.load(Ordering::Acquire) == 0
+        self.count.load(Ordering::SeqCst) == 0
     }
 
     /// Something else has ended that somebody may wait for.

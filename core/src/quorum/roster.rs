@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use crate::node::Node;
-use crate::quorum::{Environment, Nodes};
+use crate::quorum::{Environment, Nodes, Work};
 
 /// The list of nodes that a client uses now, the one before, and the one that it is about to use.
 pub struct Roster {
@@ -42,6 +42,18 @@ impl Roster {
     /// The list as it is now. Whoever asks several nodes takes it once.
     pub fn list(&self) -> Arc<Nodes> {
         self.present.load_full()
+    }
+
+    /// The same for an attempt to win a lock: no change of the list is over while the [`Work`] lives. Without it, a thread
+    /// that is held up could begin its attempt on a list that counts no more.
+    pub fn list_for_vote(&self) -> (Arc<Nodes>, Work) {
+        loop {
+            let nodes = self.list();
+            let voting = nodes.voting.begin();
+            if self.is_present(&nodes) {
+                return (nodes, voting);
+            }
+        }
     }
 
     /// True where `nodes` is the list as it is now.

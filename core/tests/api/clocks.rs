@@ -39,10 +39,11 @@ impl Clock for Clocks {
 }
 
 /// Never the same bytes twice.
-struct Counting(AtomicU64);
+struct Counting(AtomicU64, fn());
 
 impl Entropy for Counting {
     fn fill(&self, bytes: &mut [u8]) {
+        self.1();
         for chunk in bytes.chunks_mut(8) {
             let number = self.0.fetch_add(1, Ordering::SeqCst).to_le_bytes();
             chunk.copy_from_slice(&number[..chunk.len()]);
@@ -60,6 +61,15 @@ impl Spawn for OnTokio {
 
 /// A machine of its own, and a client there of three servers elsewhere, whose clocks are right.
 fn machine() -> (Arc<Clocks>, Client) {
+    machine_with(|| {})
+}
+
+/// Such a client, which runs `hold_up` whenever it draws random bytes, as for an owner token.
+pub(crate) fn client_that(hold_up: fn()) -> Client {
+    machine_with(hold_up).1
+}
+
+fn machine_with(hold_up: fn()) -> (Arc<Clocks>, Client) {
     let clocks = || {
         Arc::new(Clocks {
             began: Instant::now(),
@@ -80,7 +90,7 @@ fn machine() -> (Arc<Clocks>, Client) {
         }),
         more: None,
         clock: own.clone(),
-        entropy: Arc::new(Counting(AtomicU64::new(1))),
+        entropy: Arc::new(Counting(AtomicU64::new(1), hold_up)),
         spawner: Arc::new(OnTokio),
         planted: Planted::default(),
     });

@@ -1,5 +1,6 @@
 //! A client goes on to another list of nodes while its locks are held, over embedded nodes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorlock::{
@@ -254,4 +255,36 @@ async fn a_closed_client_changes_nothing() {
         .expect_err("closed");
     assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     assert!(began.elapsed() < Duration::from_secs(5));
+}
+
+/// The thread has read the list, and has asked no node yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_waits_for_a_thread_that_is_held_up_before_its_attempt() {
+    static IS_ARMED: AtomicBool = AtomicBool::new(false);
+    static GOES_ON: AtomicBool = AtomicBool::new(false);
+    let ours = crate::clocks::client_that(|| {
+        if IS_ARMED.swap(false, Ordering::SeqCst) {
+            tokio::task::block_in_place(|| {
+                while !GOES_ON.load(Ordering::SeqCst) {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            });
+        }
+    });
+    let _connected = ours.mutex("first").acquire(()).await.expect("free");
+    IS_ARMED.store(true, Ordering::SeqCst);
+    let acquiring = ours.mutex("a").start_acquire(AcquireOptions::new());
+    while IS_ARMED.load(Ordering::SeqCst) {
+        tokio::task::yield_now().await;
+    }
+    let fewer = ["memory://node-0", "memory://node-1"];
+    let early = ours.change_nodes(fewer, Duration::from_millis(300)).await;
+    GOES_ON.store(true, Ordering::SeqCst);
+    assert_eq!(
+        early.expect_err("an attempt counts on the old list").kind(),
+        ErrorKind::Timeout
+    );
+    let guard = acquiring.await.expect("free");
+    ours.change_nodes(fewer, HOUR).await.expect("it follows");
+    assert!(guard.is_held());
 }

@@ -137,7 +137,10 @@ impl Engine {
         if planted.has(PlantedBug::ChangedBeforeFollowed) {
             return;
         }
-        // Also those that were being won.
+        // Also those that were being won, on another thread even between the change and the look above.
+        for lease in leases() {
+            lease.follow_soon();
+        }
         for lease in leases() {
             lease.followed().await;
         }

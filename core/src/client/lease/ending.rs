@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use crate::client::lease::Lease;
 use crate::client::lease::handing::confirm;
 use crate::client::lease::local_queue::LocalWaiter;
+use crate::client::runtime::lending::return_to_engine;
 use crate::client::runtime::locked;
 use crate::config::{Moment, PlantedBug};
 use crate::error::{Error, ErrorKind, Result};
@@ -146,6 +147,9 @@ impl Lease {
         }
         let sweep = start_release(&nodes, &held);
         if let Some(local_waiter) = local_waiter {
+            if local_waiter.has_company() {
+                return_to_engine();
+            }
             // The release is on its way, so what the next local caller sends comes behind it.
             local_waiter.call_next();
         }

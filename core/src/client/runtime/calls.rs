@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 use tokio::sync::Notify;
 
-use crate::client::runtime::lending::NODE_TIMEOUT_MIN;
+use crate::client::runtime::lending::{NODE_TIMEOUT_MIN, keep_order};
 use crate::client::runtime::pending::{Call, Pending};
 use crate::client::runtime::process::{Life, process_id};
 use crate::config::Ttl;
@@ -176,7 +176,10 @@ impl Calls {
         let work = self.nodes.busy.begin();
         let task = Box::pin(task.map(move |()| drop(work)));
         match place {
-            Place::Engine => self.nodes.spawner.spawn(task),
+            Place::Engine => {
+                self.nodes.spawner.spawn(task);
+                keep_order();
+            }
             Place::BeginsHere => self.nodes.spawner.begin(task),
             Place::Lent => pending.loan = self.nodes.spawner.lend(task),
         }

@@ -5,9 +5,10 @@
 
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::mem::{replace, take};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 use std::task::Context;
 use std::time::Duration;
@@ -35,9 +36,18 @@ thread_local! {
     static RETURNS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The running call is about to wait for others. Waiters are the engine's, which runs them in order.
+/// The running call is about to wait for others, or to wake them. Waiters are the engine's, which runs them in order.
 pub(crate) fn return_to_engine() {
     RETURNS.set(true);
+}
+
+/// Counts the calls and cancellations that were left to an engine's thread.
+static LEFT_TO_ENGINE: AtomicUsize = AtomicUsize::new(0);
+
+/// A call or its cancellation was just left to the engine, and later calls must not overtake it: an attempt would find
+/// the lock taken that its own caller has given up.
+pub(super) fn keep_order() {
+    LEFT_TO_ENGINE.fetch_add(1, Ordering::SeqCst);
 }
 
 /// The calls of one runtime that were lent since it last looked.
@@ -46,6 +56,10 @@ pub(super) struct Loans {
     recent: Mutex<VecDeque<Arc<Lent>>>,
     /// Changed only while `recent` is locked.
     is_watched: AtomicBool,
+    /// What [`LEFT_TO_ENGINE`] was when a call last went behind all of that.
+    followed: AtomicUsize,
+    /// How many of the calls that went there the engine has yet to begin.
+    behind: AtomicUsize,
 }
 
 impl Loans {
@@ -62,8 +76,33 @@ struct Lent {
     rest: Mutex<Option<(Task, Batch)>>,
 }
 
+/// Lends `task`, unless the engine may have earlier work to begin with: then it goes behind that.
+pub(super) fn lend_in_order(runtime: &Arc<OwnRuntime>, mut task: Task) -> Option<Arc<dyn Loan>> {
+    let (loans, left) = (&runtime.loans, LEFT_TO_ENGINE.load(Ordering::SeqCst));
+    if loans.followed.load(Ordering::SeqCst) == left && loans.behind.load(Ordering::SeqCst) == 0 {
+        return Some(lend(runtime, task));
+    }
+    loans.behind.fetch_add(1, Ordering::SeqCst);
+    loans.followed.store(left, Ordering::SeqCst);
+    let mut behind = Some(Behind(Arc::clone(runtime)));
+    runtime.spawn(Box::pin(poll_fn(move |context| {
+        let _until_polled = behind.take();
+        task.as_mut().poll(context)
+    })));
+    None
+}
+
+/// One of [`Loans::behind`].
+struct Behind(Arc<OwnRuntime>);
+
+impl Drop for Behind {
+    fn drop(&mut self) {
+        self.0.loans.behind.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
 /// Lends `task` to its caller, who polls it next.
-pub(super) fn lend(runtime: &Arc<OwnRuntime>, task: Task) -> Arc<dyn Loan> {
+fn lend(runtime: &Arc<OwnRuntime>, task: Task) -> Arc<dyn Loan> {
     let lent = Arc::new(Lent {
         runtime: Arc::clone(runtime),
         rest: Mutex::new(Some((task, Batch::default()))),
@@ -107,9 +146,16 @@ async fn watch(runtime: Arc<OwnRuntime>) {
 }
 
 impl Lent {
+    /// Sends by the engine's clock. The caller's may be a test's, which is paused or ahead.
+    fn send(&self, unsent: Batch) {
+        if !unsent.is_empty() {
+            self.runtime.enter(|| drop(unsent));
+        }
+    }
+
     fn move_to_engine(&self, rest: &mut Option<(Task, Batch)>) {
         if let Some((task, unsent)) = rest.take() {
-            drop(unsent);
+            self.send(unsent);
             self.runtime.spawn(task);
         }
     }
@@ -121,15 +167,18 @@ impl Loan for Lent {
         let Some((task, unsent)) = rest.take() else {
             return;
         };
-        drop(unsent);
+        self.send(unsent);
         RETURNS.set(false);
         let (task, unsent) = Batch::collect(BATCH_MAX, || poll_here(&self.runtime, task, context));
+        let Some(task) = task else {
+            return self.send(unsent);
+        };
         if !unsent.is_empty() {
             // It is sent by the next poll, once the other tasks that are ready have added theirs. A task that simply wakes
             // itself would go before those that the engine woke.
             let _ = pin!(yield_now()).poll(context);
         }
-        *rest = task.map(|task| (task, unsent));
+        *rest = Some((task, unsent));
         if RETURNS.get() {
             self.move_to_engine(&mut rest);
         }
@@ -142,7 +191,6 @@ impl Loan for Lent {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::sync::mpsc;
     use std::task::{Poll, Waker};
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 
+use crate::client::runtime::lending::keep_order;
 use crate::client::runtime::locked;
 use crate::client::runtime::process::{Life, began_anew, process_id};
 use crate::client::runtime::thread::Patience;
@@ -302,6 +303,7 @@ impl<T> Drop for Pending<T> {
         if let Some(loan) = &self.loan {
             loan.give_back();
         }
+        keep_order();
         drop(before);
     }
 }
@@ -358,6 +360,7 @@ impl<T: Send> GiveUp for Call<T> {
     fn give_up(&self) {
         if !Call::is_elsewhere(self) {
             self.given_up.abort();
+            keep_order();
         }
     }
 

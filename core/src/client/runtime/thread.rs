@@ -17,7 +17,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
 use crate::client::runtime::launch::launch;
-use crate::client::runtime::lending::{Loans, lend};
+use crate::client::runtime::lending::{Loans, lend_in_order};
 use crate::client::runtime::locked;
 use crate::client::runtime::process::{ProcessLocal, begin_anew};
 use crate::error::{Error, ErrorKind, Result};
@@ -70,10 +70,9 @@ fn is_polled() -> bool {
 
 /// Notices before a call that the process has closed the engine's descriptors: clients go on with new ones.
 pub(crate) fn look_after() {
-    // While calls are lent the engine looks often enough: a program that awaits them has a runtime, whose descriptors it
-    // cannot close.
+    // Calls that are lent share one look for each batch.
     if let Some(runtime) = SHARED.get()
-        && !runtime.loans.is_watched()
+        && !(runtime.loans.is_watched() && Handle::try_current().is_ok())
         && were_descriptors_closed()
     {
         runtime.watch.lose();
@@ -172,7 +171,7 @@ impl Spawn for Executor {
     fn lend(&self, task: Task) -> Option<Arc<dyn Loan>> {
         match self {
             Executor::Own(runtime) if !is_engine_thread() && Handle::try_current().is_ok() => {
-                Some(lend(runtime, task))
+                lend_in_order(runtime, task)
             }
             _ => {
                 self.spawn(task);
@@ -208,6 +207,8 @@ impl OwnRuntime {
         let mut builder = Builder::new_current_thread();
         builder
             .enable_all()
+            // What another thread has woken, such as a call that it cancelled, goes before what that thread starts next.
+            .global_queue_interval(1)
             .on_thread_park(watch.look(true))
             .on_thread_unpark(watch.look(false));
         let runtime = off_standard_streams(|| builder.build()).map_err(|_| failed("runtime"))?;

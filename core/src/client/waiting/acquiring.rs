@@ -19,7 +19,7 @@ use crate::client::waiting::waiter::Waiter;
 use crate::config::{Keys, Mode, Moment, Stance, Terms, TicketId};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::protocol::Spent;
-use crate::quorum::{Approach, Bid, Defeat, Nodes, NotWon, Why, Won, claim};
+use crate::quorum::{Approach, Bid, Defeat, Nodes, NotWon, Why, Won, Work, claim};
 
 /// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
 const SLOTS_TRIED: usize = 4;
@@ -99,6 +99,7 @@ pub(crate) async fn try_acquire(
         return Ok(acquisition.contended());
     }
     acquisition.connect().await?;
+    let _voting = acquisition.follow();
     match acquisition.try_once().await {
         Ok(won) => acquisition.won(won, local_waiter).map(Some),
         Err(not_won) => match acquisition.fatal(not_won) {
@@ -155,6 +156,7 @@ pub(crate) async fn acquire(
     let turn = turn.filter(|_| !many || wanted);
     let in_vain = wanted || !many && local_waiter.is_held_here();
     if reads || !in_vain {
+        let _voting = acquisition.follow();
         let first = match many && acquisition.terms.wait.is_zero() {
             true => Box::pin(acquisition.try_once()).await,
             false => acquisition.attempt(Approach::AllAtOnce).await,
@@ -257,7 +259,7 @@ impl Acquisition {
 
     /// Lets a first connection come about: it must not eat the time of a round.
     async fn connect(&mut self) -> Result<()> {
-        self.follow();
+        self.nodes = self.engine.nodes.list();
         let nodes = &self.nodes;
         if nodes.is_connected() {
             return Ok(());
@@ -266,12 +268,17 @@ impl Acquisition {
         Box::pin(self.unless_closed(nodes.connected(by))).await
     }
 
-    /// Goes on with the list of nodes that the client uses now, or that the lease to be upgraded stands on.
-    fn follow(&mut self) {
-        self.nodes = match &self.had {
-            Some(lease) => lease.nodes(),
-            None => self.engine.nodes.list(),
-        };
+    /// Goes on with the list of nodes that the client uses now, or that the lease to be upgraded stands on. What it
+    /// returns is kept until the attempt on that list is over.
+    #[must_use]
+    fn follow(&mut self) -> Option<Work> {
+        if let Some(lease) = &self.had {
+            self.nodes = lease.nodes();
+            return None;
+        }
+        let (nodes, voting) = self.engine.nodes.list_for_vote();
+        self.nodes = nodes;
+        Some(voting)
     }
 
     /// What may take long runs in the engine, and ends when the client is closed.
@@ -408,7 +415,7 @@ impl Acquisition {
                 let open = self.engine.calls.usable();
                 open.map_err(|closed| self.sign(closed, not_won.outcomes.clone()))?;
             }
-            self.follow();
+            let _voting = self.follow();
             if waiter.follow(&self.nodes) {
                 // It was called to a queue that it has left.
                 called = false;

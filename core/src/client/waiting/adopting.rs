@@ -42,31 +42,33 @@ pub(crate) async fn adopt(
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let NotAdopted { why, outcomes } =
-            match try_once(&nodes.list(), &keys, &ticket, &terms, token.clone()).await {
-                Ok(won) => {
-                    let share = Lease::begin(&engine.context, won, terms, None)
-                        .map_err(|closed| sign(closed, attempts, Vec::new()))?;
-                    let guard = Guard::new(&engine, share);
-                    let lease = guard.lease();
-                    if lease.held.ttl > terms.ttl {
-                        // The keys live as long as the job might have waited in its queue: too long, should this
-                        // process die over it. Where that fails, the next renewal tries again.
-                        drop(extend(lease, None).await);
-                    }
-                    if !guard.is_held() {
-                        return Err(sign(
-                            refusal(Rejection::NotWon(Why::Late)),
-                            attempts,
-                            Vec::new(),
-                        ));
-                    }
-                    let waited = nodes.clock.now().since(started);
-                    engine.events.adopted(&keys, waited, attempts);
-                    return Ok(guard);
+        let (list, voting) = nodes.list_for_vote();
+        let tried = try_once(&list, &keys, &ticket, &terms, token.clone()).await;
+        drop(voting);
+        let NotAdopted { why, outcomes } = match tried {
+            Ok(won) => {
+                let share = Lease::begin(&engine.context, won, terms, None)
+                    .map_err(|closed| sign(closed, attempts, Vec::new()))?;
+                let guard = Guard::new(&engine, share);
+                let lease = guard.lease();
+                if lease.held.ttl > terms.ttl {
+                    // The keys live as long as the job might have waited in its queue: too long, should this
+                    // process die over it. Where that fails, the next renewal tries again.
+                    drop(extend(lease, None).await);
                 }
-                Err(not_adopted) => not_adopted,
-            };
+                if !guard.is_held() {
+                    return Err(sign(
+                        refusal(Rejection::NotWon(Why::Late)),
+                        attempts,
+                        Vec::new(),
+                    ));
+                }
+                let waited = nodes.clock.now().since(started);
+                engine.events.adopted(&keys, waited, attempts);
+                return Ok(guard);
+            }
+            Err(not_adopted) => not_adopted,
+        };
         if let Err(closed) = engine.calls.usable() {
             return Err(sign(closed, attempts, outcomes));
         }
@@ -113,7 +115,9 @@ async fn lock_afresh(
         return Ok(guard);
     }
     // Only now does nobody else do its work: who held the lock before may have.
-    let asked = try_once(&nodes.list(), keys, ticket, &terms, nodes.fresh_token()).await;
+    let (list, voting) = nodes.list_for_vote();
+    let asked = try_once(&list, keys, ticket, &terms, nodes.fresh_token()).await;
+    drop(voting);
     let (why, outcomes) = match asked.map_err(|refused| (refused.why, refused.outcomes)) {
         // A majority told who has the lock, and none of it that the work is done.
         Ok(_)

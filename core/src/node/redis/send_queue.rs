@@ -127,7 +127,9 @@ impl SendQueue {
         state.queue.push_back(submission);
         state.fresh += 1;
         match Batch::size_max() {
-            Some(most) if state.fresh >= most => self.send(state, true),
+            // A call that is alone has just looked at the descriptors, once for all nodes.
+            Some(1) => self.send(state, true),
+            Some(most) if state.fresh >= most => self.send(state, !were_descriptors_closed()),
             Some(_) if state.fresh == 1 => Batch::add(self),
             // It leaves with the first, for which a batch or the owner answers.
             Some(_) => {}
@@ -144,7 +146,7 @@ impl SendQueue {
     pub(super) fn flush(&self) {
         let state = self.lock();
         if state.fresh > 0 {
-            self.send(state, true);
+            self.send(state, !were_descriptors_closed());
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::thread;
 
-use quorlock::{Client, Event, EventKind, Guard, Released, blocking};
+use quorlock::{AcquireOptions, Client, Event, EventKind, Guard, Released, blocking};
 use quorlock_server_tests::locks;
 use quorlock_test_support::{ServerKind, Servers, eventually};
 use tokio::runtime::{Builder, Runtime};
@@ -159,4 +159,41 @@ fn callers_on_several_threads_exclude_each_other() {
             .await
     });
     nothing_held(&servers);
+}
+
+#[test]
+fn a_call_does_not_overtake_what_its_caller_cancelled_or_started_before() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let (client, runtime) = (connected(&servers, |_| {}), bare());
+    runtime.block_on(async {
+        // With this one under way no other call is alone.
+        let _held = client.mutex("busy").acquire(()).await.expect("free");
+        let _waiting = client.mutex("busy").start_acquire(AcquireOptions::new());
+        let mutex = client.mutex("a");
+        for round in 0..100 {
+            let guard = mutex.acquire(()).await.expect("free");
+            let releasing = guard.start_release();
+            let next = mutex.try_acquire(()).await.expect("open");
+            releasing.await.expect("held");
+            next.expect("free behind the release")
+                .release()
+                .await
+                .expect("held");
+
+            let mut cancelled = Box::pin(mutex.acquire(()));
+            drop(poll_fn(|context| Poll::Ready(cancelled.as_mut().poll(context))).await);
+            drop(cancelled);
+            if round % 2 == 0 {
+                // One that is the engine's.
+                let started = mutex.start_acquire(AcquireOptions::new());
+                thread::yield_now();
+                drop(started);
+            }
+            let next = mutex.try_acquire(()).await.expect("open");
+            next.expect("free behind the cancellation")
+                .release()
+                .await
+                .expect("held");
+        }
+    });
 }
