@@ -9,6 +9,7 @@ import { promisify } from 'node:util'
 
 import { startServers, type Server } from 'quorlock-test-servers'
 
+import { certify, front, pem } from './fronts.js'
 import { program, ROOT } from './runtimes.js'
 
 const caches = mkdtempSync(join(tmpdir(), 'quorlock-runtimes-'))
@@ -34,6 +35,7 @@ const DRIVERS = 'tests/scenarios/drivers'
 let servers: Server[]
 
 before(async () => {
+  certify()
   servers = await startServers(3)
 })
 
@@ -46,6 +48,28 @@ for (const [name, flags, engine] of [
   ['deno', DENO, ''],
   ['bun', ['--no-install'], 'webassembly'],
 ] as const) {
+  test(`${name} speaks TLS, and refuses an unknown authority or another name`, async () => {
+    const [server] = servers
+    assert.ok(server)
+    // The authority's own certificate is trusted, and names no host.
+    const ports = [
+      await front(server),
+      await front(server, { key: pem('ca.key'), cert: pem('ca.pem') }),
+    ]
+    const script = join(ROOT, 'bindings-node/test/webassembly/tls-client.mjs')
+    const { stdout } = await promisify(execFile)(
+      program(name),
+      [...flags, script, ...ports.map(String)],
+      {
+        env: { ...env, QUORLOCK_ENGINE: engine, AUTHORITY: pem('ca.pem') },
+      },
+    )
+    const [trusted, unverified, unknown, misnamed] = JSON.parse(stdout) as string[]
+    assert.deepEqual([trusted, unverified], ['webassembly', 'webassembly'])
+    assert.match(unknown ?? '', /give its authority as tlsCaPem/)
+    assert.match(misnamed ?? '', /certificate/)
+  })
+
   test(`${name}.mjs writes each report once`, async (t) => {
     const [server] = await startServers(1)
     t.after(() => server.stop())

@@ -10,6 +10,8 @@ const DRIFT_MAX_MS = 5
  * sets it; which of them it was is told by the time since boot, which is too coarse to be the clock.
  */
 export function clocks(): Clocks {
+  // In Node.js the global is a getter.
+  const { performance } = globalThis
   const started = secondsSinceBoot()
   // Some systems tell whole seconds only.
   const errorMs = Number.isInteger(started) ? 1_000 : 20

@@ -84,6 +84,13 @@ export class Engine {
     return told
   }
 
+  /** Makes calls that return nothing, and has their commands sent without waiting for the event loop. */
+  callAndTurn(calls: string): void {
+    this.#isDue = true
+    this.call(calls)
+    this.turn()
+  }
+
   /** Gives the engine its turn now. */
   turn(): void {
     this.#isDue = false

@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import net from 'node:net'
 import tls from 'node:tls'
@@ -18,6 +19,11 @@ interface TlsTerms {
 /** A connection that was silent for so long says that it is there. */
 const IDLE_MAX_MS = 60_000
 
+/** Others imitate `node:net`, and are asked only for what every program uses. */
+const IS_NODE = !('Deno' in globalThis || 'Bun' in globalThis)
+
+const INBOX_BYTES = 16 * 1024
+
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
@@ -27,12 +33,18 @@ export class Sockets implements Network {
   readonly #happened: () => void
   readonly #open = new Map<number, net.Socket>()
   #engine!: Exports
+  #inbox: Uint8Array | undefined
 
   readonly imports = {
     connect: (number: number, at: number, length: number, port: number): void => {
       const name = this.#text(at, length)
-      const socket =
-        port === 0 ? net.connect(name) : net.connect({ host: name, port, noDelay: true })
+      // This saves a buffer and a stream's events for each read. With TLS the secured socket emits `data` itself.
+      const onread = {
+        buffer: (this.#inbox ??= new Uint8Array(INBOX_BYTES)),
+        callback: (read: number, bytes: Uint8Array) => socket.emit('data', bytes.subarray(0, read)),
+      }
+      const to = port === 0 ? { path: name } : { host: name, port, noDelay: true }
+      const socket: net.Socket = net.connect(IS_NODE ? { ...to, onread } : to)
       socket.setKeepAlive(true, IDLE_MAX_MS)
       this.#open.set(number, socket)
       this.#listen(number, socket, 'connect', whyNoConnection)
@@ -55,8 +67,8 @@ export class Sockets implements Network {
       }
     },
     write: (number: number, at: number, length: number): number => {
-      // A copy: the memory may grow and move before the bytes are gone.
-      const bytes = new Uint8Array(this.#engine.memory.buffer, at, length).slice()
+      // A copy: the memory may grow and move before the bytes are gone. Node's pool saves an allocation.
+      const bytes = Buffer.from(new Uint8Array(this.#engine.memory.buffer, at, length))
       return this.#open.get(number)?.write(bytes) === false ? 0 : 1
     },
     close: (number: number): void => {

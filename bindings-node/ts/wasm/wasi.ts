@@ -42,9 +42,13 @@ export interface System {
 export function wasi(host: Host, sleep: (pauseMs: number) => void): System {
   let memory: Memory
   let view = new DataView(new ArrayBuffer(0))
-  /** The module's memory, which moves when it grows. */
+  let bytes = new Uint8Array(view.buffer)
+  /** The module's memory. It moves when it grows, which empties `bytes`: that is quicker to see than `memory.buffer`. */
   const at = (): DataView => {
-    if (view.buffer !== memory.buffer) view = new DataView(memory.buffer)
+    if (bytes.length === 0) {
+      view = new DataView(memory.buffer)
+      bytes = new Uint8Array(view.buffer)
+    }
     return view
   }
   const { date, steady } = host.clocks

@@ -74,7 +74,7 @@ function wake(): void {
 
 port.on('message', ([kind, calls]: Order) => {
   if (kind === 'send') {
-    engine.call(calls)
+    engine.callAndTurn(calls)
   } else if (kind === 'ask') {
     try {
       reply([engine.call(calls)])
