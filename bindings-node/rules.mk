@@ -65,8 +65,8 @@ package: package-node
 .PHONY: release-node
 release-node: export NAPI_TYPE_DEF_TMP_FOLDER := $(CURDIR)/$(NODE_TYPES)
 release-node: build-node
-	$(CARGO) build --release --locked -p quorlock-node
-	$(IN_NODE) node scripts/native.mjs release
+	$(CARGO) build --profile small --locked -p quorlock-node
+	$(IN_NODE) node scripts/native.mjs small
 
 # The npm packages in target/npm, tried in a clean folder.
 .PHONY: package-node

@@ -1,4 +1,4 @@
-// The addon, its loader and its types into native/, from what cargo has built: `native.mjs [debug|release]`.
+// The addon, its loader and its types into native/, from what cargo has built: `native.mjs [PROFILE]`.
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'

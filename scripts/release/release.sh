@@ -59,18 +59,25 @@ build() { # platform target oldest
         ;;
     esac
     rust_for "$target"
-    RUSTFLAGS="$(without_folders)$flags" cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}" "${std[@]}"
+    RUSTFLAGS="$(without_folders)$flags" cargo-zigbuild zigbuild --profile small --locked --target "$exact" "${wanted[@]}" "${std[@]}"
 }
 
 bash scripts/release/toolchain.sh zig
 mkdir -p "$packages"
 platforms=("$@")
 [[ $# -gt 0 ]] || mapfile -t platforms < <(awk 'NF { print $1 }' <<<"$table")
+# Now, and not after minutes of building.
 for platform in "${platforms[@]}"; do
-    read -r target oldest tag < <(row "$platform") || { echo "release: there is no $platform in the table" >&2 && exit 2; }
+    [[ -n $(row "$platform") ]] || { echo "release: there is no $platform in the table" >&2 && exit 2; }
+    if [[ $platform == linux-arm64-* ]] && ! command -v aarch64-linux-gnu-strip >/dev/null; then
+        echo "release: $platform needs the binutils for Arm: apt install binutils-aarch64-linux-gnu" >&2 && exit 2
+    fi
+done
+for platform in "${platforms[@]}"; do
+    read -r target oldest tag < <(row "$platform")
     echo "release: $platform"
     (build "$platform" "$target" "$oldest")
-    built=$root/target/release-build/$target/release
+    built=$root/target/release-build/$target/small
     bash scripts/release/pack.sh "$platform" "$tag" "$built" "$version"
 done
 
@@ -80,6 +87,7 @@ natives=("$packages"/quorlock-native-*-"$version".tgz)
 natives=("${natives[@]##*/quorlock-native-}")
 node bindings-node/scripts/pack.mjs "$packages" main "${natives[@]%-"$version".tgz}"
 (cd bindings-python && "$toolchain/python/bin/maturin" sdist --out "$packages")
+printf '%s\0' "$packages"/*.{whl,tgz} | xargs -0 -n 1 -P "$(nproc)" "$root/.venv/bin/python3" scripts/release/squeeze.py
 
 "$root/.venv/bin/python3" tests/release/needs.py "$packages"
 cd "$packages"
