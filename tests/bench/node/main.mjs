@@ -39,11 +39,15 @@ const ratios = {}
 try {
   if (only.has('bridge')) await bridgeAlone(figures)
   if (only.has('uncontended')) {
-    for (const nodes of [1, 5]) {
-      await uncontended(figures, ports, nodes)
-      for (const how of ['one after the other', '100 at once']) {
-        const bench = `${nodes} node(s), ${how}`
-        ratios[bench] = ratio(figures, bench, 'throughput')
+    const counts = { 'Valkey 9': [1, 3, 5], 'Redis 8': [1, 5], 'Redis 6.2': [1, 5] }
+    for (const kind of Object.keys(counts)) {
+      for (const nodes of counts[kind]) {
+        const own = await startServers(nodes, kind)
+        const ownPorts = own.map((server) => server.port)
+        for (const bench of await uncontended(figures, kind, ownPorts)) {
+          ratios[bench] = ratio(figures, bench, 'throughput')
+        }
+        await Promise.all(own.map((server) => server.stop()))
       }
     }
   }

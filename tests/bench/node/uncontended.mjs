@@ -3,8 +3,10 @@
 import { contenders } from './contenders.mjs'
 import { median } from './figures.mjs'
 
-const ROUNDS = 5
-const SLICE_MS = 400
+const ROUNDS = 14
+/** V8 optimises meanwhile. */
+const WARM_UP_ROUNDS = 3
+const SLICE_MS = 100
 
 async function slice(contender, atOnce, prefix) {
   const until = performance.now() + SLICE_MS
@@ -27,24 +29,26 @@ async function slice(contender, atOnce, prefix) {
   }
 }
 
-export async function uncontended(figures, ports, nodes) {
+/** Measures on these servers. Returns the names of its benchmarks. */
+export async function uncontended(figures, kind, ports) {
+  const [nodes, benches] = [ports.length, []]
   const made = new Map()
-  for (const [who, make] of Object.entries(contenders))
-    made.set(who, await make(ports.slice(0, nodes)))
-  for (const atOnce of [1, 100]) {
+  for (const [who, make] of Object.entries(contenders)) made.set(who, await make(ports))
+  for (const atOnce of [100, 1]) {
     const samples = new Map([...made.keys()].map((who) => [who, []]))
     for (let round = 0; round < ROUNDS; round++) {
       for (const [who, contender] of made) {
         const sample = await slice(contender, atOnce, `bench:${nodes}:${atOnce}:${who}`)
-        // The first round warms up.
-        if (round > 0) samples.get(who).push(sample)
+        if (round >= WARM_UP_ROUNDS) samples.get(who).push(sample)
       }
     }
-    const bench = `${nodes} node(s), ${atOnce === 1 ? 'one after the other' : `${atOnce} at once`}`
+    const bench = `${kind}, ${nodes} node(s), ${atOnce === 1 ? 'one after the other' : `${atOnce} at once`}`
+    benches.push(bench)
     for (const [who, seen] of samples) {
       figures.add(bench, who, 'throughput', median(seen.map((one) => one.perSecond)), '1/s')
       figures.add(bench, who, 'CPU', median(seen.map((one) => one.cpuUs)), 'µs')
     }
   }
   for (const contender of made.values()) await contender.close()
+  return benches
 }

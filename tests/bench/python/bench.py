@@ -12,6 +12,7 @@ import math
 import statistics
 import sys
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,10 +21,10 @@ sys.path.insert(0, str(HERE.parents[2] / "bindings-python" / "tests"))
 
 import workloads  # noqa: E402
 from contestants import Async, Blocking  # noqa: E402
-from servers import Servers  # noqa: E402
+from servers import KINDS, VALKEY, Servers  # noqa: E402
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 Figures = dict[str, dict[str, float]]
 
@@ -43,6 +44,17 @@ def _median(values: list[Any]) -> Any:
     return statistics.median(values)
 
 
+def free_locks(urls: list[str], loops: list[str], seconds: float, rounds: int) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Cycles per second of each library, with threads and on each of these event loops."""
+    single = ["redis-py"] if len(urls) == 1 else []
+    for tasks, how in ((1, "serial"), (100, "100 at once")):
+        measure = partial(workloads.blocking_cycles, urls=urls, threads=tasks, seconds=seconds)
+        yield f"threads, {how}", interleaved(["quorlock", *Blocking.peers, *single], rounds, measure)
+        for loop in loops:
+            measure = partial(workloads.async_cycles, urls=urls, tasks=tasks, seconds=seconds, is_uvloop=loop == "uvloop")
+            yield f"{loop}, {how}", interleaved(["quorlock", *Async.peers, *single], rounds, measure)
+
+
 def show(title: str, unit: str, figures: dict[str, float], better: str = "more") -> None:
     """One table: each library, and Quorlock's factor over the best peer."""
     peers = {library: value for library, value in figures.items() if library != "quorlock"}
@@ -60,7 +72,7 @@ def show(title: str, unit: str, figures: dict[str, float], better: str = "more")
 def main() -> None:
     """Measures everything."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=2.0)
+    parser.add_argument("--seconds", type=float, default=0.4)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--leases", type=int, default=10_000)
     parser.add_argument("--json", type=Path)
@@ -81,34 +93,13 @@ def main() -> None:
             "uvloop": workloads.bridge(True, True, calls),
         },
     )
+    seconds, rounds = options.seconds, options.rounds
+    for kind, nodes in product(KINDS, (1, 5)):
+        with Servers(nodes, kind) as servers:
+            loops = ["asyncio", "uvloop"] if kind == VALKEY else ["asyncio"]
+            for how, figures in free_locks(servers.urls, loops, seconds, rounds):
+                table(f"{kind}, {nodes} nodes, {how}", "cycles/s", figures)
     with Servers(5) as five:
-        seconds, rounds = options.seconds, options.rounds
-        for nodes in (1, 5):
-            urls = five.urls[:nodes]
-            single = ["redis-py"] if nodes == 1 else []
-            blocking = ["quorlock", *Blocking.peers, *single]
-            on_loop = ["quorlock", *Async.peers, *single]
-            for tasks in (1, 100):
-                how = "serial" if tasks == 1 else "100 at once"
-                figures = interleaved(
-                    blocking,
-                    rounds,
-                    partial(workloads.blocking_cycles, urls=urls, threads=tasks, seconds=seconds),
-                )
-                table(f"{nodes} nodes, threads, {how}", "cycles/s", figures)
-                for loop in ("asyncio", "uvloop"):
-                    figures = interleaved(
-                        on_loop,
-                        rounds,
-                        partial(
-                            workloads.async_cycles,
-                            urls=urls,
-                            tasks=tasks,
-                            seconds=seconds,
-                            is_uvloop=loop == "uvloop",
-                        ),
-                    )
-                    table(f"{nodes} nodes, {loop}, {how}", "cycles/s", figures)
         for processes in (1, 4):
             # aioredlock's waiters in several processes did not come to an end within minutes.
             peers = Async.peers if processes == 1 else Async.peers[:2]

@@ -11,6 +11,9 @@ export interface Server {
   stop(): Promise<void>
 }
 
-/** Starts `count` Valkey servers on loopback; they end with this process at the latest. */
+/** Starts `count` servers on loopback, by default Valkey; they end with this process at the latest. */
 export function startServers(count: 1): Promise<[Server]>
-export function startServers(count: number): Promise<Server[]>
+export function startServers(
+  count: number,
+  kind?: 'Valkey 9' | 'Redis 8' | 'Redis 6.2',
+): Promise<Server[]>
