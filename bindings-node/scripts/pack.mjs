@@ -1,5 +1,5 @@
 // Packs for npm: `pack.mjs FOLDER native PLATFORM ADDON [SBOM]` makes the package for one platform, `pack.mjs FOLDER main
-// PLATFORM…` the package itself, which has those for these platforms as optional dependencies.
+// [--sbom SBOM] PLATFORM…` the package itself, which has those for these platforms as optional dependencies.
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,6 +11,7 @@ const [folder, kind, ...rest] = process.argv.slice(2)
 const stage = mkdtempSync(join(tmpdir(), 'quorlock-pack-'))
 try {
   if (kind === 'native') stageNative(stage, ...rest)
+  else if (rest[0] === '--sbom') stageMain(stage, rest.slice(2), rest[1])
   else stageMain(stage, rest)
   mkdirSync(folder, { recursive: true })
   const pack = ['pack', '--silent', '--pack-destination', resolve(folder)]

@@ -20,7 +20,7 @@ function write(folder, described) {
 }
 
 /** The package itself, which gets the native module from one of the packages for `platforms`. */
-export function stageMain(folder, platforms) {
+export function stageMain(folder, platforms, sbom) {
   mkdirSync(join(folder, 'native'), { recursive: true })
   // From a git URL the package is made without WebAssembly.
   const wasm = 'native/quorlock.wasm'
@@ -29,6 +29,7 @@ export function stageMain(folder, platforms) {
     cpSync(join(binding, path), join(folder, path), { recursive: true })
   }
   cpSync(join(binding, 'loader'), join(folder, 'native'), { recursive: true })
+  if (sbom) cpSync(sbom, join(folder, 'native/sbom.cdx.json'))
   rmSync(join(folder, 'dist/.tsbuildinfo'), { force: true })
   const described = { ...manifest }
   delete described.devDependencies

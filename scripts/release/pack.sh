@@ -49,7 +49,14 @@ cp LICENSE* "$work/$folder"
 contents quorlock-c pkg:generic/libquorlock "$work/$folder/sbom.cdx.json"
 libraries=("$built/${prefix}quorlock.$ending")
 # None for Windows: some linkers would take it for `-lquorlock`, and ask for more libraries.
-if [[ $platform != win32-* ]]; then libraries+=("$built/libquorlock.a"); fi
+case $platform in
+linux-*) libraries+=("$built/libquorlock.a") ;;
+darwin-*)
+    # What debuggers read names the folders that it was built in.
+    target/release-toolchain/strip/rust-objcopy --strip-debug "$built/libquorlock.a" "$work/libquorlock.a"
+    libraries+=("$work/libquorlock.a")
+    ;;
+esac
 DESTDIR=$work/$folder PREFIX=/usr LD=${tools}ld OBJCOPY=${tools}objcopy AR=${tools}ar NM=${tools}nm STRIP=${tools}strip \
     bash bindings-c/install/install.sh "${libraries[@]}" >/dev/null
 mv "$work/$folder"/usr/* "$work/$folder"

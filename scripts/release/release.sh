@@ -85,7 +85,9 @@ done
 make --no-print-directory wasm
 natives=("$packages"/quorlock-native-*-"$version".tgz)
 natives=("${natives[@]##*/quorlock-native-}")
-node bindings-node/scripts/pack.mjs "$packages" main "${natives[@]%-"$version".tgz}"
+sbom=$root/target/wasm/sbom.cdx.json
+"$toolchain/python/bin/python3" scripts/release/sbom.py quorlock-node wasm32-wasip1 pkg:npm/quorlock >"$sbom"
+node bindings-node/scripts/pack.mjs "$packages" main --sbom "$sbom" "${natives[@]%-"$version".tgz}"
 (cd bindings-python && "$toolchain/python/bin/maturin" sdist --out "$packages")
 printf '%s\0' "$packages"/*.{whl,tgz} | xargs -0 -n 1 -P "$(nproc)" "$root/.venv/bin/python3" scripts/release/squeeze.py
 

@@ -1,4 +1,4 @@
-"""Compresses wheels and npm packages anew with Zopfli, whose output any unzip reads: ``squeeze.py FILE…``."""
+"""Compresses wheels and npm packages anew, into smaller ordinary archives: ``squeeze.py FILE…``."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ def squeeze_wheel(path: Path) -> None:
 
 def squeeze_tarball(path: Path) -> None:
     """Keeps the archive inside as it is."""
-    packer = zopfli.ZopfliCompressor(zopfli.ZOPFLI_FORMAT_GZIP, iterations=ROUNDS, block_splitting_max=0)
+    packer = zopfli.ZopfliCompressor(
+        zopfli.ZOPFLI_FORMAT_GZIP, iterations=ROUNDS, block_splitting_max=0
+    )
     path.write_bytes(packer.compress(gzip.decompress(path.read_bytes())) + packer.flush())
 
 

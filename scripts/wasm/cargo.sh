@@ -7,7 +7,9 @@ target=wasm32-wasip1
 toolchain=$PWD/target/release-toolchain
 export CARGO_TARGET_DIR=$PWD/target/wasm CARGO_INCREMENTAL=0
 source scripts/release/rust-for.sh
+source scripts/release/reproducible.sh
 rust_for "$target"
+flags=$(without_folders)
 if [[ ${#std[@]} -gt 0 ]]; then
     bash scripts/release/toolchain.sh zig >&2
     libc=$PWD/target/wasm/libc
@@ -19,8 +21,9 @@ if [[ ${#std[@]} -gt 0 ]]; then
     export PATH=$PWD/scripts/wasm/linker:$PATH
     export QUORLOCK_WASI_LIBC=$libc/usr/lib/wasm32-wasi QUORLOCK_ZIG_PYTHON=$toolchain/python/bin/python3
     # A panic ends the engine at once, without the words that would make the module a quarter larger.
-    export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS='-Zunstable-options -Cpanic=immediate-abort'
+    flags+='-Zunstable-options -Cpanic=immediate-abort'
 fi
+export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS=$flags
 command=$1
 shift
 exec cargo "$command" --locked --target "$target" "${std[@]}" "$@"

@@ -7,6 +7,7 @@ can be read in the files, so it holds for systems that nobody here can start.
 from __future__ import annotations
 
 import io
+import os
 import re
 import sys
 import tarfile
@@ -23,7 +24,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 #: What pip and npm fetch for one platform.
-PACKAGE_MB_MAX = 2.8
+PACKAGE_MB_MAX = 2.2
+#: The main package for npm, most of which is the engine as WebAssembly.
+MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
+MAIN_PACKAGE_MB_MAX = 0.8
+#: Where the dependencies' sources are. A module that names it would have other bytes on another machine.
+SOURCES = bytes(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry"))
 GLIBC_MAX = (2, 17)
 #: What every system has.
 GLIBC = re.compile(r"(libc|libm|libdl|libpthread|librt|libutil|ld-linux-.*)\.so\.\d")
@@ -71,12 +77,15 @@ def main(packages: Path) -> list[str]:
     found = []
     for package in sorted([*packages.glob("*.whl"), *packages.glob("*gz")]):
         size_mb = package.stat().st_size / 1e6
-        if "libquorlock" not in package.name and size_mb > PACKAGE_MB_MAX:
-            found.append(f"{package.name}: {size_mb:.1f} MB, and not at most {PACKAGE_MB_MAX}")
+        most = MAIN_PACKAGE_MB_MAX if MAIN_PACKAGE.fullmatch(package.name) else PACKAGE_MB_MAX
+        if "libquorlock" not in package.name and size_mb > most:
+            found.append(f"{package.name}: {size_mb:.2f} MB, and not at most {most}")
+        naming = [name for name, data in members(package) if SOURCES in data]
+        found += [f"{package.name}: {name} names a folder of this machine" for name in naming]
         modules = [(name, asked(package.name, data)) for name, data in members(package)]
         read = [(name, whys) for name, whys in modules if whys is not None]
         found += [f"{package.name}: {name} {why}" for name, whys in read for why in whys]
-        print(f"{package.name}: {size_mb:.1f} MB, {len(read)} modules and programs read")
+        print(f"{package.name}: {size_mb:.2f} MB, {len(read)} modules and programs read")
     return found
 
 
