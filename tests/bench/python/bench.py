@@ -44,14 +44,22 @@ def _median(values: list[Any]) -> Any:
     return statistics.median(values)
 
 
-def free_locks(urls: list[str], loops: list[str], seconds: float, rounds: int) -> Iterator[tuple[str, dict[str, Any]]]:
+def free_locks(
+    urls: list[str], loops: list[str], seconds: float, rounds: int
+) -> Iterator[tuple[str, dict[str, Any]]]:
     """Cycles per second of each library, with threads and on each of these event loops."""
     single = ["redis-py"] if len(urls) == 1 else []
     for tasks, how in ((1, "serial"), (100, "100 at once")):
         measure = partial(workloads.blocking_cycles, urls=urls, threads=tasks, seconds=seconds)
         yield f"threads, {how}", interleaved(["quorlock", *Blocking.peers, *single], rounds, measure)
         for loop in loops:
-            measure = partial(workloads.async_cycles, urls=urls, tasks=tasks, seconds=seconds, is_uvloop=loop == "uvloop")
+            measure = partial(
+                workloads.async_cycles,
+                urls=urls,
+                tasks=tasks,
+                seconds=seconds,
+                is_uvloop=loop == "uvloop",
+            )
             yield f"{loop}, {how}", interleaved(["quorlock", *Async.peers, *single], rounds, measure)
 
 
