@@ -28,7 +28,7 @@ PACKAGE_MB_MAX = 2.2
 #: The main package for npm, most of which is the engine as WebAssembly.
 MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
 MAIN_PACKAGE_MB_MAX = 0.8
-#: Where the dependencies' sources are. A module that names it would have other bytes on another machine.
+#: The dependencies' sources. A module that names them would have other bytes on another machine.
 SOURCES = bytes(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry"))
 GLIBC_MAX = (2, 17)
 #: What every system has.
