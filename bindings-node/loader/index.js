@@ -77,7 +77,7 @@ function instead(error) {
 /** The engine that the environment names, where the program may look. */
 function asked() {
   try {
-    return env.QUORLOCK_ENGINE
+    return env.QUORLOCK_ENGINE?.trim().toLowerCase()
   } catch {
     return undefined
   }

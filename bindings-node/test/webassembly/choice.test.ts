@@ -67,6 +67,7 @@ test('QUORLOCK_ENGINE decides', async () => {
   assert.match(run('native').error, /quorlock has no package for/)
   assert.match(run('wasm').error, /QUORLOCK_ENGINE must be native or webassembly/)
   assert.equal(run('webassembly').out, 'webassembly')
+  assert.equal(run(' WebAssembly\r').out, 'webassembly')
   const client = new Client(['memory://choice'])
   const { engine } = await client.health()
   await client.close()

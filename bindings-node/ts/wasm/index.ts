@@ -84,7 +84,7 @@ export const unknownOption = called('unknownOption')
 /** The command needs processes and signals. */
 export function runCommand(): number {
   console.error(
-    'The quorlock command needs the native module, which there is none of for this system.',
+    'The quorlock command needs the native module, which is not loaded: it cannot run as WebAssembly.',
   )
   return 1
 }
