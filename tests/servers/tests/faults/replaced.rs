@@ -112,6 +112,10 @@ fn gets_in(kind: ServerKind, guard: RestartGuard) -> bool {
     lock_once(&theirs, "b");
     let replicas = [0, 1].map(|node| lagging_replica(&servers[node], kind));
     let held = ours.mutex("a").acquire(within(10_000)).expect("free");
+    // The last claim could else be on its way still, and reach a replica.
+    eventually(LONG, "all know it", || {
+        servers.iter().all(|server| value(server, "a").is_some())
+    });
     assert!(theirs.mutex("a").try_acquire(()).expect("asked").is_none());
     let dialled: u64 = services.iter().map(Service::connections).sum();
     for (service, replica) in services.iter().zip(&replicas) {
