@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
 use quorlock::testing::config::{Clock, Entropy, Moment, Planted, Settings};
 use quorlock::testing::node::{MemoryServer, Node};
 use quorlock::testing::quorum::{Spawn, Task};
 use quorlock::{AcquireOptions, Client, Loss};
+use tokio::time::Instant;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -160,4 +161,19 @@ async fn the_wall_clock_may_step() {
         last = token;
         guard.release().await.expect("held");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_that_are_due_within_10_ms_are_renewed_together() {
+    let (_, client) = machine();
+    let options = AcquireOptions::new().ttl(Duration::from_secs(30));
+    let mut guards = Vec::new();
+    for (name, pause_ms) in [("a", 8), ("b", 8), ("c", 10_100)] {
+        let mutex = client.mutex(name);
+        guards.push(mutex.acquire(options.clone()).await.expect("free"));
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+    assert_eq!(client.stats().expect("open").renewed, 3);
+    assert_eq!(guards[0].remaining(), guards[1].remaining());
+    assert!(guards[2].remaining() > guards[1].remaining());
 }

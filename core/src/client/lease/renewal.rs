@@ -78,11 +78,11 @@ impl Schedule {
         self.times.peek().map(|Reverse((when, _))| *when)
     }
 
-    /// Leases to renew now.
+    /// Leases to renew now. Those of the next moments come along where that saves them a command of their own.
     fn due(&mut self, now: Moment) -> Vec<(u64, Arc<Lease>)> {
-        let mut batch = Vec::new();
+        let (mut batch, mut later) = (Vec::new(), Vec::new());
         while let Some(&Reverse((when, number))) = self.times.peek() {
-            if when > now {
+            if when > now && (batch.is_empty() || when > now + TOGETHER) {
                 break;
             }
             self.times.pop();
@@ -93,13 +93,15 @@ impl Schedule {
             let Some(lease) = self.leases.get(number) else {
                 continue;
             };
-            // Renewals of the next moments come along where that saves a command of their own.
             let slack = (lease.ttl().as_duration() / 30).min(TOGETHER);
             match lease.due(now, slack) {
                 Due::Nothing => {}
-                Due::Later(when) => self.set(number, when),
+                Due::Later(when) => later.push((number, when)),
                 Due::Renew => batch.push((number, lease)),
             }
+        }
+        for (number, when) in later {
+            self.set(number, when);
         }
         batch
     }
