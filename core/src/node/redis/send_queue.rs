@@ -33,6 +33,9 @@ pub(super) struct State {
     pub(super) queue: VecDeque<Submission>,
     /// How many of them, the last ones, the owner has not seen yet.
     pub(super) fresh: usize,
+    /// All of them wait for their batch. The owner leaves them to it when an answer wakes it, or each answer would
+    /// cut a batch in two and bring two answers.
+    pub(super) is_collected: bool,
     /// The connection that serves.
     pub(super) pipe: Option<Pipe>,
     /// Nothing more is taken in.
@@ -130,7 +133,10 @@ impl SendQueue {
             // A call that is alone has just looked at the descriptors, once for all nodes.
             Some(1) => self.send(state, true),
             Some(most) if state.fresh >= most => self.send(state, !were_descriptors_closed()),
-            Some(_) if state.fresh == 1 => Batch::add(self),
+            Some(_) if state.fresh == 1 => {
+                state.is_collected = state.pipe.is_some() && state.queue.len() == 1;
+                Batch::add(self);
+            }
             // It leaves with the first, for which a batch or the owner answers.
             Some(_) => {}
             None => {
@@ -152,6 +158,7 @@ impl SendQueue {
 
     /// Has the queue sent: `here` where that is possible, else by the owner.
     fn send(&self, mut state: MutexGuard<'_, State>, here: bool) {
+        state.is_collected = false;
         if here && state.say_now(&self.plan) {
             return;
         }
@@ -165,7 +172,7 @@ impl SendQueue {
     /// Takes in no more commands; the owner ends once everything before is answered.
     pub(super) fn close(&self) {
         let mut state = self.lock();
-        state.is_closed = true;
+        (state.is_closed, state.is_collected) = (true, false);
         let owner = state.owner.take();
         drop(state);
         if let Some(group) = self.group() {
@@ -216,6 +223,7 @@ impl State {
             let why = "the client was closed before the reply";
             Fault::unresolved(FaultClass::Closed, why)
         };
+        self.is_collected = false;
         if let Some(pipe) = self.pipe.take() {
             pipe.end(&end.clone().unwrap_or_else(closed), &mut self.queue, told);
         }

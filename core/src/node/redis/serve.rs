@@ -58,7 +58,10 @@ impl Owner {
         if self.begin_closing(state.is_closed) {
             alarm.as_mut().reset(Instant::now());
         }
-        let fresh = std::mem::take(&mut state.fresh);
+        let (queue, fresh) = match state.is_collected {
+            true => (&mut VecDeque::new(), 0),
+            false => (&mut state.queue, std::mem::take(&mut state.fresh)),
+        };
         let Some(pipe) = &mut state.pipe else {
             return Poll::Ready(None);
         };
@@ -69,11 +72,11 @@ impl Owner {
             self.show(&pipe.handshake);
         }
         if pipe.stalled {
-            refuse_stalled(&mut state.queue, fresh, pipe, told);
+            refuse_stalled(queue, fresh, pipe, told);
         }
         loop {
             pipe.log_in_anew(cx);
-            pipe.fill(&mut state.queue, &self.plan, told);
+            pipe.fill(queue, &self.plan, told);
             if pipe.is_done() && (pipe.outdated.is_some() || self.closing.is_some()) {
                 // What waits is for the next connection, also where the node is being closed.
                 return Poll::Ready(pipe.outdated.take());
@@ -87,7 +90,7 @@ impl Owner {
             }
             let looks = pipe.is_watched || !pipe.is_done() || self.closing.is_some();
             if !looks && self.pace.poll_ping(cx, pipe.last_reply).is_ready() {
-                state.queue.push_back(self.plan.ping());
+                queue.push_back(self.plan.ping());
                 continue;
             }
             if !looks || alarm.as_mut().poll(cx).is_pending() {
@@ -103,8 +106,8 @@ impl Owner {
                 None => return Poll::Ready(Some(silent())),
             }
             if pipe.stalled && !was_stalled {
-                let all = state.queue.len();
-                refuse_stalled(&mut state.queue, all, pipe, told);
+                let all = queue.len();
+                refuse_stalled(queue, all, pipe, told);
             }
         }
     }
