@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::config::{FencingToken, Keys, TicketId};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::command::{Claim, Command, Place, Release, WaiterId, Wake};
+use crate::protocol::command::{Claim, Command, Place, Release, Renewal, WaiterId, Wake};
 use crate::protocol::marker::{FORMAT, Mark, MarkWord};
 use crate::protocol::plain;
 use crate::protocol::script;
@@ -48,6 +48,10 @@ pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
             }
             if plain::lengthens(leases, fill_in.as_ref(), can) {
                 plain::lengthen(to, leases);
+                return Ok(speech);
+            }
+            if can.reads_many && plain::is_light(leases, fill_in.as_ref(), can) {
+                renew(to, leases);
                 return Ok(speech);
             }
             let mut names = Vec::with_capacity(3 + leases.len());
@@ -269,6 +273,18 @@ fn give_back(speech: &mut Speech, release: &Release, can: &Abilities) {
     speech.number(q);
     speech.number(place.map_or(0, |place| queue_of(&keys, place) as u64 + 1));
     counters(speech, &keys, can);
+}
+
+fn renew(speech: &mut Speech, leases: &[Renewal]) {
+    let parts = leases.iter().flat_map(|lease| lease.keys.parts());
+    let names: Vec<&str> = parts.map(Keys::lock).collect();
+    speech.call(&script::RENEW, names.iter());
+    for lease in leases {
+        for _ in lease.keys.parts() {
+            speech.word(lease.token.as_bytes());
+            speech.number(lease.ttl.as_millis());
+        }
+    }
 }
 
 fn keep_marker(speech: &mut Speech, mark: &Mark) {

@@ -3,6 +3,7 @@
 mod class;
 mod command;
 mod encode;
+pub(crate) mod joint;
 mod marker;
 mod parse;
 mod plain;

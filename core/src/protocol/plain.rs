@@ -177,12 +177,17 @@ pub(super) fn extend(speech: &mut Speech, leases: &[Renewal]) {
     }
 }
 
-/// True where [`lengthen`] does, which raises no counters. In a cluster a slot may be on its way, and then only single
-/// commands are served.
-pub(super) fn lengthens(leases: &[Renewal], fill_in: Option<&TicketId>, can: &Abilities) -> bool {
+/// True where keys only have to be given their time and read, all at once, and no counter is to be raised. In a cluster a
+/// slot may be on its way, and then only single commands are served.
+pub(super) fn is_light(leases: &[Renewal], fill_in: Option<&TicketId>, can: &Abilities) -> bool {
     let is_plain =
         |lease: &Renewal| lease.stance.is_none() && lease.fence.is_none() && !lease.by_script;
-    can.lengthens && !can.sharded && fill_in.is_none() && leases.iter().all(is_plain)
+    !can.sharded && fill_in.is_none() && leases.iter().all(is_plain)
+}
+
+/// True where [`lengthen`] does.
+pub(super) fn lengthens(leases: &[Renewal], fill_in: Option<&TicketId>, can: &Abilities) -> bool {
+    can.lengthens && is_light(leases, fill_in, can)
 }
 
 /// Gives every key its time, and then asks whose it is: a key that is still the owner's was so when it got its time.

@@ -52,10 +52,12 @@ scripts! {
     LEAVE = "scripts/leave.lua";
     /// Gives locks back.
     RELEASE = "scripts/release.lua";
-    /// Gives a lock back where that is all.
+    /// Gives locks back where that is all.
     DELETE = "scripts/delete.lua" alone;
     /// Renews many leases.
     EXTEND = "scripts/extend.lua";
+    /// Renews many leases where that is all.
+    RENEW = "scripts/renew.lua" alone;
     /// Writes a fencing token back.
     RAISE = "scripts/raise.lua";
     /// Takes a lease over.

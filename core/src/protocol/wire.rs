@@ -31,6 +31,8 @@ pub struct Abilities {
     /// Leases may be renewed by plain commands, which cost the server half of a script: `PEXPIRE` can be told never to
     /// shorten a key's life, and several keys may be read at once.
     pub lengthens: bool,
+    /// Scripts may read several keys at once.
+    pub reads_many: bool,
     /// A compare-and-delete command.
     pub compare_delete: Option<CompareDelete>,
     /// The server is one of a cluster: what is used together must be in one slot.
@@ -74,6 +76,7 @@ impl Abilities {
             tells_owner: self.tells_owner && other.tells_owner,
             together: self.together && other.together,
             lengthens: self.lengthens && other.lengthens,
+            reads_many: self.reads_many && other.reads_many,
             compare_delete: self.compare_delete.and(other.compare_delete),
             sharded: self.sharded,
         }

@@ -35,6 +35,7 @@ const ABLE: Abilities = Abilities {
     plain: false,
     tells_owner: true,
     together: false,
+    reads_many: false,
     lengthens: false,
     compare_delete: None,
     sharded: false,

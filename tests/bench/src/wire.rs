@@ -150,6 +150,7 @@ fn abilities() -> Abilities {
         tells_owner: true,
         together: valkey,
         lengthens: true,
+        reads_many: true,
         compare_delete: valkey.then_some(CompareDelete::DelIfEq),
         sharded: false,
     }

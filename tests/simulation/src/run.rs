@@ -154,6 +154,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
                     publish: true,
                     plain,
                     lengthens: plain,
+                    reads_many: plain || together,
                     // Newer servers can do both.
                     tells_owner: together,
                     together,

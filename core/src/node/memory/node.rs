@@ -22,6 +22,7 @@ pub(super) const ABILITIES: Abilities = Abilities {
     tells_owner: true,
     together: true,
     lengthens: true,
+    reads_many: true,
     compare_delete: Some(CompareDelete::DelIfEq),
     sharded: false,
 };

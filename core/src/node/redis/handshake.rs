@@ -178,6 +178,7 @@ pub(super) async fn shake_hands(
     let says_so = matches!(next(), Raw::Error(_, text) if text.contains("expire"));
     abilities.tells_owner = says_so || compare_delete.is_some();
     let (lengthens, reads_many) = (may_run(next()), matches!(next(), Raw::List(_)));
+    abilities.reads_many = abilities.scripts && reads_many;
     let time = next();
     let clock = server_clock(&time, asked);
     let mut run = if plan.settings.guard.is_some() {

@@ -17,7 +17,7 @@ use crate::node::redis::promises::Promises;
 use crate::node::redis::relogin::Relogin;
 use crate::node::redis::send_queue::Told;
 use crate::node::{Submission, Watch};
-use crate::protocol::{Abilities, Command, Line, Raw, Reply};
+use crate::protocol::{Abilities, Command, Line, Raw, Reply, joint};
 
 /// While so much waits for a slow server, commands stay in the queue, where they can still be refused.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
@@ -37,6 +37,8 @@ pub(super) struct Entry {
     pub(super) with_body: bool,
     /// True where something was asked behind it that promises wait for.
     pub(super) is_followed: bool,
+    /// For how many releases its first line stands, itself included, where they are [`joint`]; else 0.
+    pub(super) stands_for: usize,
     /// When it was sent.
     pub(super) at: Instant,
 }
@@ -51,6 +53,8 @@ pub(super) struct Pipe {
     pub(super) sent: VecDeque<Entry>,
     /// The replies to the oldest, as far as they have come.
     pub(super) words: Vec<Raw>,
+    /// The first words of the next releases, which came in one reply.
+    shares: std::vec::IntoIter<Raw>,
     /// Commands whose scripts were missing; they go before everything in the queue.
     pub(super) again: VecDeque<Entry>,
     /// The scripts that were sent with their text on this connection. Only those may go by digest:
@@ -83,6 +87,7 @@ impl Pipe {
             ear: session.ear,
             sent: VecDeque::new(),
             words: Vec::new(),
+            shares: Default::default(),
             again: VecDeque::new(),
             taught: Vec::new(),
             last_reply: Instant::now(),
@@ -135,6 +140,9 @@ impl Pipe {
                 break;
             }
             let at = *clock.get_or_insert_with(Instant::now);
+            if self.again.is_empty() && self.say_jointly(queue, most - self.sent.len(), at) {
+                continue;
+            }
             let again = self.again.pop_front().map(|entry| Entry { at, ..entry });
             let fresh = || queue.pop_front().map(|one| Entry::new(one, at));
             if let Some(entry) = again.or_else(fresh) {
@@ -162,6 +170,47 @@ impl Pipe {
             }
             last.is_followed = true;
         }
+    }
+
+    /// Says the releases that `queue` begins with, `most` of them, if they can share a call.
+    fn say_jointly(&mut self, queue: &mut VecDeque<Submission>, most: usize, at: Instant) -> bool {
+        let can = self.handshake.abilities;
+        let commands = queue.iter().take(most).map(|one| &**one.command);
+        let Some((call, count)) = joint::join(commands, &can) else {
+            return false;
+        };
+        for line in call.lines() {
+            let with_text = teaches(line, &mut self.taught);
+            self.connection.say(&call, line, with_text);
+        }
+        for (index, submission) in queue.drain(..count).enumerate() {
+            let said = submission.command.spell(&can, |speech| {
+                for line in speech.lines().skip(1) {
+                    self.connection.say(speech, line, false);
+                }
+                speech.lines().len()
+            });
+            self.promises.note(&submission.command);
+            self.sent.push_back(Entry {
+                replies: said.unwrap_or(1),
+                can,
+                stands_for: if index == 0 { count } else { 0 },
+                ..Entry::new(submission, at)
+            });
+        }
+        self.was_used = true;
+        true
+    }
+
+    /// The next word that has come, as if each release had had a call of its own.
+    pub(super) fn word(&mut self) -> Option<Raw> {
+        if !self.words.is_empty() || self.promises.are_next || self.relogin.is_next() {
+            return self.connection.reply();
+        }
+        if let Some(count @ 1..) = self.sent.front().map(|entry| entry.stands_for) {
+            self.shares = joint::split(self.connection.reply()?, count).into_iter();
+        }
+        self.shares.next().or_else(|| self.connection.reply())
     }
 
     /// Says what an entry says; nothing where it is answered already and not sent.
@@ -227,6 +276,7 @@ impl Entry {
             can: Abilities::default(),
             with_body: false,
             is_followed: false,
+            stands_for: 0,
             at,
         }
     }

@@ -117,7 +117,7 @@ impl Owner {
         pipe.last_reply = Instant::now();
         pipe.stalled = false;
         let mut end = None;
-        while let Some(word) = pipe.connection.reply() {
+        while let Some(word) = pipe.word() {
             if pipe.promises.are_next {
                 let outdated = pipe.promises.hear(word, &pipe.handshake.run, told);
                 pipe.outdated = pipe.outdated.take().or(outdated);
@@ -151,6 +151,7 @@ impl Owner {
                 pipe.again.push_back(Entry {
                     with_body: true,
                     is_followed: false,
+                    stands_for: 0,
                     ..entry
                 });
             }

@@ -73,6 +73,7 @@ fn random_commands_in_the_plain_commands_of_older_servers() {
             Abilities {
                 plain: true,
                 tells_owner: false,
+                reads_many: true,
                 ..ABLE
             },
         );

@@ -31,6 +31,7 @@ pub(crate) const ABLE: Abilities = Abilities {
     tells_owner: true,
     together: false,
     lengthens: false,
+    reads_many: false,
     compare_delete: None,
     sharded: false,
 };

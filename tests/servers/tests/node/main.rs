@@ -3,6 +3,7 @@
 mod faults;
 mod harness;
 mod hostile;
+mod joint;
 mod order;
 mod reach;
 mod rights;

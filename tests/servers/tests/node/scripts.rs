@@ -234,6 +234,42 @@ async fn extend_tells_each_lease() {
 }
 
 #[tokio::test]
+async fn a_renewal_without_counters_gives_each_key_its_own_time() {
+    on_every_server(async |server, node| {
+        let (mine, other) = (token(), token());
+        for (name, owner) in [("long", &mine), ("other", &other), ("longer", &mine)] {
+            node.ask(acquire(name, owner)).await.expect("granted");
+        }
+        let lease = |(name, ttl_ms)| Renewal {
+            keys: keys(name),
+            token: mine.clone(),
+            ttl: Ttl::from_millis(ttl_ms).expect("in bounds"),
+            by_script: false,
+            fence: None,
+            stance: None,
+        };
+        let asked = [
+            ("long", 120_000),
+            ("gone", 900_000),
+            ("other", 900_000),
+            ("longer", 180_000),
+        ];
+        let (leases, fill_in) = (asked.map(lease).into(), None);
+        use LeaseWord::{Missing, Other, Renewed};
+        assert_eq!(
+            node.ask(Command::Extend { leases, fill_in }).await,
+            Ok(Reply::Extended(vec![Renewed, Missing, Other, Renewed]))
+        );
+        let minutes = |key| Some((server.command(&["PTTL", key]).int()? + 59_999) / 60_000);
+        assert_eq!(
+            ["app:long", "app:other", "app:longer"].map(minutes),
+            [Some(2), Some(1), Some(3)]
+        );
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_queue_goes_in_order_and_wakes() {
     on_every_server(async |server, node| {
         let (holder, first, second) = (token(), token(), token());

@@ -233,6 +233,7 @@ const ABLE: Abilities = Abilities {
     tells_owner: true,
     together: false,
     lengthens: false,
+    reads_many: false,
     compare_delete: None,
     sharded: false,
 };

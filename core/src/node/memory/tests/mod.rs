@@ -26,6 +26,7 @@ const TTL_MS: u64 = 1000;
 const BY_SCRIPT: Abilities = Abilities {
     plain: false,
     lengthens: false,
+    reads_many: false,
     ..ABILITIES
 };
 

@@ -1,0 +1,75 @@
+//! Releases of different owners that share one call of a script, on servers without a compare-and-delete command. The
+//! call costs a server more than what it does for one key.
+//!
+//! It stands for the first line of each release, and its reply is taken apart into what these lines would have got.
+
+use crate::protocol::classify;
+use crate::protocol::command::{Command, Release};
+use crate::protocol::script;
+use crate::protocol::speech::Speech;
+use crate::protocol::wire::{Abilities, Raw};
+
+/// More would hold the server's one thread for too long at a time.
+const RELEASES_MAX: usize = 64;
+
+/// The call for the releases that `commands` begin with, and how many they are; `None` where they are fewer than two.
+pub fn join<'a>(
+    commands: impl Iterator<Item = &'a Command> + Clone,
+    can: &Abilities,
+) -> Option<(Speech, usize)> {
+    if can.compare_delete.is_some() || !can.reads_many || can.sharded {
+        return None;
+    }
+    let releases = commands.map_while(|command| joinable(command, can));
+    let count = releases.clone().take(RELEASES_MAX).count();
+    if count < 2 {
+        return None;
+    }
+    let releases: Vec<&Release> = releases.take(count).collect();
+    let mut speech = Speech::new();
+    let locks = releases.iter().map(|release| release.keys.lock());
+    speech.call(&script::DELETE, locks);
+    for release in releases {
+        speech.word(release.token.as_bytes());
+    }
+    Some((speech, count))
+}
+
+fn joinable<'a>(command: &'a Command, can: &Abilities) -> Option<&'a Release> {
+    match command {
+        // Without a compare-and-delete command, a plain release has one key.
+        Command::Release(release) if can.scripts && release.is_plain(can) => Some(release),
+        _ => None,
+    }
+}
+
+/// The reply to a call for `count` releases, as one word for each.
+pub fn split(reply: Raw, count: usize) -> Vec<Raw> {
+    match reply {
+        Raw::List(words) if words.len() == count => words,
+        // It may be about one key alone, such as one that the user may not touch. Nothing was deleted, so each release
+        // goes again by itself, as it does where the server has lost the script.
+        Raw::Error(code, text) if !classify(&code, &text).may_have_run => {
+            vec![Raw::Error("NOSCRIPT".into(), String::new()); count]
+        }
+        error @ Raw::Error(..) => vec![error; count],
+        _ => vec![Raw::Other; count],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_may_have_run_is_not_sent_again() {
+        let error = |code: &str, text: &str| Raw::Error(code.into(), text.into());
+        let unknown = error("ERR", "upstream failure");
+        assert_eq!(split(unknown.clone(), 2), vec![unknown; 2]);
+        assert_eq!(split(Raw::List(vec![Raw::Int(1)]), 2), vec![Raw::Other; 2]);
+        assert_eq!(
+            split(error("NOPERM", ""), 2),
+            vec![error("NOSCRIPT", ""); 2]
+        );
+    }
+}

@@ -1,0 +1,18 @@
+-- The common case of extend.lua, where plain commands are not to be had: no counter to raise, no key to set again.
+-- KEYS locks
+-- ARGV per lock: token  ttl_ms
+-- -> per lock: 1 renewed | 0 no key | 2 held by another
+local said = redis.call('MGET', unpack(KEYS))
+for index = 1, #KEYS do
+  local value, token = said[index], ARGV[2 * index - 1]
+  if value == token then
+    local lock, ttl_ms = KEYS[index], ARGV[2 * index]
+    redis.call('PEXPIRE', lock, ttl_ms)
+    said[index] = 1
+  elseif value then
+    said[index] = 2
+  else
+    said[index] = 0
+  end
+end
+return said

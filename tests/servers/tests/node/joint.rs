@@ -1,0 +1,128 @@
+//! Releases that share one call of a script, on servers without a compare-and-delete command.
+
+use quorlock::testing::config::OwnerToken;
+use quorlock::testing::node::Void;
+use quorlock::testing::protocol::{Command, Release, ReleaseWord, Reply, Wake};
+use quorlock::{Fault, FaultClass};
+use quorlock_test_support::{Server, ServerKind, ServerOptions};
+
+use crate::harness::{
+    Driven, NodeOptions, acquire, claim, fence, keys, keys_left, place, release_of, token,
+};
+
+const KINDS: [ServerKind; 2] = [ServerKind::Redis82, ServerKind::Redis62];
+const DONE: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Done));
+const MISSING: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Missing));
+
+async fn connected(url: &str) -> Driven {
+    let options = NodeOptions {
+        plain_claims: true,
+        ..NodeOptions::default()
+    };
+    let node = Driven::with(url, options);
+    node.up().await;
+    node
+}
+
+fn plain(name: &str, owner: &OwnerToken, wake: Wake) -> Release {
+    Release {
+        wake,
+        ..release_of(name, owner)
+    }
+}
+
+/// The answers to `releases`, which leave together: a few that are unanswered keep them from leaving one by one.
+async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fault>> {
+    let submit = |command| node.submit(command, &Void::default());
+    for _ in 0..5 {
+        submit(Command::Look { keys: keys("any") });
+    }
+    let releases = releases.into_iter().map(Command::Release);
+    let mut answers = Vec::new();
+    for pending in releases.map(submit).collect::<Vec<_>>() {
+        answers.push(pending.get().await);
+    }
+    answers
+}
+
+#[tokio::test]
+async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
+    for kind in KINDS {
+        let server = Server::start(kind);
+        let node = connected(&server.url()).await;
+        let [a, b, c, other] = [(); 4].map(|()| token());
+        for (name, owner) in [("a", &a), ("b", &b), ("c", &c), ("taken", &other)] {
+            node.ask(acquire(name, owner)).await.expect("free");
+        }
+        let waiter = Command::Poll(claim("b", &other), place(1, None));
+        node.ask(waiter).await.expect("answered");
+        let monitor = server.monitor();
+        let releases = vec![
+            plain("a", &a, Wake::Nobody),
+            // With the token of its neighbour.
+            plain("taken", &a, Wake::Look),
+            plain("b", &b, Wake::Look),
+            plain("gone", &b, Wake::Nobody),
+            Release {
+                fence: Some(fence(77)),
+                ..plain("c", &c, Wake::Look)
+            },
+        ];
+        let awaited = Ok(Reply::Awaited(ReleaseWord::Done));
+        assert_eq!(
+            together(&node, releases).await,
+            [DONE, MISSING, awaited, MISSING, DONE]
+        );
+        let seen = monitor.tcp_commands();
+        let calls = seen.iter().filter(|seen| seen.name().starts_with("EVAL"));
+        assert_eq!(calls.count(), 1, "{kind:?}");
+        let exist = |names: &[&str]| server.command(&[&["EXISTS"], names].concat()).int();
+        assert_eq!(exist(&["app:a", "app:b", "app:c"]), Some(0));
+        assert_eq!(exist(&["app:taken"]), Some(1));
+        let raised = server.command(&["ZCOUNT", &keys("c").fence(), "77", "77"]);
+        assert_eq!(raised.int(), Some(1));
+    }
+}
+
+#[tokio::test]
+async fn many_are_all_released_also_where_the_server_loses_the_script() {
+    for kind in KINDS {
+        let server = Server::start(kind);
+        let node = connected(&server.url()).await;
+        for _ in 0..2 {
+            let mut releases = Vec::new();
+            for number in 0..129 {
+                let (name, owner) = (number.to_string(), token());
+                node.ask(acquire(&name, &owner)).await.expect("free");
+                releases.push(plain(&name, &owner, Wake::Look));
+            }
+            assert_eq!(together(&node, releases).await, [DONE; 129]);
+            assert_eq!(keys_left(&server), 0);
+            server.command(&["SCRIPT", "FLUSH"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_the_user_may_not_touch_fails_its_own_release_alone() {
+    for kind in KINDS {
+        let rules = "on >hunter2hunter2 ~app:own:* ~app:quorlock:* ~app:any allchannels +@all";
+        let server = Server::start_with(&ServerOptions::new(kind).user("lock", rules));
+        let server = server.expect("starts");
+        let node = connected(&server.url_as("lock", "hunter2hunter2")).await;
+        let owner = token();
+        for name in ["own:a", "own:b"] {
+            node.ask(acquire(name, &owner)).await.expect("free");
+        }
+        let releases =
+            ["own:a", "forbidden", "own:b"].map(|name| plain(name, &owner, Wake::Nobody));
+        let answers = together(&node, releases.into()).await;
+        let classes = answers.into_iter().map(|one| one.map_err(|why| why.class));
+        let done = || Ok(Reply::Released(ReleaseWord::Done));
+        assert_eq!(
+            classes.collect::<Vec<_>>(),
+            [done(), Err(FaultClass::Permission), done()]
+        );
+        assert_eq!(keys_left(&server), 0);
+    }
+}
