@@ -20,6 +20,9 @@ SMOKE = Path(__file__).resolve().parents[2] / "bindings-python/tests/smoke.py"
 WINDOWS = os.name == "nt"
 NPM = shutil.which("npm") or "npm"
 
+#: From the start of `pip install` to the first lock.
+FIRST_LOCK_SECONDS_MAX = 10
+FIRST_LOCK = "from quorlock import Client; Client(['memory://']).mutex('a').acquire().release()"
 DETACH = """
 import sys
 from quorlock import Client
@@ -110,7 +113,13 @@ def main(packages: Path, server: str | None, work: Path) -> None:
         "--only-binary",
         ":all:",
     ]
+    began = time.monotonic()
     run(*pip, "--find-links", packages, "quorlock", cwd=work)
+    run(python, "-c", FIRST_LOCK, cwd=work)
+    seconds = time.monotonic() - began
+    print(f"from pip install to the first lock: {seconds:.1f} s")
+    if seconds > FIRST_LOCK_SECONDS_MAX:
+        raise SystemExit(f"that is more than {FIRST_LOCK_SECONDS_MAX} s")
     shutil.copy(SMOKE, work)
     print(run(python, "-W", "error", "smoke.py", cwd=work))
 
