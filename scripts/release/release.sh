@@ -58,7 +58,7 @@ build() { # platform target oldest
         flags=-Lnative=$LIBNODE_PATH
         ;;
     esac
-    rust_for "$target"
+    small_rust_for "$target"
     RUSTFLAGS="$(without_folders)$flags" cargo-zigbuild zigbuild --profile small --locked --target "$exact" "${wanted[@]}" "${std[@]}"
 }
 

@@ -12,12 +12,29 @@ has_std() { # target…
     done
 }
 
-rust_for() { # target…
-    if has_std "$@" || { rustup target add "$@" >/dev/null 2>&1 && has_std "$@"; }; then return; fi
+has_sources() {
+    [[ -d $(rustc --print sysroot)/lib/rustlib/src/rust/library ]]
+}
+
+use_debians_rust() {
     bash scripts/release/toolchain.sh rust >&2
     local rust=$PWD/target/release-toolchain/rust/usr
     export PATH=$rust/bin:$PATH LD_LIBRARY_PATH=$rust/lib/x86_64-linux-gnu RUSTC_BOOTSTRAP=1
+}
+
+rust_for() { # target…
+    if has_std "$@" || { rustup target add "$@" >/dev/null 2>&1 && has_std "$@"; }; then return; fi
+    use_debians_rust
     if ! has_std "$@"; then std=(-Zbuild-std=std,panic_abort); fi
+}
+
+# The same for a package, whose standard library is always built with it: for size, and without the code that prints
+# backtraces, which stripped files have no names for. That saves 150 kB of a download.
+small_rust_for() { # target
+    rust_for "$1"
+    has_sources || { rustup component add rust-src >/dev/null 2>&1 && has_sources; } || use_debians_rust
+    export RUSTC_BOOTSTRAP=1
+    std=(-Zbuild-std=std,panic_abort -Zbuild-std-features=panic-unwind,optimize_for_size)
 }
 
 # What Node's build script and Debian's Rust ask for on Windows, and nothing of ours uses.

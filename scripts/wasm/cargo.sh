@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# cargo for WebAssembly, into target/wasm: cargo.sh COMMAND ARGUMENT… With rustup's Rust where that has the target
-# (rustup target add wasm32-wasip1), else with the one from Debian's packages, which builds its standard library itself.
+# cargo for WebAssembly, into target/wasm: cargo.sh COMMAND ARGUMENT… With rustup's Rust where that can get the target
+# wasm32-wasip1 and the component rust-src, else with the one from Debian's packages.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 target=wasm32-wasip1
@@ -8,9 +8,8 @@ toolchain=$PWD/target/release-toolchain
 export CARGO_TARGET_DIR=$PWD/target/wasm CARGO_INCREMENTAL=0
 source scripts/release/rust-for.sh
 source scripts/release/reproducible.sh
-rust_for "$target"
-flags=$(without_folders)
-if [[ ${#std[@]} -gt 0 ]]; then
+small_rust_for "$target"
+if ! has_std "$target"; then
     bash scripts/release/toolchain.sh zig >&2
     libc=$PWD/target/wasm/libc
     if [[ ! -d $libc ]]; then
@@ -20,10 +19,10 @@ if [[ ${#std[@]} -gt 0 ]]; then
     fi
     export PATH=$PWD/scripts/wasm/linker:$PATH
     export QUORLOCK_WASI_LIBC=$libc/usr/lib/wasm32-wasi QUORLOCK_ZIG_PYTHON=$toolchain/python/bin/python3
-    # A panic ends the engine at once, without the words that would make the module a quarter larger.
-    flags+='-Zunstable-options -Cpanic=immediate-abort'
 fi
-export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS=$flags
+# A panic ends the engine at once, without the words and the code that would say where.
+CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS="$(without_folders)-Zunstable-options -Cpanic=immediate-abort"
+export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS
 command=$1
 shift
 exec cargo "$command" --locked --target "$target" "${std[@]}" "$@"

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 #: What pip and npm fetch for one platform.
-PACKAGE_MB_MAX = 2.2
+PACKAGE_MB_MAX = 2.0
 #: The main package for npm, most of which is the engine as WebAssembly.
 MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
-MAIN_PACKAGE_MB_MAX = 0.8
+MAIN_PACKAGE_MB_MAX = 0.7
 #: The dependencies' sources. A module that names them would have other bytes on another machine.
 SOURCES = bytes(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry"))
 GLIBC_MAX = (2, 17)
