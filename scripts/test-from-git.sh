@@ -38,7 +38,8 @@ from_npm() {
 from_pip() {
     in_folder pip
     python3 -m venv env
-    env/bin/python3 -m pip install --quiet "quorlock @ $url#subdirectory=bindings-python"
+    # An older pip takes no URL without a host.
+    env/bin/python3 -m pip install --quiet "quorlock @ git+file://localhost$root#subdirectory=bindings-python"
     env/bin/quorlock --version
     env/bin/python3 -c "
 from quorlock import Client
