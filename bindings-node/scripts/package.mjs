@@ -70,6 +70,11 @@ try {
   if (!names || without.status !== 0) {
     throw new Error(`without its native module it should work and name it:\n${without.stderr}`)
   }
+  const command = join(clean, 'node_modules/quorlock/dist/command.js')
+  const refused = spawnSync(process.execPath, [command, '--version'], { encoding: 'utf8' })
+  if (!refused.stderr.includes(nativeName(host)) || refused.status === 0) {
+    throw new Error(`the command should fail and name that module:\n${refused.stderr}`)
+  }
   console.log('without its native module it works as WebAssembly, and names that package')
 } finally {
   rmSync(clean, { recursive: true })

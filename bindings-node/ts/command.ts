@@ -2,4 +2,5 @@
 // The `quorlock` command, which comes with the package.
 import { runCommand } from '../native/index.js'
 
-process.exit(runCommand(['quorlock', ...process.argv.slice(2)]))
+// Behind the warning that names the native package, where that is missing.
+process.nextTick(() => process.exit(runCommand(['quorlock', ...process.argv.slice(2)])))
