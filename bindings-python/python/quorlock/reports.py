@@ -146,7 +146,7 @@ class Inspection:
         """
         votes = sum(node.fault is None and node.not_voting is None for node in self.nodes)
         if self.holder is None and votes < self.quorum:
-            message = f"too few of {len(self.nodes)} nodes answered: {self.quorum} are needed"
+            message = f"too few nodes answered: it takes {self.quorum} of {len(self.nodes)}"
             raise QuorumUnavailableError(
                 f'locked "{self.resource}": {message}',
                 message=message,

@@ -199,6 +199,11 @@ impl Ticket {
         let newer = || {
             wrong("was made by a newer version of Quorlock").with_ticket_state(TicketState::Newer)
         };
+        if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
+            return Err(wrong(
+                "has a line break or space around it, which has to be stripped",
+            ));
+        }
         let (body, sum) = text
             .rsplit_once(':')
             .ok_or_else(|| wrong("is not a Quorlock ticket"))?;

@@ -204,7 +204,7 @@ mod tests {
         }]);
         assert_eq!(
             error.to_string(),
-            "acquire \"invoice:42\": 2 of 3 nodes are needed, 1 answered after 1 round, 50.0 ms; \
+            "acquire \"invoice:42\": 2 of 3 nodes are needed, 1 answered (after 1 round, 50.0 ms); \
              redis://a:1 unreachable: refused (1.0 ms)"
         );
     }

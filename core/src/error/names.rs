@@ -183,7 +183,7 @@ impl Error {
                 "rounds"
             };
             let ms = self.elapsed().as_secs_f64() * 1e3;
-            write!(to, " after {} {rounds}, {ms:.1} ms", self.attempts())?;
+            write!(to, " (after {} {rounds}, {ms:.1} ms)", self.attempts())?;
         }
         for (index, outcome) in self.outcomes().iter().enumerate() {
             let joint = if index == 0 { "; " } else { ", " };

@@ -492,7 +492,7 @@ impl Acquisition {
 
     fn too_few_answered(&self) -> Error {
         let (size, quorum) = (self.nodes.size(), self.nodes.quorum());
-        let message = format!("too few of {size} nodes answered: {quorum} are needed");
+        let message = format!("too few nodes answered: it takes {quorum} of {size}");
         Error::new(ErrorKind::QuorumUnavailable, message)
     }
 
