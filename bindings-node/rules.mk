@@ -40,7 +40,7 @@ stress-node: build-node | $(SERVERS)
 	$(IN_NODE) $(NPM) run --silent test
 
 # The engine as WebAssembly, where the loader finds it. Not part of `test`: it is built by a Rust of its own where rustup
-# lacks the target wasm32-wasip1.
+# lacks the target wasm32-wasip1 or the sources of the standard library.
 .PHONY: wasm
 wasm: ## Build the engine as WebAssembly, for the npm package
 	bash scripts/wasm/cargo.sh build --profile wasm -p quorlock-node --lib

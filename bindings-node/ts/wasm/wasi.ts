@@ -85,7 +85,7 @@ export function wasi(host: Host, sleep: (pauseMs: number) => void): System {
       return SUCCESS
     },
     environ_get: (): number => SUCCESS,
-    // What a panic says.
+    // What Rust's library says before it aborts.
     fd_write(_file: number, pieces: number, count: number, written: number): number {
       let length = 0
       let text = ''
@@ -104,7 +104,7 @@ export function wasi(host: Host, sleep: (pauseMs: number) => void): System {
     sched_yield: (): number => SUCCESS,
     ...host.files(at, () => memory),
   }
-  // There are no threads, and nothing is written but what a panic says.
+  // There are no threads, and nothing else is written.
   const orNone = { get: (known: object, name: string): unknown => Reflect.get(known, name) ?? none }
   return {
     imports: {
