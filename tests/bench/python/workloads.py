@@ -181,7 +181,11 @@ def renewals(library: str, urls: list[str], leases: int, seconds: float) -> dict
         name = fresh("lease")
         acquire = _acquirer(contestant, library)
         guards: list[Any] = []
+        # Who is too busy renewing to take the rest would never end. Those count as lost.
+        until = time.perf_counter() + seconds
         for start in range(0, leases, 500):
+            if time.perf_counter() > until:
+                break
             names = [f"{name}:{number}" for number in range(start, min(start + 500, leases))]
             got = await asyncio.gather(*map(acquire, names), return_exceptions=True)
             guards.extend(guard for guard in got if not isinstance(guard, BaseException))
