@@ -5,7 +5,8 @@
 //! * [`Proxy`] stands between a client and one server and delays, holds, loses or cuts what passes, each direction apart.
 //! * [`LyingServer`] speaks the handshake of a server and then answers whatever a test wants, down to garbage and silence.
 //! * [`Service`] stands before a real server and answers as a rented service does, by the [`Rule`]s that it gets.
-//! * [`eventually`] waits for a condition instead of sleeping for a guess.
+//! * [`eventually`] waits for a condition instead of sleeping for a guess, and [`in_time`] limits how long something
+//!   takes without judging the machine.
 //!
 //! Everything here is synchronous for its user: no call needs a runtime, so that the tests of the blocking facade, of the
 //! engine with its own runtime and of the bindings all use the same tools. Nothing leaves the loopback interface.
@@ -13,6 +14,7 @@
 mod binary;
 mod connection;
 mod eventually;
+mod in_time;
 mod lying_server;
 mod monitor;
 mod port;
@@ -29,6 +31,7 @@ mod temp_dir;
 pub use binary::ServerKind;
 pub use connection::RespConnection;
 pub use eventually::{eventually, eventually_async, holds_within};
+pub use in_time::{in_time, in_time_async};
 pub use lying_server::{Action, Hello, LyingServer, LyingServerOptions, Phase};
 pub use monitor::{Monitor, Observed, Source};
 pub use port::PortReservation;

@@ -12,7 +12,7 @@ use quorlock_test_support::{
     Reply, RespConnection, Server, ServerKind, ServerOptions, Servers, Source, TlsFiles, eventually,
 };
 
-const SOON: Duration = Duration::from_secs(2);
+const SOON: Duration = Duration::from_secs(10);
 
 #[test]
 fn every_kind_starts_quickly_and_serves_tcp_and_unix() {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use quorlock::{AcquireOptions, Client, Guard, Pending};
 use quorlock_server_tests::{Worker, locks};
-use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually};
+use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventually, in_time};
 
-use crate::rig::{LONG, blocking, client, home_of, within, worker};
+use crate::rig::{LONG, blocking, client, home_of, median, within, worker};
 
 /// Longer than anybody may wait for what is free, on a busy machine too.
 const SOON: Duration = Duration::from_secs(5);
@@ -111,7 +111,7 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
     abandon(&servers[home_of("a", &servers, &[])], "a");
-    let mut waits = [0; 5].map(|_| {
+    let hand_over = || {
         let guard = holder.mutex("a").acquire(()).expect("two of three");
         thread::scope(|scope| {
             let waiting = scope.spawn(|| {
@@ -125,10 +125,11 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
             guard.release().expect("held");
             waiting.join().expect("no panic") - released
         })
+    };
+    // Its next look would take up to a second and a half, and might be soon by chance.
+    in_time(Duration::from_millis(300), "as a rule", || {
+        median((0..5).map(|_| hand_over()).collect())
     });
-    waits.sort();
-    // Its next look would take up to a second and a half. A busy machine may hold up a round or two.
-    assert!(waits[2] < Duration::from_millis(300), "{waits:?}");
 }
 
 /// Durable servers restart one after the other, as in an upgrade, while commands of a moment begin and end: no wait is

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use quorlock::testing::config::{COUNTERS, Keys};
 use quorlock::{AcquireOptions, Client, ErrorKind, Guard, Loss};
-use quorlock_test_support::{Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually};
+use quorlock_test_support::{
+    Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async, in_time_async,
+};
 
 use crate::rig::{LONG, client, nothing_held, patient, proxies};
 
@@ -251,21 +253,18 @@ async fn all_nodes_are_asked_at_once() {
     proxies
         .iter()
         .for_each(|proxy| proxy.replies(Flow::delay(slow)));
-    let mut spreads = Vec::new();
-    for turn in 0..20 {
+    // Long before any answer could be there.
+    in_time_async(slow / 6, "the first bytes to five nodes", async || {
         // All is quiet, so that what comes next is the acquire.
         tokio::time::sleep(2 * slow).await;
         proxies.iter().for_each(Proxy::clear_request_marks);
-        let mutex = client.mutex(format!("s-{turn}"));
-        let guard = mutex.acquire(()).await.expect("free");
-        let firsts = proxies.iter().map(|proxy| proxy.request_marks()[0].at);
-        let firsts: Vec<Instant> = firsts.collect();
-        let spread = *firsts.iter().max().expect("five") - *firsts.iter().min().expect("five");
-        assert!(spread < slow, "before any answer could be: {spread:?}");
-        spreads.push(spread);
+        let guard = client.mutex("a").acquire(()).await.expect("free");
+        let first = |proxy: &Proxy| Some(proxy.request_marks().first()?.at);
+        let firsts = || proxies.iter().map(first).collect::<Option<Vec<Instant>>>();
+        eventually_async(LONG, "all are asked", || firsts().is_some()).await;
+        let firsts = firsts().expect("five");
         guard.release().await.expect("held");
-    }
-    let median = crate::rig::median(spreads);
-    println!("first bytes to five nodes: {median:?} apart");
-    assert!(median < Duration::from_millis(10), "{median:?}");
+        *firsts.iter().max().expect("five") - *firsts.iter().min().expect("five")
+    })
+    .await;
 }

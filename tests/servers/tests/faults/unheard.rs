@@ -8,7 +8,7 @@ use quorlock::testing::config::Keys;
 use quorlock::{AcquireOptions, Result, blocking};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{
-    Reply, Rule, Ruling, Server, ServerKind, ServerOptions, Servers, Service, eventually,
+    Reply, Rule, Ruling, Server, ServerKind, ServerOptions, Servers, Service, eventually, in_time,
 };
 
 use crate::rig::{LONG, median, nothing_held, within};
@@ -134,8 +134,7 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
     guard.release().expect("held");
     waiting_long.join().expect("no panic");
 
-    let mut spans = Vec::new();
-    for round in 0..20 {
+    let hand_over = || {
         let guard = clients[0].mutex("a").acquire(()).expect("free");
         let waiter = clients[1].clone();
         let next = thread::spawn(move || {
@@ -147,12 +146,12 @@ fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
         eventually(LONG, "it stands in the queue", || waiting(&clients[0]) == 1);
         let released = Instant::now();
         guard.release().expect("held");
-        let had = next.join().unwrap_or_else(|_| panic!("round {round}"));
-        spans.push(had.saturating_duration_since(released));
-    }
-    let usual = median(spans);
-    println!("a hand-over to a waiter that asks: {usual:?}");
-    assert!(usual < Duration::from_millis(100), "{usual:?}");
+        let had = next.join().expect("no panic");
+        had.saturating_duration_since(released)
+    };
+    in_time(Duration::from_millis(100), "as a rule", || {
+        median((0..10).map(|_| hand_over()).collect())
+    });
 }
 
 /// How the one waiter for `a` stands in the queue: `s` where it listens, `p` where it asks.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorlock::{Client, blocking};
 use quorlock_server_tests::{Worker, requests};
-use quorlock_test_support::{Server, ServerKind, Servers, eventually, eventually_async};
+use quorlock_test_support::{Server, ServerKind, Servers, eventually, eventually_async, in_time};
 
 use crate::rig::{
     LONG, blocking, client, five, home_of, nothing_held, owner, set_foreign, within, worker,
@@ -66,6 +66,13 @@ fn processes_are_served_in_the_order_they_came() {
 
 #[test]
 fn twenty_waiters_are_woken_and_do_not_poll() {
+    // A beat apart would be 200 ms: they were called.
+    let called = Duration::from_millis(150);
+    in_time(called, "a section", twenty_take_turns);
+}
+
+/// Gives the time from one holder to the next.
+fn twenty_take_turns() -> Duration {
     let servers = five();
     let clients: Vec<_> = (0..20).map(|_| blocking(&servers.urls())).collect();
     let holder = blocking(&servers.urls());
@@ -103,9 +110,8 @@ fn twenty_waiters_are_woken_and_do_not_poll() {
     let (each, took) = ((calls(&servers) - before) / 20, began.elapsed() / 20);
     println!("then {each} requests and {took:?} per section");
     assert!(each < 60, "{each} requests per critical section");
-    // A beat apart would be 200 ms: they were called.
-    assert!(took < Duration::from_millis(150), "{took:?} per section");
     nothing_held(&servers);
+    took
 }
 
 /// A release that expects nobody only looks, and calls whom it sees.
@@ -116,29 +122,27 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
     for client in [&holder, &waiter] {
         client.health().expect("open");
     }
-    let mut waited = Duration::ZERO;
-    for round in 0..10 {
+    // Now and then its beat finds the lock free before the call, which then has nobody to call.
+    let is_called = (0..10).any(|round| {
         let name = format!("a:{round}");
         let guard = holder.mutex(&name).acquire(()).expect("free");
-        let waiting = thread::spawn({
-            let (waiter, name) = (waiter.clone(), name.clone());
-            move || {
-                let guard = waiter.mutex(name).acquire(within(60_000));
-                guard.expect("its turn comes").release().expect("held");
-                Instant::now()
-            }
-        });
-        eventually(LONG, "it stands in the queue", || {
-            let view = holder.inspect(&name).expect("open");
-            view.nodes.iter().any(|node| node.waiters == Some(1))
-        });
-        let released = Instant::now();
-        guard.release().expect("held");
-        let served = waiting.join().expect("no panic");
-        waited += served.saturating_duration_since(released);
-    }
-    // By its beat each 200 ms alone, it would find the lock free after a second in all.
-    assert!(waited < Duration::from_millis(600), "{waited:?}");
+        owner(&servers, &name);
+        let home = servers[home_of(&name, &servers, &[])].monitor();
+        thread::scope(|scope| {
+            let waiting = scope.spawn(|| waiter.mutex(&name).acquire(within(60_000)));
+            eventually(LONG, "it stands in the queue", || {
+                let view = holder.inspect(&name).expect("open");
+                view.nodes.iter().any(|node| node.waiters == Some(1))
+            });
+            guard.release().expect("held");
+            let next = waiting.join().expect("no panic").expect("its turn comes");
+            let said = home.commands();
+            next.release().expect("held");
+            assert!(said.iter().any(|command| command.name() == "DELIFEQ"));
+            said.iter().any(|command| command.name() == "PUBLISH")
+        })
+    });
+    assert!(is_called);
     nothing_held(&servers);
 }
 

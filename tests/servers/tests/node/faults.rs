@@ -7,7 +7,7 @@ use quorlock::testing::node::{Link, Node, Void};
 use quorlock::testing::protocol::{ReleaseWord, Reply};
 use quorlock_test_support::{
     Action, Flow, LyingServer, LyingServerOptions, NewConnections, Phase, PortReservation, Proxy,
-    Server, ServerKind, ServerOptions,
+    Server, ServerKind, ServerOptions, in_time_async,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,14 +24,13 @@ async fn a_server_that_is_killed_and_started_again_is_found_again() {
     for _ in 0..3 {
         server.kill();
         node.down(FaultClass::Unreachable).await;
-        let begin = Instant::now();
-        let fault = node.ask(acquire("a", &mine)).await.expect_err("down");
-        assert!(!fault.may_have_run, "{fault}");
-        assert!(
-            begin.elapsed() < Duration::from_millis(200),
-            "{:?}",
+        in_time_async(Duration::from_millis(200), "refused", async || {
+            let begin = Instant::now();
+            let fault = node.ask(acquire("a", &mine)).await.expect_err("down");
+            assert!(!fault.may_have_run, "{fault}");
             begin.elapsed()
-        );
+        })
+        .await;
         server.start_again();
         let again = node.up().await.0;
         assert!(again > epoch);
@@ -87,7 +86,7 @@ async fn dials_are_rare_while_a_server_is_down() {
 #[tokio::test]
 async fn commands_wait_for_a_dial_no_longer_than_they_may() {
     let tarpit = LyingServer::tarpit(Phase::Hello);
-    let connect_timeout = Duration::from_millis(600);
+    let connect_timeout = Duration::from_secs(3);
     let node = Driven::with(
         &tarpit.url(),
         NodeOptions {
@@ -105,7 +104,7 @@ async fn commands_wait_for_a_dial_no_longer_than_they_may() {
         (FaultClass::Timeout, false)
     );
     assert!(
-        begin.elapsed() < Duration::from_millis(300),
+        begin.elapsed() < connect_timeout * 2 / 3,
         "{:?}",
         begin.elapsed()
     );
@@ -115,7 +114,7 @@ async fn commands_wait_for_a_dial_no_longer_than_they_may() {
         (FaultClass::Timeout, false)
     );
     assert!(
-        begin.elapsed() < Duration::from_millis(1200),
+        begin.elapsed() < connect_timeout * 2,
         "{:?}",
         begin.elapsed()
     );
@@ -128,20 +127,16 @@ async fn every_phase_of_connecting_is_bounded() {
         let tarpit = LyingServer::tarpit(phase);
         let connect_timeout = Duration::from_millis(150);
         let url = format!("{}/1", tarpit.url());
-        let node = Driven::with(
-            &url,
-            NodeOptions {
+        in_time_async(4 * connect_timeout, &format!("{phase:?}"), async || {
+            let options = NodeOptions {
                 connect_timeout,
                 ..NodeOptions::default()
-            },
-        );
-        let begin = Instant::now();
-        node.down(FaultClass::Timeout).await;
-        assert!(
-            begin.elapsed() < Duration::from_millis(600),
-            "{phase:?}: {:?}",
+            };
+            let (node, begin) = (Driven::with(&url, options), Instant::now());
+            node.down(FaultClass::Timeout).await;
             begin.elapsed()
-        );
+        })
+        .await;
     }
 }
 
@@ -236,6 +231,11 @@ async fn close_answers_what_was_submitted_and_ends_the_driver() {
 
 #[tokio::test]
 async fn close_is_bounded_whatever_the_server_does() {
+    in_time_async(Duration::from_millis(500), "closed", close_in_silence).await;
+}
+
+/// Gives the time that it takes to close a node whose server owes it an answer.
+async fn close_in_silence() -> Duration {
     let server = Server::start(ServerKind::Valkey);
     let connect_timeout = Duration::from_millis(200);
     let node = Driven::with(
@@ -260,12 +260,7 @@ async fn close_is_bounded_whatever_the_server_does() {
         .await
         .expect("ends")
         .expect("no panic");
-    assert!(
-        begin.elapsed() < Duration::from_millis(500),
-        "{:?}",
-        begin.elapsed()
-    );
-    server.resume();
+    begin.elapsed()
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorlock::FaultClass;
 use quorlock::testing::node::{RedisPipeline, Void};
 use quorlock::testing::protocol::{Command, Release, ReleaseWord, Reply};
-use quorlock_test_support::{Flow, Proxy, Server, ServerKind};
+use quorlock_test_support::{Flow, Proxy, Server, ServerKind, in_time_async};
 
 use crate::harness::{Driven, LONG, NodeOptions, acquire, keys_left, release, release_of, token};
 
@@ -192,19 +192,17 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
     server.pause();
     let first_answer = node.submit(acquire("first", &first), &Void::default());
     tokio::time::sleep(Duration::from_millis(150)).await;
-    let before = tokio::time::Instant::now();
-    let fault = node
-        .ask(acquire("later", &later))
-        .await
-        .expect_err("stalled");
-    assert_eq!(
-        (fault.class, fault.may_have_run),
-        (FaultClass::Stalled, false)
-    );
-    assert!(
-        before.elapsed() < Duration::from_millis(50),
-        "answered at once"
-    );
+    in_time_async(Duration::from_millis(50), "refused at once", async || {
+        let before = tokio::time::Instant::now();
+        let fault = node.ask(acquire("later", &later)).await;
+        let fault = fault.expect_err("stalled");
+        assert_eq!(
+            (fault.class, fault.may_have_run),
+            (FaultClass::Stalled, false)
+        );
+        before.elapsed()
+    })
+    .await;
     let released = node.submit(release("held", &held), &Void::default());
     server.resume();
     assert!(matches!(first_answer.get().await, Ok(Reply::Granted(_))));
@@ -221,7 +219,7 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
 /// Also where it had answered just before, so that nobody had to wake the connection's owner to ask it.
 #[tokio::test]
 async fn a_server_silent_for_long_loses_its_connection_and_gets_another() {
-    for was_in_use in [false, true] {
+    let lose = async |was_in_use: bool| {
         let server = Server::start(ServerKind::Valkey);
         let stall_after = Duration::from_millis(50);
         let connect_timeout = Duration::from_millis(300);
@@ -244,10 +242,7 @@ async fn a_server_silent_for_long_loses_its_connection_and_gets_another() {
             (FaultClass::Disconnected, true)
         );
         let took = begin.elapsed();
-        assert!(
-            took > Duration::from_millis(900) && took < Duration::from_millis(1500),
-            "{took:?}"
-        );
+        assert!(took > Duration::from_millis(900), "{took:?}");
         node.down(FaultClass::Timeout).await;
         let fault = node
             .ask(acquire("a", &token()))
@@ -259,5 +254,10 @@ async fn a_server_silent_for_long_loses_its_connection_and_gets_another() {
             .await
             .expect("connected again");
         assert!(link.0 > epoch);
+        took
+    };
+    for was_in_use in [false, true] {
+        let limit = Duration::from_millis(1500);
+        in_time_async(limit, "given up", async || lose(was_in_use).await).await;
     }
 }
