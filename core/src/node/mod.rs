@@ -18,7 +18,7 @@ pub(crate) use aside::aside;
 pub use memory::MemoryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::{LiveLock, MemoryNode, MemoryStore};
-pub(crate) use redis::Batch;
+pub use redis::Batch;
 #[cfg(feature = "testing")]
 pub use redis::RedisPipeline;
 #[cfg(target_family = "wasm")]

@@ -15,7 +15,7 @@ thread_local! {
 /// The commands have their places in these queues already. Any command from outside a batch takes them along, so a
 /// caller that is stuck delays no renewal.
 #[derive(Default)]
-pub(crate) struct Batch {
+pub struct Batch {
     queues: Vec<Arc<SendQueue>>,
     size_max: usize,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Batch {
 impl Batch {
     /// Runs `work`, which must not panic, and collects what it submits. A node's commands leave early once there are
     /// `size_max` of them. With 1, the caller vouches that the process still has the engine's descriptors.
-    pub(crate) fn collect<T>(size_max: usize, work: impl FnOnce() -> T) -> (T, Batch) {
+    pub fn collect<T>(size_max: usize, work: impl FnOnce() -> T) -> (T, Batch) {
         // A thread that is ending has none, and sends one by one.
         let open = |batch| OPEN.try_with(|open| open.replace(batch)).ok().flatten();
         let outer = open(Some(Batch {

@@ -46,7 +46,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::{Link, MarkerTerms, Node, Submission};
 use crate::protocol::Abilities;
 
-pub(crate) use batch::Batch;
+pub use batch::Batch;
 pub use cluster::ClusterNode;
 pub use identity::{check_identity, check_urls};
 use owner::{Owner, Plan};

@@ -1,5 +1,6 @@
 //! The Redis/Valkey node against real servers, faulty networks and servers that lie.
 
+mod batch;
 mod faults;
 mod harness;
 mod hostile;
