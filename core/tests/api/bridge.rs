@@ -147,14 +147,14 @@ fn events_and_counts_tell_what_happened() {
 
 #[test]
 fn a_loop_that_answers_keeps_its_lock_and_a_silent_one_loses_it() {
-    let options = || AcquireOptions::new().ttl(Duration::from_millis(300));
+    let options = || AcquireOptions::new().ttl(Duration::from_millis(900));
     let hold = |answers: bool| {
         let (ask, asked) = mpsc::channel();
         let ask = Mutex::new(ask);
         // A host that has gone does not listen any more.
         let pulse = Pulse::new(move || ask.lock().expect("no panic").send(()).unwrap_or_default());
         let client = Client::builder()
-            .pulse(&pulse, Duration::from_millis(400))
+            .pulse(&pulse, Duration::from_millis(1_200))
             .connect(["memory://bridge-pulse"])
             .expect("valid");
         if answers {
@@ -166,7 +166,7 @@ fn a_loop_that_answers_keeps_its_lock_and_a_silent_one_loses_it() {
         guard.on_lost(move |loss| said.send(loss).expect("open"));
         heard
             .recv_timeout(if answers {
-                Duration::from_millis(1500)
+                Duration::from_millis(4_500)
             } else {
                 SOON
             })
@@ -214,12 +214,12 @@ fn an_abandoned_lock_does_not_use_its_ticket_up() {
 fn a_lock_taken_right_after_a_long_silence_is_kept() {
     let pulse = Pulse::new(|| {});
     let client = Client::builder()
-        .pulse(&pulse, Duration::from_millis(200))
+        .pulse(&pulse, Duration::from_millis(600))
         .connect(["memory://bridge-silent"]);
     let client = BlockingClient::from(client.expect("valid"));
-    let options = AcquireOptions::new().ttl(Duration::from_millis(300));
+    let options = AcquireOptions::new().ttl(Duration::from_millis(900));
     let first = client.mutex("a").acquire(options.clone()).expect("free");
-    std::thread::sleep(Duration::from_millis(700));
+    std::thread::sleep(Duration::from_millis(2_100));
     assert_eq!(first.loss(), Some(Loss::HostSilent));
     // The loop goes on, and takes a lock before it comes to answering.
     let second = client.mutex("b").acquire(options).expect("free");

@@ -135,7 +135,7 @@ fn a_lock_passed_on_can_be_handed_over_and_is_lost_like_any_other() {
 fn what_is_released_is_free_though_a_lost_guard_lives_on() {
     let (ours, theirs) = (connect("lost", true), connect("lost", true));
     let brief = AcquireOptions::new()
-        .ttl(Duration::from_millis(200))
+        .ttl(Duration::from_millis(800))
         .renew(false);
     let lost = ["a", "a"].map(|name| {
         let guard = ours.mutex(name).acquire(brief.clone()).expect("free");

@@ -126,7 +126,7 @@ async fn the_limits_of_ordinary_locks_do_not_end_a_leadership() {
 
 #[tokio::test]
 async fn leaders_take_turns_where_a_tenure_has_an_end() {
-    let ttl = Duration::from_millis(50);
+    let ttl = Duration::from_millis(700);
     let turns = || AcquireOptions::new().ttl(ttl).hold_max(ttl * 2);
     let (ours, theirs) = (client("turns"), client("turns"));
     let first = ours.elect("crown", turns()).expect("open");

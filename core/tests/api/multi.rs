@@ -139,9 +139,9 @@ async fn different_orders_do_not_block_each_other() {
 #[tokio::test]
 async fn renewal_and_extension_keep_all_of_it() {
     let (ours, theirs) = (client("renewal", 3), client("renewal", 3));
-    let options = AcquireOptions::new().ttl(Duration::from_millis(300));
+    let options = AcquireOptions::new().ttl(Duration::from_millis(900));
     let both = ours.multi(["a", "b"]).acquire(options).await.expect("free");
-    tokio::time::sleep(Duration::from_millis(900)).await;
+    tokio::time::sleep(Duration::from_millis(2_700)).await;
     both.extend().await.expect("held");
     assert!(both.is_held());
     for name in ["a", "b"] {

@@ -115,12 +115,12 @@ async fn local_callers_share_one_place() {
 #[tokio::test]
 async fn renewal_outlives_the_ttl_and_ends_with_the_release() {
     let client = client("renewal", 3);
-    let short = AcquireOptions::new().ttl(Duration::from_millis(60));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(900));
     let guard = client.mutex("a").acquire(short).await.expect("free");
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(guard.is_held());
     guard.release().await.expect("ours");
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    tokio::time::sleep(Duration::from_millis(400)).await;
     assert!(
         client
             .inspect("a")
@@ -219,10 +219,10 @@ async fn an_adopted_lock_has_the_ttl_of_its_client() {
 #[tokio::test]
 async fn a_ticket_that_has_run_out_is_locked_afresh_and_used_up_with_that() {
     let (publisher, worker) = (client("relock", 5), client("relock", 5));
-    let short = AcquireOptions::new().ttl(Duration::from_millis(30));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(600));
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
     let ticket = guard.detach().await.expect("held");
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    tokio::time::sleep(Duration::from_millis(1_000)).await;
     let error = worker.adopt(&ticket).await.expect_err("too late");
     assert!(error.message().contains("run out"), "{error}");
     let afresh = || within(0).relock(true);

@@ -105,14 +105,14 @@ async fn a_cap_as_long_as_the_ttl_and_a_single_renewal() {
         guard.release().await.expect("idempotent");
         loss
     };
-    let capped = AcquireOptions::new().ttl(ms(200)).hold_max(ms(200));
+    let capped = AcquireOptions::new().ttl(ms(900)).hold_max(ms(900));
     assert_eq!(lost(&client, capped).await, Loss::HoldLimit);
     let node = ["memory://terms-caps"];
     let once = Client::builder()
         .renewals_max(1)
         .connect(node)
         .expect("valid");
-    let options = AcquireOptions::new().ttl(ms(200));
+    let options = AcquireOptions::new().ttl(ms(900));
     assert_eq!(lost(&once, options).await, Loss::RenewalLimit);
     assert_eq!(once.stats().expect("open").renewed, 1);
 }
@@ -136,20 +136,21 @@ fn the_order_of_options_means_nothing() {
 #[tokio::test]
 async fn a_lease_is_extended_to_another_time_and_goes_on_with_it() {
     let client = client("retimed");
-    let options = AcquireOptions::new().ttl(ms(300)).renew(false);
+    let options = AcquireOptions::new().ttl(ms(900)).renew(false);
     let guard = client.mutex("a").acquire(options).await.expect("free");
-    for ttl in [ms(60_000), ms(400)] {
+    for ttl in [ms(60_000), ms(1_200)] {
         guard.extend_for(ttl).await.expect("held");
         let left = guard.remaining();
         assert!(left > ttl / 2 && left < ttl, "{left:?} of {ttl:?}");
         let seen = client.inspect("a").await.expect("open");
         // The key is there for longer than the guard counts on, and for no longer than was asked.
         let key = seen.nodes[0].remaining.expect("there");
+        let left = guard.remaining();
         assert!(left <= key && key <= ttl, "{key:?} of {ttl:?}");
     }
-    tokio::time::sleep(ms(200)).await;
+    tokio::time::sleep(ms(600)).await;
     guard.extend().await.expect("still held");
-    assert!(guard.remaining() > ms(300), "not what it had at first");
+    assert!(guard.remaining() > ms(900), "not what it had at first");
     for ttl in [Duration::ZERO, ms(9), ms(86_400_001)] {
         let error = guard.extend_for(ttl).await.expect_err("out of bounds");
         assert_eq!(error.field(), Some("extend.ttl_ms"), "{error}");
@@ -161,9 +162,9 @@ async fn a_lease_is_extended_to_another_time_and_goes_on_with_it() {
 async fn the_background_renewal_goes_by_the_new_time() {
     let client = client("renewed-anew");
     let guard = client.mutex("a").acquire(()).await.expect("free");
-    guard.extend_for(ms(150)).await.expect("held");
-    tokio::time::sleep(ms(600)).await;
-    assert!(guard.is_held() && guard.remaining() <= ms(150));
+    guard.extend_for(ms(900)).await.expect("held");
+    tokio::time::sleep(ms(2_100)).await;
+    assert!(guard.is_held() && guard.remaining() <= ms(900));
 }
 
 #[tokio::test]

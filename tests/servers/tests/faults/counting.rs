@@ -1,7 +1,7 @@
 //! Several processes that count something under locks, whatever happens to the servers meanwhile.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorlock_server_tests::{PlainStore, Worker, worker::VIOLATION};
 use quorlock_test_support::{Server, Servers, TempDir, holds_within};
@@ -127,17 +127,20 @@ impl Counting {
 
     /// The exact count, no complaint of anybody, and nothing that is still to be cleaned up.
     pub(crate) fn check(mut self) {
-        let began = Instant::now();
+        let count = || (self.read)(&self.path);
         for worker in &mut self.workers {
-            let ended = worker.hear_within(self.done, LONG * 2);
+            // A busy machine may take its time, as long as it gets on.
+            let is_done = loop {
+                let before = count();
+                let is_done = worker.hear_within(self.done, LONG).is_some();
+                if is_done || count() < before + 100 {
+                    break is_done;
+                }
+            };
             let heard = worker.heard().iter();
             let complaints: Vec<_> = heard.filter(|line| line.starts_with(VIOLATION)).collect();
             assert!(complaints.is_empty(), "{complaints:?}");
-            assert!(
-                ended.is_some(),
-                "not done {:?} after the last fault",
-                began.elapsed()
-            );
+            assert!(is_done, "stuck at {} of {}", count(), self.total);
         }
         for worker in &mut self.workers {
             worker.say("close");

@@ -11,7 +11,7 @@ use quorlock::{
 use quorlock_server_tests::locks;
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually};
 
-use crate::rig::{LONG, nothing_held, patient, within};
+use crate::rig::{LONG, nothing_held, owner, patient, within};
 
 /// Longer than any test lasts: whatever waits for it is not seen to vote.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -151,7 +151,10 @@ fn a_node_that_comes_back_with_an_older_state_does_not_vote_though_its_marker_is
     for kind in ServerKind::ALL {
         let servers = Servers::start(3, kind);
         let client = with_ttl(&servers.urls(), HOUR);
+        // All three have it, since the two others are to be its majority.
+        client.health().expect("open");
         let guard = client.mutex("a").acquire(within(10_000)).expect("free");
+        owner(&servers, "a");
         servers[0].command(&["SAVE"]);
         servers[0].kill();
         servers[0].start_again();

@@ -47,7 +47,10 @@ fn a_grant_counts_once_the_replicas_have_it() {
             panic!("{error}");
         };
         assert_eq!(fault.class, FaultClass::Operator, "{error}");
-        assert!(fault.detail.contains("0 of 1 replicas"), "{error}");
+        // The server's word, or the client's where that came late.
+        let causes = ["0 of 1 replicas", "fewer than 1 replicas"];
+        let is_named = causes.iter().any(|cause| fault.detail.contains(cause));
+        assert!(is_named, "{error}");
         nothing_held(std::slice::from_ref(&primary));
         replica.resume();
         let guard = client.mutex("b").acquire(within(20_000)).expect("free");
