@@ -1,14 +1,10 @@
 #!/usr/bin/env bash
-# Checks that the sources compile where they are not built: one platform for each system and C library. The others of
-# release.sh differ from these in the processor alone, of which the sources ask nothing.
+# Checks that the sources compile for every platform that has packages. The one that this runs on is left to clippy.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source scripts/release/rust-for.sh
-targets=(x86_64-pc-windows-gnu aarch64-apple-darwin aarch64-unknown-linux-musl)
-if grep -rn 'target_arch' --include='*.rs' core bindings-*/src; then
-    echo 'check-targets: what asks for the processor has to be checked on each (scripts/release/check-targets.sh)' >&2
-    exit 1
-fi
+source scripts/release/platforms.sh
+mapfile -t targets < <(awk -v here="$(rustc --print host-tuple)" 'NF && $2 != here { print $2 }' <<<"$table")
 
 export CARGO_TARGET_DIR=$PWD/target/checked CARGO_INCREMENTAL=0
 rust_for "${targets[@]}"
@@ -27,7 +23,7 @@ done
 END
 chmod +x "$TARGET_CC"
 # As release.sh builds for musl.
-export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_RUSTFLAGS=-Ctarget-feature=-crt-static
+export CARGO_TARGET_{AARCH64,X86_64}_UNKNOWN_LINUX_MUSL_RUSTFLAGS=-Ctarget-feature=-crt-static
 # One by one: together, each would get the features that another's dependencies have.
 for target in "${targets[@]}"; do
     cargo check --quiet --locked -p quorlock-cli -p quorlock-python -p quorlock-node -p quorlock-c --target "$target" \

@@ -1,25 +1,15 @@
 #!/usr/bin/env bash
-# Makes the packages on one Linux machine, into target/release-packages: release.sh [PLATFORM…], all of the table if none
+# Makes the packages on one Linux machine, into target/release-packages: release.sh [PLATFORM…], all of platforms.sh if none
 # is named. One platform takes five minutes of a core and more.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+source scripts/release/platforms.sh
 source scripts/release/reproducible.sh
 source scripts/release/rust-for.sh
 root=$PWD
 packages=$root/target/release-packages
 toolchain=$root/target/release-toolchain
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"$/\1/p' Cargo.toml)
-
-# The platform as npm knows it, Rust's target, the oldest system that it is for, and how a wheel says so.
-table='
-linux-x64-gnu    x86_64-unknown-linux-gnu   2.17  manylinux_2_17_x86_64
-linux-x64-musl   x86_64-unknown-linux-musl  1.2   musllinux_1_2_x86_64
-linux-arm64-gnu  aarch64-unknown-linux-gnu  2.17  manylinux_2_17_aarch64
-linux-arm64-musl aarch64-unknown-linux-musl 1.2   musllinux_1_2_aarch64
-darwin-arm64     aarch64-apple-darwin       11.0  macosx_11_0_arm64
-darwin-x64       x86_64-apple-darwin        10.12 macosx_10_12_x86_64
-win32-x64        x86_64-pc-windows-gnu      10    win_amd64
-'
 
 row() { # platform: its row
     awk -v platform="$1" '$1 == platform { print $2, $3, $4 }' <<<"$table"
@@ -68,7 +58,7 @@ platforms=("$@")
 [[ $# -gt 0 ]] || mapfile -t platforms < <(awk 'NF { print $1 }' <<<"$table")
 # Now, and not after minutes of building.
 for platform in "${platforms[@]}"; do
-    [[ -n $(row "$platform") ]] || { echo "release: there is no $platform in the table" >&2 && exit 2; }
+    [[ -n $(row "$platform") ]] || { echo "release: there is no $platform in scripts/release/platforms.sh" >&2 && exit 2; }
     if [[ $platform == linux-arm64-* ]] && ! command -v aarch64-linux-gnu-strip >/dev/null; then
         echo "release: $platform needs the binutils for Arm: apt install binutils-aarch64-linux-gnu" >&2 && exit 2
     fi

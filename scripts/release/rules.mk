@@ -18,7 +18,7 @@ check-dependencies: $(TRUST_TOOLS)
 check-packing: $(TRUST_TOOLS)
 	.venv/bin/python3 tests/release/packing.py
 
-# For Windows, macOS and musl.
+# For every platform that has packages.
 .PHONY: check-targets
 check-targets:
 	bash scripts/release/check-targets.sh
