@@ -36,8 +36,7 @@ if command -v pkg-config >/dev/null; then
     expect 'pkg-config' env LD_LIBRARY_PATH="$prefix/lib" ./with-pkg-config
     if [[ -e $prefix/lib/libquorlock.a ]]; then
         # shellcheck disable=SC2046
-        "$cc" use.c -o static $(pkg-config --cflags quorlock) "$prefix/lib/libquorlock.a" \
-            $(pkg-config --libs-only-l --static quorlock | sed 's/-lquorlock//')
+        "$cc" use.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/')
         expect 'static library' ./static
         if [[ -e $("$cc" -print-file-name=libc.a) ]]; then
             # The linker warns of what the C library itself still loads: names of hosts and of users.
