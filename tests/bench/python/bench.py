@@ -125,7 +125,9 @@ def main() -> None:
                 chosen = {library: values[key] for library, values in figures.items()}
                 table(f"20 waiters in {processes} processes: {key}", unit, chosen)
         if options.leases:
-            # aioredlock is the one peer that renews by itself.
+            # aioredlock is the one peer that renews by itself. Its tasks outlive their loop, and
+            # would bury the results under their tracebacks.
+            sys.unraisablehook = lambda _: None
             figures = {
                 one: workloads.renewals(one, five.urls, options.leases, 25.0)
                 for one in ("quorlock", "aioredlock")

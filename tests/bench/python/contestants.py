@@ -23,6 +23,8 @@ PATIENCE = 600
 logging.getLogger("pottery").setLevel(logging.CRITICAL)
 # aioredlock leaves tasks behind when its loop ends.
 logging.getLogger("asyncio").setLevel(logging.CRITICAL)
+logging.getLogger("aioredlock").setLevel(logging.CRITICAL)
+logging.getLogger("aioredis").setLevel(logging.CRITICAL)
 
 
 class Blocking:
