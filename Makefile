@@ -108,11 +108,12 @@ ready: $(BUILDS)
 .PHONY: suites
 suites: test-rust
 
+# Without MAKEFLAGS, whose job server rustc cannot reach and would warn of.
 test-rust quick: export RUST_TEST_THREADS ?= 6
 .PHONY: test-rust
 test-rust: export QUORLOCK_SEEDS ?= 1000
 test-rust: | $(SERVERS) # All, or some: make test-rust ARGS="--test faults fairness"
-	$(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
+	MAKEFLAGS= $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 
 # Today's version has to work beside the release before, and a difference that is planted has to be noticed.
 .PHONY: test-upgrade

@@ -6,6 +6,8 @@ source scripts/release/rust-for.sh
 source scripts/release/platforms.sh
 mapfile -t targets < <(awk -v here="$(rustc --print host-tuple)" 'NF && $2 != here { print $2 }' <<<"$table")
 
+# It names a job server that rustc cannot reach, and would warn of.
+unset MAKEFLAGS
 export CARGO_TARGET_DIR=$PWD/target/checked CARGO_INCREMENTAL=0
 rust_for "${targets[@]}"
 node_for_windows
