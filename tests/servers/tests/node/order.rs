@@ -191,7 +191,10 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
     node.ask(acquire("held", &held)).await.expect("granted");
     server.pause();
     let first_answer = node.submit(acquire("first", &first), &Void::default());
-    tokio::time::sleep(Duration::from_millis(150)).await;
+    // In steps, so that the node has its turn to send it and to find it late, whenever the machine stalls.
+    for _ in 0..15 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     in_time_async(Duration::from_millis(50), "refused at once", async || {
         let before = tokio::time::Instant::now();
         let fault = node.ask(acquire("later", &later)).await;
