@@ -41,12 +41,9 @@ fix-python: $(PYTHON_TOOLS)
 	$(IN_PYTHON) ruff check --config pyproject.toml --fix $(PYTHON_SOURCES)
 	$(IN_PYTHON) ruff format --config pyproject.toml $(PYTHON_SOURCES)
 
-# Most tests wait, so they run side by side. A file stays in one process, with the servers it started. They begin
-# in the order of their names: ordered by the number of their tests, the longest would begin last.
 .PHONY: test-python
-test-python: export PYTEST_XDIST_AUTO_NUM_WORKERS ?= 6
 test-python: build-python $(PYTHON_TOOLS)
-	$(IN_PYTHON) pytest --numprocesses auto --dist loadfile --no-loadscope-reorder
+	$(IN_PYTHON) python3 tests/each_file.py
 
 # The peers want an older redis than the tests, so they stand apart.
 PYTHON_PEERS := target/python-peers/.ready

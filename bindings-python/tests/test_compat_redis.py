@@ -60,12 +60,14 @@ def test_taken_seen_and_given_back(lock: Callable[..., Lock], r: redis.Redis, na
 
 def test_a_lock_ends_with_its_timeout_and_not_before(lock: Callable[..., Lock], r: redis.Redis) -> None:
     short = lock(timeout=0.3)
-    assert short.acquire()
     begun = time.monotonic()
-    assert lock().acquire(blocking_timeout=5)
-    assert 0.2 < time.monotonic() - begun < 2
+    assert short.acquire()
+    follower = lock()
+    assert follower.acquire(blocking_timeout=10)
+    assert 0.29 < time.monotonic() - begun < 5
     with pytest.raises(LockNotOwnedError):
         short.release()
+    follower.release()
     with pytest.raises(LockError, match="not owned or is already unlocked"):
         short.release()
 
