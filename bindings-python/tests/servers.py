@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -151,6 +152,14 @@ def eventually(condition: Any, within: float = 10.0) -> None:
     while not condition():
         assert time.monotonic() < by, f"not within {within} s"
         time.sleep(0.01)
+
+
+async def soon(condition: Any, within: float = 10.0) -> None:
+    """As `eventually`, while the event loop goes on."""
+    by = time.monotonic() + within
+    while not condition():
+        assert time.monotonic() < by, f"not within {within} s"
+        await asyncio.sleep(0.01)
 
 
 def _free_port() -> int:

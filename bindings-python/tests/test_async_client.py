@@ -29,7 +29,7 @@ from quorlock import (
 )
 from quorlock._loop import _bridges, running_bridge
 from quorlock._quorlock import NativeBridge
-from servers import eventually
+from servers import eventually, soon
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -162,7 +162,7 @@ def test_cancelled_calls_leave_no_key(run: Run, five: Servers, name: str) -> Non
         return False
 
     async def main() -> int:
-        async with AsyncClient(five.urls) as client:
+        async with AsyncClient(five.urls, node_timeout=1) as client:
             cancelled = 0
             for start in range(0, rounds, 100):
                 numbers = range(start, start + 100)
@@ -458,7 +458,7 @@ def test_events_come_on_the_loop(run: Run, memory: list[str]) -> None:
         async with AsyncClient(memory, on_event=events.append) as client:
             async with client.mutex("a"):
                 pass
-            await asyncio.sleep(0.05)
+            await soon(lambda: len(events) == 2)
 
     run(main())
     assert [event.kind for event in events] == ["acquired", "released"]

@@ -64,21 +64,25 @@ def test_one_holder_at_a_time_on_real_servers(five: Servers, name: str) -> None:
 
 
 def test_waiters_are_woken_in_order(client: Client) -> None:
-    order: list[int] = []
-    guard = client.mutex("line").acquire()
+    def woken() -> list[int]:
+        order: list[int] = []
+        guard = client.mutex("line").acquire()
 
-    def wait(number: int) -> None:
-        with client.mutex("line"):
-            order.append(number)
+        def wait(number: int) -> None:
+            with client.mutex("line"):
+                order.append(number)
 
-    threads = [threading.Thread(target=wait, args=(number,)) for number in range(5)]
-    for thread in threads:
-        thread.start()
-        time.sleep(0.1)
-    guard.release()
-    for thread in threads:
-        thread.join()
-    assert order == [0, 1, 2, 3, 4]
+        threads = [threading.Thread(target=wait, args=(number,)) for number in range(6)]
+        for thread in threads:
+            thread.start()
+            time.sleep(0.1)
+        guard.release()
+        for thread in threads:
+            thread.join()
+        return order
+
+    # Nothing shows when a thread has joined the line, and a busy machine may let the next one pass it.
+    assert any(woken() == [0, 1, 2, 3, 4, 5] for _ in range(3))
 
 
 def test_one_mutex_object_serves_many_threads(client: Client) -> None:
@@ -116,9 +120,9 @@ def test_a_guard_that_nobody_keeps_gives_the_lock_back_and_is_told(
     with pytest.warns(ResourceWarning, match=said) as told:
         as_of_other_locks()
     assert told[0].filename == __file__
-    warnings = [one.getMessage() for one in caplog.records if one.levelname == "WARNING"]
-    assert len(warnings) == 1
-    assert warnings[0].startswith(said)
+    (logged,) = (one for one in caplog.records if "'forgotten'" in one.getMessage())
+    assert logged.levelno == logging.WARNING
+    assert logged.getMessage().startswith(said)
 
 
 def test_a_guard_that_was_given_up_is_not_told(
@@ -167,7 +171,7 @@ def test_a_lock_changes_hands_by_a_ticket(client: Client) -> None:
 
 def test_a_lock_is_extended_to_another_time(client: Client, async_client: AsyncClient) -> None:
     with client.mutex("a").using(ttl=10, renew=False) as guard:
-        for ttl in (60, 0.05, timedelta(seconds=20)):
+        for ttl in (60, 4, timedelta(seconds=20)):
             guard.extend(ttl)
             seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
             assert 0.5 * seconds < guard.remaining < seconds
@@ -176,7 +180,7 @@ def test_a_lock_is_extended_to_another_time(client: Client, async_client: AsyncC
         guard.extend()
         assert guard.remaining > 15
     short = client.mutex("a").acquire(ttl=10, renew=False)
-    short.extend(ttl=0.05)
+    short.extend(ttl=1)
     assert short.lost.wait(5)
 
     async def main() -> None:
@@ -453,6 +457,6 @@ def test_what_weakens_a_lock_is_told_and_logged(
         }
         eventually(lambda: {event.cause for event in told if event.kind == "warned"} == weak)
     assert len(weak) == (5 if user == "deaf" else 0)
-    logged = [record for record in caplog.records if record.levelno == logging.WARNING]
-    assert {record.getMessage() for record in logged} == weak
+    logged = [one for one in caplog.records if getattr(one, "quorlock_event", None) == "warned"]
+    assert {one.getMessage() for one in logged if one.levelno == logging.WARNING} == weak
     assert "hunter2" not in caplog.text

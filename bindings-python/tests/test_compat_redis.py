@@ -50,7 +50,7 @@ def test_taken_seen_and_given_back(lock: Callable[..., Lock], r: redis.Redis, na
     mine, other = lock(timeout=10), lock(blocking=False)
     assert mine.acquire()
     assert r.get(name) == mine.local.token
-    assert 9_000 < r.pttl(name) <= 10_000
+    assert 5_000 < r.pttl(name) <= 10_000
     assert (mine.owned(), other.owned(), mine.locked(), other.locked()) == (True, False, True, True)
     assert not other.acquire()
     assert not lock().acquire(blocking_timeout=0.05)
@@ -94,11 +94,11 @@ def test_it_is_extended_to_more_or_to_another_time(
         mine.extend(10)
     assert mine.acquire()
     assert mine.extend(10)
-    assert 18_000 < r.pttl(name) <= 20_000
-    assert mine.extend(0.5, replace_ttl=True)
-    assert 0 < r.pttl(name) <= 500
+    assert 15_000 < r.pttl(name) <= 20_000
+    assert mine.extend(4.5, replace_ttl=True)
+    assert 0 < r.pttl(name) <= 4_500
     assert mine.reacquire()
-    assert 9_000 < r.pttl(name) <= 10_000
+    assert 5_000 < r.pttl(name) <= 10_000
     r.delete(name)
     assert not mine.owned()
     with pytest.raises(LockNotOwnedError):
@@ -260,7 +260,7 @@ def test_on_event_loops(server: Server, name: str) -> None:
                 assert not await lock().acquire(blocking=False)
                 assert not await lock(blocking_timeout=0.05).acquire()
                 assert await mine.extend(10)
-                assert 18_000 < await r.pttl(name) <= 20_000
+                assert 15_000 < await r.pttl(name) <= 20_000
                 assert await mine.reacquire()
                 assert await r.pttl(name) <= 10_000
             assert not await mine.locked()

@@ -65,7 +65,10 @@ def test_a_function_is_asked_again_where_its_password_was_refused(server: Server
             kept[0] = vault[0]
         return Credentials(user="app", password=kept[0], valid_for=3600)
 
-    with Client([server.url], ttl=3, credentials=credentials) as client, client.mutex("a") as guard:
+    with (
+        Client([server.url], ttl=3, node_timeout=0.5, credentials=credentials) as client,
+        client.mutex("a") as guard,
+    ):
         vault[0] = "second"
         rotate(server, "second")
         renewed = client.stats().renewed
@@ -84,7 +87,7 @@ def test_a_coroutine_function_is_awaited_on_the_loop(server: Server) -> None:
             await asyncio.sleep(0)
             return Credentials(user="app", password="first")
 
-        client = AsyncClient([server.url], credentials=credentials)
+        client = AsyncClient([server.url], node_timeout=1, credentials=credentials)
         async with client, client.mutex("a") as guard:
             assert guard.is_held
 
@@ -147,7 +150,7 @@ def test_what_is_no_answer_is_named_and_logged_once(
         asked.append(time.monotonic())
         return credentials(request)
 
-    with Client([server.url], timeout=0.3, credentials=counted) as client:
+    with Client([server.url], timeout=1, node_timeout=1, credentials=counted) as client:
         with pytest.raises(QuorumUnavailableError, match=f"credentials: .*{re.escape(why)}"):
             client.mutex("a").acquire()
         eventually(lambda: len(asked) > 2)
@@ -164,7 +167,7 @@ def test_credentials_show_nothing() -> None:
 
 
 def test_a_loss_names_the_refused_login(server: Server) -> None:
-    client = Client([server.url.replace("//", "//app:first@")], ttl=0.6)
+    client = Client([server.url.replace("//", "//app:first@")], ttl=3, node_timeout=0.5)
     with pytest.raises(LeaseLostError, match="WRONGPASS") as caught, client.mutex("a") as guard:
         rotate(server, "second")
         assert guard.lost.wait(10)

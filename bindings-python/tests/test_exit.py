@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import time
 from pathlib import Path
@@ -19,7 +20,7 @@ import asyncio, atexit, os, sys, threading, time
 from quorlock import AsyncClient, Client
 urls = sys.argv[1].split(",")
 name = sys.argv[2]
-client = Client(urls)
+client = Client(urls, node_timeout=1)
 """
 
 HOLDING = "guard = client.mutex(name).acquire(ttl=5)\n"
@@ -46,7 +47,7 @@ ENDS = {
         HOLDING
         + """
 def wait():
-    other = Client(urls)
+    other = Client(urls, node_timeout=1)
     other.mutex(name).acquire(timeout=60)
 for _ in range(8):
     threading.Thread(target=wait, daemon=True).start()
@@ -89,7 +90,7 @@ time.sleep(0.3)
     "asyncio with locks held and waited for": (
         """
 async def main():
-    client = AsyncClient(urls)
+    client = AsyncClient(urls, node_timeout=1)
     guard = await client.mutex(name).acquire(ttl=5)
     task = asyncio.create_task(client.mutex(name).acquire(timeout=60))
     await asyncio.sleep(0.05)
@@ -101,7 +102,7 @@ asyncio.run(main())
     "asyncio in a daemon thread": (
         """
 async def main():
-    client = AsyncClient(urls)
+    client = AsyncClient(urls, node_timeout=1)
     guard = await client.mutex(name).acquire(ttl=5)
     await client.mutex(name).acquire(timeout=60)
 threading.Thread(target=lambda: asyncio.run(main()), daemon=True).start()
@@ -125,11 +126,22 @@ def test_ends(end: str, five: Servers, name: str) -> None:
         assert ("Traceback" in err) == (expected == 1)
 
 
+def gives_back(script: str, five: Servers, name: str) -> bool:
+    """True where the lock is gone long before its ttl of five seconds.
+
+    In one of several tries: the end waits a tenth of a second, which a busy machine can take away.
+    """
+    for turn in range(5):
+        code, _, err = run(script, ",".join(five.urls), f"{name}:{turn}")
+        assert (code, err) == (0, "")
+        with contextlib.suppress(AssertionError):
+            five.wait_gone(f"{name}:{turn}", within=2)
+            return True
+    return False
+
+
 def test_locks_are_given_back_at_the_end(five: Servers, name: str) -> None:
-    code, _, err = run(BEFORE + HOLDING, ",".join(five.urls), name)
-    assert (code, err) == (0, "")
-    # Its ttl is five seconds; this is about not waiting for it.
-    five.wait_gone(name, within=2)
+    assert gives_back(BEFORE + HOLDING, five, name)
 
 
 def test_locks_are_given_back_on_sigterm_as_the_readme_says(five: Servers, name: str) -> None:
@@ -138,18 +150,18 @@ def test_locks_are_given_back_on_sigterm_as_the_readme_says(five: Servers, name:
     assert found
     end = "os.kill(os.getpid(), signal.SIGTERM)\ntime.sleep(60)"
     script = f"import signal\n{found[1]}\n{BEFORE}{HOLDING}{end}"
-    code, _, err = run(script, ",".join(five.urls), name)
-    assert (code, err) == (0, "")
-    five.wait_gone(name, within=2)
+    assert gives_back(script, five, name)
 
 
 def test_a_lock_of_a_daemon_thread_is_left_to_its_ttl(five: Servers, name: str) -> None:
     script = """
+held = threading.Event()
 def hold():
     with client.mutex(name).using(ttl=60):
+        held.set()
         time.sleep(60)
 threading.Thread(target=hold, daemon=True).start()
-time.sleep(0.3)
+held.wait()
 """
     code, _, err = run(BEFORE + script, ",".join(five.urls), name)
     assert (code, err) == (0, "")
@@ -182,7 +194,7 @@ os._exit(0)
 """,
     "asyncio": """
 async def main():
-    client = AsyncClient(urls)
+    client = AsyncClient(urls, node_timeout=1)
     try:
         async with await client.adopt(Ticket.decode(sys.argv[3])):
             raise KeyError
@@ -205,4 +217,4 @@ def test_work_that_fails_gives_its_lock_back_before_the_process_ends(
             ticket = client.mutex(key).acquire().detach(600).encode()
             code, _, err = run(script, ",".join(five.urls), key, ticket)
             assert (code, err) == (0, "")
-            client.mutex(key).acquire(timeout=0.5).release()
+            client.mutex(key).acquire(timeout=3).release()

@@ -95,7 +95,7 @@ def test_a_child_works_whatever_the_parent_does(state: Any, five: Servers, name:
         # The client from before the fork works, and so does a new one.
         with client.mutex(f"{name}:child").using(timeout=10):
             assert client.mutex(f"{name}:held").try_acquire() is None
-        with Client(five.urls) as new, new.mutex(f"{name}:new").using(timeout=10):
+        with Client(five.urls, node_timeout=1) as new, new.mutex(f"{name}:new").using(timeout=10):
             pass
 
         # A grandchild, too.
@@ -177,12 +177,12 @@ assert os.waitpid(pid, 0)[1] == 0
 
 
 def test_a_fork_in_a_process_with_a_loop(five: Servers, name: str) -> None:
-    client = AsyncClient(five.urls)
+    client = AsyncClient(five.urls, node_timeout=1)
 
     async def in_child() -> None:
         async with client.mutex(f"{name}:child").using(timeout=10) as guard:
             assert guard.is_held
-        new = AsyncClient(five.urls)
+        new = AsyncClient(five.urls, node_timeout=1)
         await (await new.mutex(f"{name}:new").acquire(timeout=10)).release()
 
     def body() -> None:
@@ -204,7 +204,7 @@ def test_a_fork_in_a_process_with_a_loop(five: Servers, name: str) -> None:
 
 
 def test_a_child_that_goes_on_with_the_loop_of_its_parent(five: Servers, name: str) -> None:
-    client = AsyncClient(five.urls)
+    client = AsyncClient(five.urls, node_timeout=1)
 
     async def once() -> None:
         async with client.mutex(name).using(timeout=10) as guard:

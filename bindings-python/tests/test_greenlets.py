@@ -29,10 +29,16 @@ def beat():
         time.sleep(0.01)
 spawn(beat)
 
-def beats_during(work):
-    before = len(beats)
+def until(condition):
+    by = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < by
+        time.sleep(0.01)
+
+def after_some_beats(work):
+    enough = len(beats) + 6
+    until(lambda: len(beats) >= enough)
     work()
-    return len(beats) - before
 
 def events(event):
     heard.append(event.kind)
@@ -42,12 +48,8 @@ client = Client(["memory://"], on_event=events)
 mutex = client.mutex("a")
 
 # The holder itself is a greenlet: it can release only if whoever waits lets it run.
-def hold():
-    with mutex:
-        time.sleep(0.3)
-spawn(hold)
-time.sleep(0.05)
-assert beats_during(lambda: mutex.acquire(timeout=20).release()) > 5
+spawn(after_some_beats, mutex.acquire().release)
+mutex.acquire(timeout=20).release()
 
 # Given up from outside, a call leaves nothing behind.
 guard = mutex.acquire()
@@ -61,11 +63,12 @@ assert guard.release().result == "released"
 mutex.acquire(timeout=0).release()
 
 # A loss is told, and can be waited for.
-guard = mutex.acquire(ttl=0.3, hold_max=0.3, on_lost=lost.append)
-assert beats_during(lambda: guard.lost.wait(20)) > 5
-by = time.monotonic() + 20
-while not (lost and "lost" in heard) and time.monotonic() < by:
-    time.sleep(0.01)
+guard = mutex.acquire(ttl=2, hold_max=2, on_lost=lost.append)
+held = []
+spawn(after_some_beats, lambda: held.append(guard.is_held))
+assert guard.lost.wait(20)
+assert held == [True]
+until(lambda: lost and "lost" in heard)
 assert lost == [guard]
 print("done")
 """

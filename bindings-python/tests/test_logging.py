@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 from quorlock import AsyncClient, Client, LockTimeoutError
 from quorlock._process import inbox
-from servers import Server, eventually
+from servers import Server, eventually, soon
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -70,13 +70,20 @@ def test_a_loop_logs_on_its_own_thread(
     async_client: AsyncClient, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
-        guard = await async_client.mutex("short").acquire(ttl=1, hold_max=1)
+        guard = await async_client.mutex("on a loop").acquire(ttl=1, hold_max=1)
         await guard.lost.wait(10)
-        await asyncio.sleep(0.05)
+        await soon(told)
+
+    def told() -> list[tuple[int, str, str | None]]:
+        return [
+            (record.levelno, record.getMessage(), record.threadName)
+            for record in caplog.records
+            if getattr(record, "quorlock_resource", None) == "on a loop"
+        ]
 
     asyncio.run(main())
-    warnings = [record for record in caplog.records if record.levelno == logging.WARNING]
-    assert [record.getMessage() for record in warnings] == ["lost 'short': hold_limit"]
+    here = threading.current_thread().name
+    assert told() == [(logging.WARNING, "lost 'on a loop': hold_limit", here)]
 
 
 def test_events_nobody_hears_are_bounded(memory: list[str]) -> None:
@@ -119,7 +126,7 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
         assert (stats().nodes_lost, stats().nodes_slow, stats().nodes_back) == (1, 0, 1)
 
     async def main() -> None:
-        async with AsyncClient([server.url], on_event=told.append) as client:
+        async with AsyncClient([server.url], node_timeout=5, on_event=told.append) as client:
             await client.health()
             for _ in watch(client.stats):
                 await asyncio.sleep(0.01)
@@ -127,7 +134,7 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
     if is_async:
         asyncio.run(asyncio.wait_for(main(), 30))
     else:
-        with Client([server.url], on_event=told.append) as client:
+        with Client([server.url], node_timeout=5, on_event=told.append) as client:
             client.health()
             for _ in watch(client.stats):
                 time.sleep(0.01)

@@ -183,13 +183,13 @@ def test_a_job_is_done_once(client: Client) -> None:
 def test_a_job_whose_end_nobody_was_told_is_not_done() -> None:
     with Servers(1) as one, Client(one.urls, node_timeout=0.1) as client:
         job = client.once("job", 3600)
-        with pytest.raises(QuorumUnavailableError), job.begin(ttl=2) or pytest.fail("done"):
+        with pytest.raises(QuorumUnavailableError), job.begin(ttl=3) or pytest.fail("done"):
             one.servers[0].pause()
         one.servers[0].resume()
 
 
 def test_a_node_that_forgot_is_let_in_by_hand() -> None:
-    with Servers(3) as three, Client(three.urls) as client:
+    with Servers(3) as three, Client(three.urls, node_timeout=1) as client:
         client.mutex("a").acquire().release()
         back = three.servers[0]
         back.kill()

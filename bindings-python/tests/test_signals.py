@@ -31,7 +31,7 @@ for line in sys.stdin:
 
 
 def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
-    client = Client(five.urls)
+    client = Client(five.urls, node_timeout=1)
     guard = client.mutex(name).acquire(ttl=60)
     process = begin(WAITER, ",".join(five.urls), name)
     assert process.stdin is not None

@@ -393,7 +393,7 @@ def test_a_task_whose_worker_died_is_not_left_out(redelivered: bool, client: Cli
     app = Celery(broker="memory://", set_as_current=False)
     task = app.task(ran, base=locked_task(client, key="a", when_held="skip"), name="again")
     # Nobody renews the lock of a dead worker.
-    dead = client.mutex("a").acquire(ttl=0.2, renew=False)
+    dead = client.mutex("a").acquire(ttl=0.2 if redelivered else 60, renew=False)
     task.push_request(called_directly=False, delivery_info={"redelivered": redelivered})
     assert task() == ("ran" if redelivered else None)
     dead.abandon()

@@ -414,7 +414,7 @@ def test_a_message_whose_worker_died_is_not_left_out(redelivered: bool, client: 
     broker = StubBroker(middleware=[middleware])
     actor = dramatiq.actor(broker=broker, actor_name="again", lock_key="a")(print)
     # Nobody renews the lock of a dead worker.
-    dead = client.mutex("a").acquire(ttl=0.2, renew=False)
+    dead = client.mutex("a").acquire(ttl=0.2 if redelivered else 60, renew=False)
     message: Any = MessageProxy(actor.message())
     # As RabbitMQ's messages have it.
     message.redelivered = redelivered

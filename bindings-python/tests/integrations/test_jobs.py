@@ -39,9 +39,9 @@ if TYPE_CHECKING:
 
 def late_ticket(client: Client) -> str:
     """A ticket that has run out."""
-    with client.mutex("a").acquire(ttl=0.03) as guard:
+    with client.mutex("a").acquire(ttl=1, renew=False) as guard:
         text = guard.detach().encode()
-    time.sleep(0.05)
+    time.sleep(1.05)
     return text
 
 
@@ -212,11 +212,11 @@ def test_done_work_is_remembered_for_longer_than_its_queue_may_bring_it_again(
 @pytest.mark.parametrize("is_alive", [True, False], ids=["a living worker", "a dead one"])
 def test_a_job_that_comes_again_is_left_out_only_for(is_alive: bool, client: Client) -> None:
     skips = Policy.of("skip", None, "relock").delivered(before=True)
-    ticket = client.mutex("ticket").acquire(ttl=0.2).detach()
+    ticket = client.mutex("ticket").acquire(ttl=1.5).detach()
     # A worker that dies renews nothing any more.
     guards = [
-        client.adopt(ticket, ttl=0.2, renew=is_alive),
-        client.mutex("key").acquire(ttl=0.2, renew=is_alive),
+        client.adopt(ticket, ttl=1.5, renew=is_alive),
+        client.mutex("key").acquire(ttl=1.5, renew=is_alive),
     ]
     for takes in (partial(take, client, ticket.encode()), partial(lock_now, client.mutex("key"))):
         if is_alive:
@@ -259,14 +259,14 @@ def test_a_job_is_put_back_while_its_login_is_refused(rules: tuple[str, str]) ->
         server.command("CLIENT", "KILL", "USER", "app")
 
     async def take_later(text: str) -> None:
-        async with AsyncClient([url]) as client:
+        async with AsyncClient([url], node_timeout=1) as client:
             with pytest.raises(Refused) as error:
                 await take_async(client, text, Policy())
         assert error.value.again
 
     allow(">first", "+@all")
     url = server.url.replace("//", "//app:first@")
-    with Client([server.url]) as publisher, Client([url]) as worker:
+    with Client([server.url], node_timeout=1) as publisher, Client([url], node_timeout=1) as worker:
         text = publisher.mutex("a").acquire().detach(60).encode()
         allow(*rules)
         for takes in (partial(take, worker, text), partial(lock_now, worker.mutex("b"))):
@@ -275,7 +275,7 @@ def test_a_job_is_put_back_while_its_login_is_refused(rules: tuple[str, str]) ->
             assert error.value.again
         asyncio.run(take_later(text))
         allow(">first", "+@all")
-        with Client([url]) as mended:
+        with Client([url], node_timeout=1) as mended:
             take(mended, text, Policy()).release()
     server.close()
 

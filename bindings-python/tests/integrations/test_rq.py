@@ -261,7 +261,7 @@ def test_an_ordinary_job_locks_when_it_runs(own: Queue, stage: Stage, jobs: Any)
 def test_a_queue_that_runs_its_jobs_itself_waits_for_the_lock(stage: Stage, jobs: Any) -> None:
     here = Queue("here", is_async=False, connection=redis.Redis.from_url(stage.broker))
     # Nobody releases it, but it runs out.
-    guard = stage.client.mutex("report:sunday").acquire(ttl=0.2, renew=False)
+    guard = stage.client.mutex("report:sunday").acquire(ttl=1, renew=False)
     assert here.enqueue(jobs.patient_report, "sunday").return_value() == "report:sunday"
     assert not guard.is_held
 
@@ -296,7 +296,7 @@ def test_a_job_whose_worker_died_is_not_left_out(
     begun: bool, own: Queue, stage: Stage, jobs: Any, name: str
 ) -> None:
     # Nobody renews the lock of a dead worker.
-    dead = stage.client.mutex(f"report:{name}").acquire(ttl=0.3, renew=False)
+    dead = stage.client.mutex(f"report:{name}").acquire(ttl=1 if begun else 60, renew=False)
     job = own.enqueue(jobs.report, name, meta={"quorlock_ticket_begun": begun})
     work(own)
     assert job.return_value() == (f"report:{name}" if begun else None)
