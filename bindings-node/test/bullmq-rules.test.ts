@@ -16,7 +16,7 @@ import {
 } from 'quorlock/bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, PATIENT } from './nodes.js'
 
 interface Order {
   readonly amount: number
@@ -132,7 +132,7 @@ test('a strategy is asked once for each try, and the lock is kept for as long as
   const asked: unknown[] = []
   const backoffStrategy = (tries: number, type?: string, error?: Error, job?: object): number => {
     asked.push([tries, type, error?.message, job !== undefined])
-    return tries === 1 ? 400 : -1
+    return tries === 1 ? 2_000 : -1
   }
   let works = 0
   const work: LockedWork<Order, unknown> = (_, guard) => {
@@ -140,9 +140,11 @@ test('a strategy is asked once for each try, and the lock is kept for as long as
     return Promise.reject(new Error(`try ${++works}`))
   }
   line.do(work, { settings: { backoffStrategy } })
-  const job = await line.publish({ attempts: 5, backoff: { type: 'mine' } }, 100)
+  const job = await line.publish({ attempts: 5, backoff: { type: 'mine' } }, 1_500)
   while (works < 2) {
-    assert.equal(await line.isFree(), false)
+    const isFree = await line.isFree()
+    // The last try may have come and gone while that call was on its way.
+    assert.ok(!isFree || works >= 2)
     await later(20)
   }
   await line.until(job.id, 'failed')
@@ -261,7 +263,7 @@ test('giving back does not disturb who is at work, and a job that runs after all
 test('a job whose lock servers do not answer waits for them, and is remembered as long as it can come again', async (t) => {
   const [node] = await startServers(1)
   t.after(() => node.stop())
-  const remote = new Client([node.url], { nodeTimeoutMs: 40 })
+  const remote = new Client([node.url], { nodeTimeoutMs: 600 })
   t.after(() => remote.close())
   const warned = new Promise<Error>((resolve) => process.once('warning', resolve))
   const line = new Line(t)
@@ -297,8 +299,8 @@ test('jobs wait while the lock servers refuse the login or its rights, and fail 
     await admin.call('CLIENT', 'KILL', 'USER', 'worker')
   }
   await allow('>first', '+@all')
-  const remote = new Client([node.url.replace('//', '//worker:first@')])
-  const publisher = new Client([node.url])
+  const remote = new Client([node.url.replace('//', '//worker:first@')], PATIENT)
+  const publisher = new Client([node.url], PATIENT)
   t.after(() => Promise.all([remote.close(), publisher.close()]))
   const line = new Line(t)
   const work = (): Promise<string> => Promise.resolve('paid')

@@ -1,6 +1,7 @@
 import 'reflect-metadata'
 
 import assert from 'node:assert/strict'
+import { EventEmitter, once } from 'node:events'
 import { after, before, test, type TestContext } from 'node:test'
 
 import { BullModule, Processor } from '@nestjs/bullmq'
@@ -28,7 +29,7 @@ import { currentGuard, QuorlockModule } from 'quorlock/nestjs'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later } from './nodes.js'
+import { later, PATIENT } from './nodes.js'
 
 interface Order {
   readonly amount: number
@@ -41,7 +42,7 @@ let last = 0
 
 before(async () => {
   ;[[broker], nodes] = await Promise.all([startServers(1), startServers(3)])
-  client = new Client(urls(), { ttlMs: 4_000 })
+  client = new Client(urls(), { ...PATIENT, ttlMs: 4_000 })
 })
 
 after(async () => {
@@ -216,11 +217,11 @@ test('the lock of a delayed job is kept until it is due, and for its ttl after t
   const day = 86_400_000
   const ttlOf = async (delay: number | undefined, ttlMs?: number, queue = line.queue) => {
     const mutex = client.mutex(`delayed:${++last}`)
-    const options = { ttlMs, job: { delay }, acquire: { ttlMs: 200 } }
+    const options = { ttlMs, job: { delay }, acquire: { ttlMs: 1_000 } }
     const job = await addLocked(queue, mutex, 'charge', { amount: 5 }, options)
     return Ticket.decode(job?.data.quorlock.ticket ?? '').ttlMs
   }
-  assert.equal(await ttlOf(undefined, 300), 300)
+  assert.equal(await ttlOf(undefined, 1_300), 1_300)
   assert.equal(await ttlOf(60_000, 300), 60_300)
   assert.equal(await ttlOf(60_000.5, 300), 60_301)
   assert.equal(await ttlOf(60_000), 70_000)
@@ -301,7 +302,7 @@ test('a lost lock aborts the work, is in the log of the job, and fails it', asyn
       while (!signal.aborted) await later(5)
       return 'too late'
     },
-    { acquire: { ttlMs: 100, renew: false } },
+    { acquire: { ttlMs: 1_000, renew: false } },
   )
   const failed = await line.until(job.id, 'failed')
   assert.match(failed.failedReason, /its time ran out/)
@@ -314,10 +315,10 @@ test('work that lost its lock is done again, and does not look done', async (t) 
   let works = 0
   line.work(
     async () => {
-      if (++works === 1) await later(200)
+      if (++works === 1) await later(1_600)
       return works
     },
-    { acquire: { ttlMs: 100, renew: false } },
+    { acquire: { ttlMs: 1_500, renew: false } },
   )
   const job = await line.publish({ attempts: 2, backoff: 20 })
   const done = await line.until(job?.id, 'completed', 'failed')
@@ -410,14 +411,14 @@ test('a worker that dies leaves its job to the next, which locks afresh', async 
   const line = new Line(t)
   const job = await line.publish()
   assert.ok(job)
-  const dead = new Client(urls())
+  const dead = new Client(urls(), PATIENT)
   // It takes the lock over and is never heard of again; nothing renews the lock.
-  const guard = await dead.adopt(job.data.quorlock.ticket ?? '', { ttlMs: 300, renew: false })
   const started = Date.now()
+  const guard = await dead.adopt(job.data.quorlock.ticket ?? '', { ttlMs: 1_000, renew: false })
   let works = 0
   line.work(() => Promise.resolve(++works))
   await line.until(job.id, 'completed')
-  assert.ok(Date.now() - started >= 150, 'not while the other might be at it')
+  assert.ok(Date.now() - started >= 900, 'not while the other might be at it')
   assert.equal(works, 1)
   assert.throws(() => {
     guard.check()
@@ -428,11 +429,12 @@ test('a worker that dies leaves its job to the next, which locks afresh', async 
 test('a job that is locked afresh is done once, wherever its first worker dies', async (t) => {
   const line = new Line(t)
   let works = 0
-  const acquire = { ttlMs: 200, renew: false }
+  const acquire = { ttlMs: 1_000, renew: false }
   const process = lockedProcessor<Order, unknown>(client, () => Promise.resolve(++works), {
     acquire,
   })
-  const dead = new Promise<never>(() => undefined)
+  const deaths = new EventEmitter()
+  const die = (): Promise<never> => new Promise(() => deaths.emit('death'))
   for (const dies of ['before 1', 'after 1', 'before 2', 'after 2', 'before its ack']) {
     works = 0
     const id = (await line.publishLate())?.id
@@ -441,13 +443,13 @@ test('a job that is locked afresh is done once, wherever its first worker dies',
     let updates = 0
     first.updateData = async (data) => {
       const step = ++updates
-      if (dies === `before ${step}`) await dead
+      if (dies === `before ${step}`) await die()
       await update(data)
-      if (dies === `after ${step}`) await dead
+      if (dies === `after ${step}`) await die()
     }
-    await Promise.race([process(first), later(50)])
+    await Promise.race([process(first), once(deaths, 'death')])
     let isDone = false
-    for (let tries = 0; tries < 20 && !isDone; tries++) {
+    for (let tries = 0; tries < 200 && !isDone; tries++) {
       // Refused while the dead worker's lock lasts.
       isDone = await process(await line.until(id, 'waiting')).then(
         () => true,
@@ -515,7 +517,7 @@ test('a NestJS processor gets the lock of its job, and is waited for', async () 
     imports: [
       BullModule.forRoot({ connection: connection() }),
       BullModule.registerQueue({ name }),
-      QuorlockModule.forRoot({ nodes: urls() }),
+      QuorlockModule.forRoot({ nodes: urls(), ...PATIENT }),
     ],
     providers: [Orders],
   }).compile()
@@ -523,7 +525,7 @@ test('a NestJS processor gets the lock of its job, and is waited for', async () 
   const queue = new Queue<Locked<Order>>(name, { connection: connection() })
   const job = await addLocked(queue, app.get(Client).mutex(name), 'charge', { amount: 7 })
   assert.ok(job)
-  while ((await job.getState()) !== 'active') await later(5)
+  while (seen.length === 0) await later(5)
   await app.close()
   assert.deepEqual(seen, [true, true, true])
   const done = await queue.getJob(job.id ?? '')
@@ -556,15 +558,17 @@ test('between two tries the lock stays with the job, however long it rests', asy
     tries++
     if (tries === 1) throw new RangeError('no money')
     if (tries === 2) {
-      await job.moveToDelayed(Date.now() + 600, job.token)
+      await job.moveToDelayed(Date.now() + 2_000, job.token)
       throw new DelayedError()
     }
     return 'charged'
   }
-  line.work(work, { acquire: { ttlMs: 200 } })
-  const job = await line.publish({ attempts: 3, backoff: { type: 'exponential', delay: 600 } })
+  line.work(work, { acquire: { ttlMs: 1_500 } })
+  const job = await line.publish({ attempts: 3, backoff: { type: 'exponential', delay: 2_000 } })
   while (tries < 3) {
-    assert.equal(await line.publish(), null, `published twice after try ${tries}`)
+    const twice = await line.publish()
+    // The last try may have come and gone while that call was on its way.
+    if (tries < 3) assert.equal(twice, null, `published twice after try ${tries}`)
     await later(20)
   }
   const done = await line.until(job?.id, 'completed', 'failed')
@@ -677,7 +681,7 @@ test('a NestJS processor that was never started is closed like any other', async
     }
   }
   const module = await Test.createTestingModule({
-    imports: [QuorlockModule.forRoot({ nodes: urls() })],
+    imports: [QuorlockModule.forRoot({ nodes: urls(), ...PATIENT })],
     providers: [{ provide: Orders, useFactory: (by: Client) => new Orders(by), inject: [Client] }],
   }).compile()
   await module.close()

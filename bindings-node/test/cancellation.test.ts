@@ -6,7 +6,7 @@ import { Redis } from 'ioredis'
 import { AbortError, Client, QuorlockError, type Guard, type NotHeldError } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, PATIENT } from './nodes.js'
 
 let servers: Server[]
 
@@ -85,7 +85,7 @@ test('many calls can share a signal', async () => {
 
 test('aborts at any moment leave no key behind', async () => {
   const urls = servers.map((server) => server.url)
-  const [first, second] = [new Client(urls), new Client(urls)]
+  const [first, second] = [new Client(urls, PATIENT), new Client(urls, PATIENT)]
   let won = 0
   let gaveUp = 0
   const once = async (index: number): Promise<void> => {

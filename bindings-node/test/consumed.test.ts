@@ -131,7 +131,7 @@ test('who stops reading gives the lock back', async () => {
 
 test('whoever reads is told of a lock that was lost', async () => {
   const client = new Client(memory())
-  const terms = { ttlMs: 60, renew: false }
+  const terms = { ttlMs: 1_000, renew: false }
   const isLost = (error: unknown): boolean => error instanceof LeaseLostError
 
   let thrown: unknown
@@ -336,7 +336,7 @@ test('a process or a thread of its own keeps the lock until it exits', async () 
   await assert.rejects(once.run(ended(3)), /code 3/)
   assert.equal(await once.run(ended(0)), true, 'what failed is not done')
 
-  const lost = await mutex.using({ ttlMs: 60, renew: false }, () => start(0))
+  const lost = await mutex.using({ ttlMs: 1_000, renew: false }, () => start(0))
   const [, signal] = (await eventOf(lost, 'exit')) as [number | null, string | null]
   assert.equal(signal, 'SIGTERM', 'it must not go on without the lock')
 })

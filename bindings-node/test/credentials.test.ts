@@ -8,7 +8,7 @@ import { Redis } from 'ioredis'
 import { Client, type Credentials, type CredentialsRequest } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, PATIENT } from './nodes.js'
 
 let server: Server
 let admin: Redis
@@ -104,7 +104,7 @@ test('a function without an answer is named by calls, and warned of once, withou
       return credentials()
     }
     warned.length = 0
-    const client = new Client([server.url], { waitMs: 300, credentials: counted })
+    const client = new Client([server.url], { ...PATIENT, waitMs: 1_000, credentials: counted })
     await assert.rejects(client.mutex('none').acquire(), ({ message }: Error) => {
       assert.ok(message.includes('credentials: ') && message.includes(why), message)
       assert.doesNotMatch(message, /hunter2/)
@@ -130,7 +130,8 @@ test('a function without an answer is named by calls, and warned of once, withou
 test('a loss names the refused login', async () => {
   const causes: string[] = []
   const client = new Client([server.url.replace('//', '//app:first@')], {
-    ttlMs: 600,
+    ttlMs: 3_000,
+    nodeTimeoutMs: 500,
     onEvent: ({ kind, cause }) => {
       if (kind === 'lost') causes.push(cause)
     },
@@ -142,7 +143,7 @@ test('a loss names the refused login', async () => {
   await rotate('second')
   await lost
   assert.match(String(guard.signal.reason), /WRONGPASS/)
-  await later(1)
+  while (causes.length === 0) await later(1)
   assert.match(causes.join(), /WRONGPASS/)
   await client.close()
 })

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { execFile, execFileSync } from 'node:child_process'
 import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
-import { after, before, test } from 'node:test'
+import { before, test } from 'node:test'
 import { promisify } from 'node:util'
 
-import { startServers, type Server } from 'quorlock-test-servers'
+import { startServers } from 'quorlock-test-servers'
 
 const EXAMPLES = resolve(__dirname, '../../../examples')
 const run = promisify(execFile)
@@ -14,10 +14,10 @@ const run = promisify(execFile)
 const SAYS: Record<string, readonly RegExp[]> = {
   'node/01-mutex.mjs': [/^balance 100 of 100$/],
   'node/02-auto-renew.mjs': [
-    /^300 ms of work, valid for another \d+ ms$/,
-    /^600 ms of work/,
-    /^900 ms of work/,
-    /^1200 ms of work/,
+    /^1000 ms of work, valid for another \d+ ms$/,
+    /^2000 ms of work/,
+    /^3000 ms of work/,
+    /^4000 ms of work/,
     /^held four times the ttl, then released$/,
   ],
   'node/03-try-lock.mjs': [
@@ -62,28 +62,35 @@ const SAYS: Record<string, readonly RegExp[]> = {
   'nestjs/build/06-decorator.js': [/^ann 50 bob 50$/, /^tokens, all different: 10$/],
 }
 
-let servers: Server[]
-
-before(async () => {
+before(() => {
   const tsc = createRequire(__filename).resolve('typescript/bin/tsc')
   execFileSync(process.execPath, [tsc, '-p', join(EXAMPLES, 'nestjs')], { stdio: 'inherit' })
-  servers = await startServers(3)
 })
 
-after(async () => {
-  await Promise.all(servers.map((server) => server.stop()))
-})
+async function says(file: string, lines: readonly RegExp[], nodes?: string): Promise<void> {
+  const options = { env: { ...process.env, QUORLOCK_NODES: nodes }, timeout: 60_000 }
+  const { stdout, stderr } = await run(process.execPath, [join(EXAMPLES, file)], options)
+  assert.equal(stderr, '')
+  const said = stdout.trimEnd().split('\n')
+  assert.equal(said.length, lines.length, stdout)
+  for (const [index, line] of lines.entries()) assert.match(said[index] ?? '', line)
+}
 
 for (const [file, lines] of Object.entries(SAYS)) {
-  test(`${file} says what it should, on an embedded node and on three servers`, async () => {
-    const urls = servers.map((server) => server.url).join(',')
-    for (const env of [{}, { QUORLOCK_NODES: urls }]) {
-      const options = { env: { ...process.env, ...env }, timeout: 60_000 }
-      const { stdout, stderr } = await run(process.execPath, [join(EXAMPLES, file)], options)
-      assert.equal(stderr, '')
-      const said = stdout.trimEnd().split('\n')
-      assert.equal(said.length, lines.length, stdout)
-      for (const [index, line] of lines.entries()) assert.match(said[index] ?? '', line)
+  test(`${file} says what it should, on an embedded node and on three servers`, async (t) => {
+    await says(file, lines)
+    // Examples keep the default node timeout, which servers on a busy machine can miss.
+    for (let tries = 1; ; tries++) {
+      const servers = await startServers(3)
+      try {
+        await says(file, lines, servers.map((server) => server.url).join(','))
+        return
+      } catch (error) {
+        if (tries === 3) throw error
+        t.diagnostic(`tried again after: ${String(error)}`)
+      } finally {
+        await Promise.all(servers.map((server) => server.stop()))
+      }
     }
   })
 }

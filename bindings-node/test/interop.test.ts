@@ -7,7 +7,7 @@ import { startServers, type Server } from 'quorlock-test-servers'
 import { RedlockMutex } from 'redis-semaphore'
 import Redlock from 'redlock'
 
-import { later } from './nodes.js'
+import { later, PATIENT } from './nodes.js'
 
 let servers: Server[]
 let redis: Redis[]
@@ -16,7 +16,10 @@ let client: Client
 before(async () => {
   servers = await startServers(3)
   redis = servers.map((server) => new Redis(server.port))
-  client = new Client(servers.map((server) => server.url))
+  client = new Client(
+    servers.map((server) => server.url),
+    PATIENT,
+  )
 })
 
 after(async () => {

@@ -69,7 +69,7 @@ test('Quorlock lets two in on the same network, and never a third', async () => 
     (ports) =>
       new Client(
         ports.map((port) => `redis://127.0.0.1:${port}`),
-        { nodeTimeoutMs: 500 },
+        { nodeTimeoutMs: 1_000 },
       ),
   )
   let inside = 0

@@ -184,7 +184,7 @@ test('a listener runs in the context of whoever asked, not of whoever loaded the
   const onEvent = (): number => heard.push(['event', request.getStore()])
   const client = request.run('first', () => new Client(memory(), { onEvent }))
   const signal = await request.run('second', async () => {
-    const guard = await client.mutex('a').acquire({ ttlMs: 40, renew: false })
+    const guard = await client.mutex('a').acquire({ ttlMs: 1_000, renew: false })
     return guard.signal
   })
   signal.addEventListener('abort', () => heard.push(['loss', request.getStore()]))
@@ -210,15 +210,15 @@ test('a released lock is passed on without the servers, unless that is switched 
 
 test('a lock is extended to another time', async () => {
   const client = new Client(memory())
-  const guard = await client.mutex('a').acquire({ ttlMs: 500, renew: false })
+  const guard = await client.mutex('a').acquire({ ttlMs: 5_000, renew: false })
   await guard.extend({ ttlMs: 60_000 })
   assert.ok(guard.remainingMs > 50_000)
   await guard.extend()
   assert.ok(guard.remainingMs > 50_000, 'from now on')
   await assert.rejects(guard.extend({ ttlMs: 1 }), { field: 'extend.ttl_ms' })
   await assert.rejects(guard.extend(60_000 as never), InvalidArgumentError)
-  await guard.extend({ ttlMs: 40 })
-  assert.ok(guard.remainingMs <= 40)
+  await guard.extend({ ttlMs: 1_000 })
+  assert.ok(guard.remainingMs <= 1_000)
   const next = await client.mutex('a').acquire({ waitMs: 5_000 })
   assert.equal(guard.loss, 'expired')
   await next.release()

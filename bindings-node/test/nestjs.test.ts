@@ -42,6 +42,7 @@ interface Order {
 class Payments {
   running = 0
   most = 0
+  reports = 0
 
   @Locked({ key: (order: Order) => `payment:${order.id}` })
   async charge(order: Order): Promise<string> {
@@ -63,6 +64,7 @@ class Payments {
 
   @Locked({ key: 'report', whenHeld: 'skip' })
   async report(): Promise<string> {
+    this.reports++
     await later(30)
     return 'done'
   }
@@ -367,7 +369,7 @@ test('a shutdown waits for what runs, gives back what is held, and closes', asyn
   const payments = app.get(Payments)
   await client.mutex('left').acquire()
   const running = payments.report()
-  while ((await outside.inspect('report')).holder === null) await later(2)
+  while (payments.reports === 0) await later(2)
   await app.close()
   // It ended by itself: its lock was not taken away under it.
   assert.equal(await running, 'done')

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 
+/** For a client of real servers whose calls are tried once: a busy machine is no broken node. */
+export const PATIENT = { nodeTimeoutMs: 1_000, connectTimeoutMs: 5_000 } as const
+
 let last = 0
 
 /** An embedded node that no other test uses. */

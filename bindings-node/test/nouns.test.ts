@@ -16,7 +16,7 @@ import {
 } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 
-import { gc, later, memory } from './nodes.js'
+import { gc, later, memory, PATIENT } from './nodes.js'
 
 const HOUR_MS = 3_600_000
 
@@ -208,7 +208,10 @@ test('a leader leads until it resigns', async () => {
 
 test('an operator can let a node vote again', async () => {
   const servers = await startServers(3)
-  const client = new Client(servers.map((server) => server.url))
+  const client = new Client(
+    servers.map((server) => server.url),
+    PATIENT,
+  )
   await client.admit(servers[0]?.url ?? '')
   await assert.rejects(client.admit('redis://127.0.0.1:9'), refused('node'))
   await assert.rejects(client.admit(7 as never), refused('node'))

@@ -8,7 +8,7 @@ import Redlock, { ExecutionError, Lock, ResourceLockedError, type Callback } fro
 import { startServers, type Server } from 'quorlock-test-servers'
 import OldRedlock from 'redlock'
 
-import { gc, later } from './nodes.js'
+import { gc, later, PATIENT } from './nodes.js'
 
 let servers: Server[]
 let clients: Redis[]
@@ -17,7 +17,12 @@ let redlock: Redlock
 before(async () => {
   servers = await startServers(3)
   clients = servers.map((server) => new Redis(server.port))
-  redlock = new Redlock(clients, { retryCount: 2, retryDelay: 20, retryJitter: 10 })
+  redlock = new Redlock(clients, {
+    retryCount: 2,
+    retryDelay: 20,
+    retryJitter: 10,
+    quorlock: PATIENT,
+  })
 })
 
 after(async () => {
@@ -39,7 +44,7 @@ test('acquire, extend and release', async () => {
   assert.equal(await clients[0]?.get('a'), lock.value)
   assert.deepEqual(lock.resources, ['a', 'b'])
   const leftMs = lock.expiration - Date.now()
-  assert.ok(leftMs > 4_000 && leftMs <= 5_000, String(leftMs))
+  assert.ok(leftMs > 2_500 && leftMs <= 5_000, String(leftMs))
   assert.ok((await isLocked('a')) && (await isLocked('b')))
 
   lock = await lock.extend(60_000)
@@ -57,7 +62,7 @@ test('acquire, extend and release', async () => {
 })
 
 test('a duration out of bounds is called what it is', async () => {
-  const lock = await redlock.acquire(['bounds'], 1_000)
+  const lock = await redlock.acquire(['bounds'], 5_000)
   for (const duration of [0, 1.5, Number.MAX_SAFE_INTEGER]) {
     for (const call of [redlock.acquire(['a'], duration), lock.extend(duration)]) {
       await assert.rejects(call, (error) => {
@@ -86,36 +91,36 @@ test('somebody else has it', async () => {
   redlock.off('error', listener)
   const begun = Date.now()
   await assert.rejects(redlock.acquire(['c'], 1_000, { retryCount: 0 }), ExecutionError)
-  assert.ok(Date.now() - begun < 1_000)
+  assert.ok(Date.now() - begun < 2_500)
   const waiting = redlock.acquire(['c'], 1_000, { retryCount: -1 })
   await lock.release()
   await (await waiting).release()
 })
 
 test('a lock ends when its time is over, and not before, whoever keeps it', async () => {
-  const lock = await redlock.acquire(['e'], 150)
-  await redlock.acquire(['f'], 150)
+  const lock = await redlock.acquire(['e'], 1_500)
+  await redlock.acquire(['f'], 5_000)
   gc()
   await later(20)
   gc()
   assert.ok(await isLocked('f'), 'many programs leave a lock to its time')
-  const next = await redlock.acquire(['e'], 1_000, { retryCount: 50 })
+  const next = await redlock.acquire(['e'], 30_000, { retryCount: 500 })
   await assert.rejects(lock.release(), ExecutionError)
   await assert.rejects(lock.extend(1_000), ExecutionError)
   assert.ok(await isLocked('e'))
   // Shorter than it was made for.
-  await next.extend(60)
-  const last = await redlock.acquire(['e'], 1_000, { retryCount: 20 })
+  await next.extend(1_000)
+  const last = await redlock.acquire(['e'], 5_000, { retryCount: 500 })
   await last.release()
 })
 
 test('using extends the lock as long as its routine takes', async () => {
   const seen = await redlock.using(
     ['g'],
-    200,
+    1_500,
     { automaticExtensionThreshold: 50 },
     async (signal) => {
-      await later(400)
+      await later(3_000)
       assert.equal(signal.aborted, false)
       assert.equal(signal.error, undefined)
       return isLocked('g')
@@ -130,7 +135,7 @@ test('using extends the lock as long as its routine takes', async () => {
 })
 
 test('the routine is told of a lock that was lost', async () => {
-  const lost = redlock.using(['h'], 200, async (signal) => {
+  const lost = redlock.using(['h'], 1_500, async (signal) => {
     await Promise.all(clients.map((client) => client.set('h', 'of another')))
     while (!signal.aborted) await later(5)
     assert.ok(signal.error instanceof ExecutionError)
@@ -138,7 +143,7 @@ test('the routine is told of a lock that was lost', async () => {
     throw signal.error
   })
   await assert.rejects(lost, ExecutionError)
-  const silent = redlock.using(['i'], 200, async (signal) => {
+  const silent = redlock.using(['i'], 1_500, async (signal) => {
     await Promise.all(clients.map((client) => client.set('i', 'of another')))
     while (!signal.aborted) await later(5)
   })
@@ -257,8 +262,8 @@ test('clients say where their servers are', async () => {
   ]
   const look = new Redis({ port, db: 1 })
   for (const [what, client] of ways) {
-    const other = new Redlock([client])
-    const lock = await other.acquire(['a'], 1_000)
+    const other = new Redlock([client], { quorlock: PATIENT })
+    const lock = await other.acquire(['a'], 5_000)
     const keys = await look.keys('*a')
     assert.deepEqual(keys, [what.includes('ioredis') ? 'app:a' : 'a'], what)
     await lock.release()

@@ -14,7 +14,7 @@ import {
 } from 'quorlock'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later, memory } from './nodes.js'
+import { later, memory, PATIENT } from './nodes.js'
 
 let servers: Server[]
 
@@ -128,7 +128,7 @@ test('what cannot be upgraded says so', async () => {
 test('a reader that is lost is told, and the writer comes in', async () => {
   const client = new Client(memory())
   const page = client.rwlock('page')
-  const guard = await page.read().acquire({ ttlMs: 60, renew: false })
+  const guard = await page.read().acquire({ ttlMs: 1_000, renew: false })
   const lost = new Promise((resolve) => {
     guard.signal.addEventListener('abort', resolve)
   })
@@ -142,7 +142,10 @@ test('a reader that is lost is told, and the writer comes in', async () => {
 })
 
 test('an aborted upgrade leaves the guard as it was', async () => {
-  const client = new Client(servers.map((server) => server.url))
+  const client = new Client(
+    servers.map((server) => server.url),
+    PATIENT,
+  )
   const page = client.rwlock('aborted')
   const reader = await page.read().acquire()
   let guard = await page.upgradeable().acquire()
@@ -178,7 +181,10 @@ test('an aborted upgrade leaves the guard as it was', async () => {
 })
 
 test('aborts at any moment leave nobody in any lock', async () => {
-  const client = new Client(servers.map((server) => server.url))
+  const client = new Client(
+    servers.map((server) => server.url),
+    PATIENT,
+  )
   const kinds: ((signal: AbortSignal) => Promise<Guard | null>)[] = [
     (signal) => client.rwlock('any').read().acquire({ signal }),
     (signal) => client.rwlock('any').write().acquire({ signal }),

@@ -9,7 +9,7 @@ import { Client, type LockEvent } from 'quorlock'
 import { QuorlockModule } from 'quorlock/nestjs'
 import { startServers, type Server } from 'quorlock-test-servers'
 
-import { later } from './nodes.js'
+import { later, PATIENT } from './nodes.js'
 
 let servers: Server[]
 const warned: NodeJS.ErrnoException[] = []
@@ -43,12 +43,13 @@ async function eventually(condition: () => boolean): Promise<void> {
 }
 
 test('what weakens locks is a warning of the process, once for each client, whoever listens', async () => {
-  const silent = new Client(urls())
+  const silent = new Client(urls(), PATIENT)
   await eventually(() => warned.length > 0)
   await silent.close()
   warned.length = 0
   const events: LockEvent[] = []
   const client = new Client(urls(), {
+    ...PATIENT,
     onEvent: (event) => {
       if (event.kind === 'warned') events.push(event)
     },
@@ -79,7 +80,7 @@ test('an application of NestJS has them in its log', async () => {
   const ignore = (): void => undefined
   const warn = (line: string): unknown => lines.push(line)
   const logger = { log: ignore, error: ignore, warn }
-  const imports = [QuorlockModule.forRoot({ nodes: urls() })]
+  const imports = [QuorlockModule.forRoot({ nodes: urls(), ...PATIENT })]
   const app = await Test.createTestingModule({ imports }).setLogger(logger).compile()
   await app.init()
   await eventually(() => lines.length > 0)
@@ -92,7 +93,7 @@ test('a server that goes is told without a call: an event, a warning and a count
   warned.length = 0
   const [server] = await startServers(1)
   const events: LockEvent[] = []
-  const client = new Client([server.url], { onEvent: (event) => events.push(event) })
+  const client = new Client([server.url], { ...PATIENT, onEvent: (event) => events.push(event) })
   await client.health()
   events.length = 0
   warned.length = 0
@@ -112,7 +113,7 @@ test('a server that goes is told without a call: an event, a warning and a count
 })
 
 test('health calls options as they are called here', async () => {
-  const client = new Client([servers[0]?.url ?? ''])
+  const client = new Client([servers[0]?.url ?? ''], PATIENT)
   const { warnings } = await client.health()
   const said = warnings.map(({ message }) => message).join()
   assert.match(said, /restartGuard is off/)

@@ -10,7 +10,7 @@ import { Client } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 import { ModuleKind, ScriptTarget, transpile } from 'typescript'
 
-import { later } from './nodes.js'
+import { later, PATIENT } from './nodes.js'
 
 /** What the README tells web applications to write. */
 function example(): string {
@@ -23,12 +23,12 @@ function example(): string {
 
 test('the web application in the README waits for nobody who has gone, and ends without a lock', async () => {
   const [redis] = await startServers(1)
-  const client = new Client([redis.url])
+  const client = new Client([redis.url], PATIENT)
   const program = `
     const { createServer } = require('node:http')
     const { Client } = require('quorlock')
-    const client = new Client([${JSON.stringify(redis.url)}], { ttlMs: 60_000 })
-    const work = () => new Promise((resolve) => setTimeout(resolve, 300, 'paid'))
+    const client = new Client([${JSON.stringify(redis.url)}], { ttlMs: 60_000, nodeTimeoutMs: 1_000 })
+    const work = () => new Promise((resolve) => setTimeout(resolve, 1_500, 'paid'))
     const server = createServer((request, response) => {
       response.json = (value) => response.end(value)
       request.params = { id: request.url.split('/')[2] }

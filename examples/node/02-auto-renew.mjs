@@ -7,7 +7,7 @@ import { Client } from 'quorlock'
 import { nodes } from './nodes.mjs'
 
 const client = new Client(nodes)
-const ttlMs = 300
+const ttlMs = 1_000
 const guard = await client.mutex('example:report').acquire({
   ttlMs,
   waitMs: 10_000,
