@@ -18,7 +18,7 @@ fn held_by_process() -> [usize; 2] {
 #[test]
 fn everything_ends_with_its_last_user() {
     let node = ["memory://lifetimes"];
-    let short = AcquireOptions::new().ttl(Duration::from_millis(400));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let client = Client::connect(node).expect("valid");
     let other = Client::connect(node).expect("valid");
 
@@ -29,7 +29,7 @@ fn everything_ends_with_its_last_user() {
         .mutex("a")
         .start_acquire(().into());
     drop(client);
-    std::thread::sleep(Duration::from_secs(1));
+    std::thread::sleep(Duration::from_secs(3));
     assert!(guard.is_held(), "{:?}", guard.loss());
     guard.release().expect("held");
     drop(waiting.wait().expect("its turn"));

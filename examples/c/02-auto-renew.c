@@ -13,7 +13,7 @@ static void stop_working(quorlock_loss loss, void *user_data) {
 int main(void) {
     quorlock_client *client = connect_client(NULL);
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
-    options.ttl_ms = 300;
+    options.ttl_ms = 1000;
     options.wait_ms = 10000;
     /* A process that hangs for ever shall not hold the lock for ever. */
     options.hold_max_ms = 60000;
@@ -23,7 +23,7 @@ int main(void) {
 
     for (uint64_t step = 1; step <= 4; step++) {
         uint64_t left_ms;
-        sleep_ms(300);
+        sleep_ms(1000);
         must(quorlock_guard_check(guard));
         must(quorlock_guard_remaining(guard, &left_ms));
         printf("%" PRIu64 " ms of work, valid for another %" PRIu64 " ms\n", step * options.ttl_ms, left_ms);

@@ -128,7 +128,7 @@ static void a_loss_is_told_once_to_everybody(void) {
     quorlock_client *client = connect_with(NULL);
     quorlock_guard *guard;
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
-    options.ttl_ms = 200;
+    options.ttl_ms = 1200;
     options.renew = 0;
     OK(quorlock_mutex_acquire(client, "c:lost", &options, &guard));
     told first = { .client = client, .guard = guard, .main = pthread_self() };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use engine::AcquireOptions;
 use engine::blocking::Client;
-use quorlock_test_support::{Reply, Server, ServerKind, Servers};
+use quorlock_test_support::{Example, Reply, Server, ServerKind, Servers};
 
 use crate::program::{binding, compile, compile_with, succeed};
 
@@ -41,32 +41,23 @@ fn folder() -> PathBuf {
     binding().join("../examples/c")
 }
 
-fn run_examples(nodes: Option<&str>) {
-    for (name, expected) in EXAMPLES {
-        let label = format!(
-            "{name}-{}",
-            if nodes.is_some() { "servers" } else { "memory" }
-        );
-        let program = compile(&label, &folder().join(format!("{name}.c")));
-        let mut command = Command::new(program);
-        command.env_remove("QUORLOCK_NODES");
-        if let Some(nodes) = nodes {
-            command.env("QUORLOCK_NODES", nodes);
-        }
-        let said = succeed(&mut command);
-        assert!(said.contains(expected), "{name}: {said}");
+/// Compiles each example into a folder named for `over`, and has `run` run it.
+fn run_examples(over: &str, run: impl Fn(Example<'_>)) {
+    for (name, says) in EXAMPLES {
+        let source = folder().join(format!("{name}.c"));
+        let program = &compile(&format!("{name}-{over}"), &source);
+        run(Example { program, says });
     }
 }
 
 #[test]
 fn over_the_embedded_node() {
-    run_examples(None);
+    run_examples("memory", |example| example.run_embedded());
 }
 
 #[test]
 fn over_five_servers() {
-    let servers = Servers::start(5, ServerKind::Valkey);
-    run_examples(Some(&servers.urls().join(", ")));
+    run_examples("servers", |example| example.run_over_servers());
 }
 
 /// The queue, the lock nodes, and the program that works.
@@ -132,6 +123,7 @@ impl Shop {
     fn publisher(&self, ttl: Duration) -> Client {
         let client = engine::Client::builder()
             .ttl(ttl)
+            .node_timeout(Duration::from_secs(1))
             .connect(self.nodes.urls());
         Client::from(client.expect("valid"))
     }
@@ -189,14 +181,14 @@ fn stop(child: Child) -> String {
 #[test]
 fn workers_settle_every_order_once() {
     let shop = Shop::open("worker-once");
-    let client = shop.publisher(Duration::from_millis(500));
+    let client = shop.publisher(Duration::from_millis(1500));
     let orders: Vec<String> = (0..30).map(|number| format!("order-{number}")).collect();
     for (index, order) in orders.iter().enumerate() {
         // Every third is delivered twice, and the ticket of every fifth has run out by then.
         let ttl = Duration::from_millis(if index % 5 == 4 { 10 } else { 60_000 });
         shop.publish(&client, order, ttl, 1 + usize::from(index % 3 == 0));
     }
-    std::thread::sleep(Duration::from_millis(600));
+    std::thread::sleep(Duration::from_millis(1600));
     let workers = [shop.worker("one", 5), shop.worker("two", 5)];
     shop.wait_for(&orders, &["one", "two"]);
     let said: String = workers.map(stop).concat();

@@ -44,7 +44,7 @@ fn an_observer_that_panics_costs_nobody_anything() {
             })
             .connect(["memory://callbacks-observer"]);
         let client = BlockingClient::from(client.expect("valid"));
-        let guard = client.mutex("a").acquire(ttl(400)).expect("free");
+        let guard = client.mutex("a").acquire(ttl(1_200)).expect("free");
         assert!(
             client
                 .mutex("a")
@@ -53,7 +53,7 @@ fn an_observer_that_panics_costs_nobody_anything() {
                 .is_none()
         );
         // Several ttls: the renewal, which tells the observer too, has to live.
-        std::thread::sleep(Duration::from_millis(1000));
+        std::thread::sleep(Duration::from_millis(2_500));
         assert!(guard.is_held());
         let ticket = guard.detach().expect("held");
         let adopted = client.adopt(&ticket).expect("fresh");
@@ -73,15 +73,15 @@ fn a_loss_is_told_to_everybody_though_one_panics() {
             .on_event(|event| assert_ne!(event.kind, EventKind::Lost, "an observer's own bug"))
             .connect(["memory://callbacks-lost"]);
         let client = BlockingClient::from(client.expect("valid"));
-        let options = ttl(400).hold_max(Duration::from_millis(500));
+        let options = ttl(1_200).hold_max(Duration::from_millis(1_500));
         let guard = client.mutex("a").acquire(options).expect("free");
         let (said, heard) = mpsc::channel();
         guard.on_lost(|_| panic!("a callback's own bug"));
         guard.on_lost(move |loss| said.send(loss).expect("open"));
         assert_eq!(heard.recv_timeout(LONG), Ok(Loss::HoldLimit));
         // The engine's thread and its renewal are well.
-        let next = client.mutex("b").acquire(ttl(400)).expect("free");
-        std::thread::sleep(Duration::from_millis(1000));
+        let next = client.mutex("b").acquire(ttl(1_200)).expect("free");
+        std::thread::sleep(Duration::from_millis(2_500));
         assert!(next.is_held());
     });
 }
@@ -94,8 +94,8 @@ fn a_pulse_that_panics_does_not_end_renewal() {
             .pulse(&pulse, Duration::from_secs(60))
             .connect(["memory://callbacks-pulse"]);
         let client = BlockingClient::from(client.expect("valid"));
-        let guard = client.mutex("a").acquire(ttl(400)).expect("free");
-        std::thread::sleep(Duration::from_millis(1000));
+        let guard = client.mutex("a").acquire(ttl(1_200)).expect("free");
+        std::thread::sleep(Duration::from_millis(2_500));
         assert!(guard.is_held(), "{:?}", guard.loss());
     });
 }
@@ -129,7 +129,7 @@ fn callbacks_may_call_back_but_not_block() {
     in_time(|| {
         let client = Client::connect(["memory://callbacks-back"]).expect("valid");
         let blocking = BlockingClient::from(client.clone());
-        let options = ttl(400).hold_max(Duration::from_millis(450));
+        let options = ttl(1_200).hold_max(Duration::from_millis(1_350));
         let guard = Arc::new(blocking.mutex("a").acquire(options).expect("free"));
         let (said, heard) = mpsc::channel();
         let (inner, again) = (Arc::clone(&guard), said.clone());

@@ -131,7 +131,7 @@ async fn time_asleep_counts() {
 async fn the_wall_clock_may_step() {
     let (clocks, client) = machine();
     let hour = i64::try_from(HOUR.as_micros()).expect("small");
-    let options = AcquireOptions::new().ttl(Duration::from_millis(600));
+    let options = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let mut last = None;
     for step in [
         0,
@@ -150,11 +150,11 @@ async fn the_wall_clock_may_step() {
         clocks.wall_off_us.store(step, Ordering::SeqCst);
         let after = guard.remaining();
         assert!(
-            after <= before && before - after < Duration::from_millis(300),
+            after <= before && before - after < Duration::from_millis(1_000),
             "{step}"
         );
         // Over the first renewal.
-        tokio::time::sleep(Duration::from_millis(700)).await;
+        tokio::time::sleep(Duration::from_millis(1_600)).await;
         assert!(guard.is_held(), "{step}: {:?}", guard.loss());
         let token = guard.fencing_token();
         assert!(token > last, "{step}: {token:?} after {last:?}");

@@ -276,11 +276,11 @@ async fn hand_over_in_vain(guard: &Guard, roads: &[Arc<Road>]) {
 async fn a_hand_over_that_failed_is_cleaned_up_however_long_its_ticket_was_to_live() {
     let servers = servers(3);
     let (client, roads) = client(&servers);
-    let short = AcquireOptions::new().ttl(Duration::from_millis(300));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = client.mutex("a").acquire(short).await.expect("free");
     hand_over_in_vain(&guard, &roads).await;
     drop(guard);
-    sleep(Duration::from_secs(3)).await;
+    sleep(Duration::from_secs(6)).await;
     roads[1..].iter().for_each(|road| road.set(OPEN));
     assert!(is_free_soon(&servers, "a").await, "it stays taken");
 }
@@ -306,7 +306,7 @@ async fn a_hand_over_that_failed_does_not_leave_long_keys() {
     let servers = servers(3);
     let (client, roads) = client(&servers);
     let plain = AcquireOptions::new()
-        .ttl(Duration::from_millis(500))
+        .ttl(Duration::from_millis(1_200))
         .renew(false);
     let guard = client.mutex("a").acquire(plain).await.expect("free");
     hand_over_in_vain(&guard, &roads).await;

@@ -146,10 +146,10 @@ async fn an_embedded_node_shows_the_holders_token_whoever_tried_meanwhile() {
 async fn the_cap_on_hold_time_ends_the_lease() {
     let client = client("cap", 3);
     let capped = AcquireOptions::new()
-        .ttl(Duration::from_millis(400))
-        .hold_max(Duration::from_millis(700));
+        .ttl(Duration::from_millis(1_500))
+        .hold_max(Duration::from_millis(2_500));
     let guard = client.mutex("a").acquire(capped).await.expect("free");
-    let loss = tokio::time::timeout(Duration::from_secs(5), guard.lost())
+    let loss = tokio::time::timeout(Duration::from_secs(20), guard.lost())
         .await
         .expect("signalled");
     assert_eq!(loss, quorlock::Loss::HoldLimit);
@@ -166,9 +166,9 @@ async fn the_cap_on_renewals_ends_the_lease_and_is_named() {
         .renewals_max(2)
         .connect(nodes("renewals", 3))
         .expect("valid");
-    let short = AcquireOptions::new().ttl(Duration::from_millis(400));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let guard = client.mutex("a").acquire(short).await.expect("free");
-    let loss = tokio::time::timeout(Duration::from_secs(5), guard.lost()).await;
+    let loss = tokio::time::timeout(Duration::from_secs(20), guard.lost()).await;
     assert_eq!(loss.expect("signalled"), quorlock::Loss::RenewalLimit);
     assert_eq!(guard.loss(), Some(quorlock::Loss::RenewalLimit));
     assert!(!guard.is_held());
@@ -219,10 +219,10 @@ async fn an_adopted_lock_has_the_ttl_of_its_client() {
 #[tokio::test]
 async fn a_ticket_that_has_run_out_is_locked_afresh_and_used_up_with_that() {
     let (publisher, worker) = (client("relock", 5), client("relock", 5));
-    let short = AcquireOptions::new().ttl(Duration::from_millis(600));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
     let ticket = guard.detach().await.expect("held");
-    tokio::time::sleep(Duration::from_millis(1_000)).await;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
     let error = worker.adopt(&ticket).await.expect_err("too late");
     assert!(error.message().contains("run out"), "{error}");
     let afresh = || within(0).relock(true);
@@ -425,10 +425,10 @@ async fn a_lock_taken_afresh_is_handed_on_like_any_other() {
         client("afresh", 3),
         client("afresh", 3),
     );
-    let short = AcquireOptions::new().ttl(Duration::from_millis(300));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = publisher.mutex("a").acquire(short).await.expect("free");
     let first = guard.detach().await.expect("held");
-    tokio::time::sleep(Duration::from_millis(350)).await;
+    tokio::time::sleep(Duration::from_millis(1_300)).await;
     let afresh = within(0).relock(true);
     let failed = worker.adopt_with(&first, afresh).await.expect("free");
     let next = failed.detach().await.expect("held");

@@ -64,7 +64,7 @@ fn dropping_the_last_guard_gives_the_lock_back() {
 fn a_loss_reaches_every_guard_that_is_left() {
     let ours = client("loss");
     let terms = AcquireOptions::new()
-        .ttl(Duration::from_millis(100))
+        .ttl(Duration::from_millis(1_200))
         .renew(false);
     let outer = ours.mutex("a").acquire(terms).expect("free");
     let (inner, gone) = (

@@ -42,7 +42,7 @@ async fn is_held_for_others(test: &str, nodes: &[u32], name: &str) -> bool {
 #[tokio::test]
 async fn locks_of_every_kind_follow_from_list_to_list() {
     let ours = client("kinds", &[0, 1, 2]);
-    let short = AcquireOptions::new().ttl(Duration::from_millis(600));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_500));
     let mutex = ours.mutex("a").acquire(short.clone()).await.expect("free");
     let several = ours.multi(["b", "c"]).acquire(()).await.expect("free");
     let permits = ours.semaphore("d", 2).acquire(()).await.expect("free");

@@ -375,7 +375,7 @@ async fn inspect_shows_who_holds_it_and_how() {
 #[tokio::test]
 async fn renewal_keeps_all_modes_through_upgrades() {
     let client = client("renewal", 3);
-    let short = AcquireOptions::new().ttl(Duration::from_millis(700));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let guard = client
         .rwlock("a")
         .upgradeable()
@@ -383,12 +383,12 @@ async fn renewal_keeps_all_modes_through_upgrades() {
         .await
         .expect("free");
     for _ in 0..2 {
-        sleep(Duration::from_millis(1_050)).await;
+        sleep(Duration::from_millis(1_500)).await;
         guard.upgrade(()).await.expect("nobody reads");
-        sleep(Duration::from_millis(1_050)).await;
+        sleep(Duration::from_millis(1_500)).await;
         assert!(guard.is_held(), "{:?}", guard.loss());
         guard.downgrade().await.expect("held");
-        sleep(Duration::from_millis(1_050)).await;
+        sleep(Duration::from_millis(1_500)).await;
         assert!(guard.is_held(), "{:?}", guard.loss());
     }
 }

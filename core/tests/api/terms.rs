@@ -80,9 +80,9 @@ async fn more_waiters_than_allowed_are_refused_and_make_room_when_they_leave() {
 async fn a_lease_extended_by_hand_ends_at_its_cap_too() {
     let client = client("by-hand");
     let options = AcquireOptions::new()
-        .ttl(ms(300))
+        .ttl(ms(1_200))
         .renew(false)
-        .hold_max(ms(600));
+        .hold_max(ms(2_400));
     let guard = client.mutex("a").acquire(options).await.expect("free");
     let lost = timeout(LONG, async {
         loop {

@@ -5,6 +5,7 @@
 //! * [`Proxy`] stands between a client and one server and delays, holds, loses or cuts what passes, each direction apart.
 //! * [`LyingServer`] speaks the handshake of a server and then answers whatever a test wants, down to garbage and silence.
 //! * [`Service`] stands before a real server and answers as a rented service does, by the [`Rule`]s that it gets.
+//! * [`Example`] runs a program that users copy.
 //! * [`eventually`] waits for a condition instead of sleeping for a guess, and [`in_time`] limits how long something
 //!   takes without judging the machine.
 //!
@@ -14,6 +15,7 @@
 mod binary;
 mod connection;
 mod eventually;
+mod example;
 mod in_time;
 mod lying_server;
 mod monitor;
@@ -31,6 +33,7 @@ mod temp_dir;
 pub use binary::ServerKind;
 pub use connection::RespConnection;
 pub use eventually::{eventually, eventually_async, holds_within};
+pub use example::Example;
 pub use in_time::{in_time, in_time_async};
 pub use lying_server::{Action, Hello, LyingServer, LyingServerOptions, Phase};
 pub use monitor::{Monitor, Observed, Source};

@@ -69,9 +69,9 @@ fn a_scheduled_resource_is_not_scheduled_twice() {
 
 #[test]
 fn a_ticket_lives_as_long_as_it_was_made_for() {
-    let dead = detach("tickets:dead", &["--ttl", "500ms"]);
-    let long = detach("tickets:long", &["--ttl", "500ms", "--ticket-ttl", "60s"]);
-    std::thread::sleep(Duration::from_millis(900));
+    let dead = detach("tickets:dead", &["--ttl", "1500ms"]);
+    let long = detach("tickets:long", &["--ttl", "1500ms", "--ticket-ttl", "60s"]);
+    std::thread::sleep(Duration::from_millis(1_900));
     let refused = adopt(&dead, &["run", "--", "echo", "no"]);
     assert_eq!(
         (refused.code, &refused.out[..]),

@@ -10,7 +10,7 @@ use quorlock::{AcquireOptions, Client, Released, Result};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let client = Client::connect(quorlock_examples::nodes())?;
-    let ttl = Duration::from_millis(300);
+    let ttl = Duration::from_secs(1);
     let options = AcquireOptions::new()
         .ttl(ttl)
         .wait(Duration::from_secs(10))

@@ -118,7 +118,7 @@ async fn four_deliveries_of_a_hundred_tickets_have_one_adopter_each() {
 fn a_ticket_delivered_after_its_ttl_is_refused_as_expired() {
     let servers = five();
     let client = blocking(&servers.urls());
-    let short = AcquireOptions::new().ttl(Duration::from_millis(300));
+    let short = AcquireOptions::new().ttl(Duration::from_millis(1_200));
     let ticket = client
         .mutex("a")
         .acquire(short)

@@ -140,7 +140,7 @@ async fn late_replies_of_a_majority_fail_and_leave_nothing() {
         .await
         .expect("held");
     for proxy in &proxies[..3] {
-        proxy.replies(Flow::delay(Duration::from_millis(200)));
+        proxy.replies(Flow::delay(Duration::from_millis(800)));
     }
     for _ in 0..5 {
         let error = client
@@ -226,7 +226,7 @@ async fn an_acquire_that_arrives_after_its_release_takes_nothing() {
 async fn half_open_connections_heal_and_leave_nothing() {
     let servers = five();
     let proxies = proxies(&servers);
-    let client = Client::connect(urls(&proxies)).expect("valid");
+    let client = patient().connect(urls(&proxies)).expect("valid");
     client
         .mutex("a")
         .acquire(())
