@@ -26,6 +26,9 @@ pub enum Command {
     Call {
         /// The resource.
         keys: Keys,
+        /// Also where the lock is taken here. That is for a holder who did not have the key here: it may have been left
+        /// behind. After a holder who had, it is the next one's, whom a called waiter would race for the other nodes.
+        in_any_case: bool,
     },
     /// Delete the key if it is still the caller's.
     Release(Release),
@@ -325,7 +328,7 @@ impl Command {
             },
             Command::Release(release) => of(Some(&release.keys)),
             Command::Leave { keys, .. }
-            | Command::Call { keys }
+            | Command::Call { keys, .. }
             | Command::Look { keys }
             | Command::Unadopt { keys, .. }
             | Command::Shift { keys, .. }

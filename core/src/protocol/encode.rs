@@ -30,12 +30,15 @@ pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
             waiter(to, keys, id, can);
             channels(to, keys, can);
         }
-        Command::Call { keys } => {
+        Command::Call { keys, in_any_case } => {
             for keys in keys.queued() {
                 begin_leave(to, keys);
                 // Nobody leaves.
                 to.word(b"");
                 channels(to, keys, can);
+                if *in_any_case {
+                    to.word(b"1");
+                }
             }
         }
         Command::Look { keys } => to.words(&["EXISTS", &keys.queue()]),

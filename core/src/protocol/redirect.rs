@@ -67,7 +67,10 @@ mod tests {
     #[test]
     fn only_what_can_be_said_elsewhere_is_followed() {
         let keys = Keys::new("", "a").expect("valid");
-        let call = Command::Call { keys };
+        let call = Command::Call {
+            keys,
+            in_any_case: false,
+        };
         let read = |words: &[Raw]| Redirect::read(&call, words);
         let moved = || error("MOVED", "3999 127.0.0.1:6381");
         let ask = || error("ASK", "3999 ::1:6381");

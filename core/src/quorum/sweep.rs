@@ -141,10 +141,10 @@ impl Listener for Job {
             Ok(_) => false,
             Err(fault) => matches!(fault.class, FaultClass::ForeignFormat | FaultClass::Closed),
         };
-        if let (Ok(Reply::Awaited(_)), Command::Release(release)) =
+        if let (Ok(Reply::Awaited(word)), Command::Release(release)) =
             (&answered.result, &self.command)
         {
-            self.call(node, &release.keys);
+            self.call(node, &release.keys, *word);
         }
         self.mailbox.answered(answered);
         if resolved {
@@ -171,10 +171,14 @@ impl Job {
     }
 
     /// Somebody waits who was not called; the next release will be said so that it calls.
-    fn call(&self, node: usize, keys: &Keys) {
+    fn call(&self, node: usize, keys: &Keys, found: ReleaseWord) {
         self.nodes.crowd.note(&keys.subject());
-        let call = Command::Call { keys: keys.clone() }.into();
-        self.nodes.submit(node, &call, self.until, Mailbox::new());
+        let call = Command::Call {
+            keys: keys.clone(),
+            in_any_case: found != ReleaseWord::Done,
+        };
+        self.nodes
+            .submit(node, &call.into(), self.until, Mailbox::new());
     }
 }
 

@@ -38,7 +38,7 @@ impl Random {
             }
             42..46 => self.dying_waiter(unpicked(name)),
             46..49 => vec![leave(alone(unpicked(name)), self.place().waiter)],
-            49..51 => vec![call(alone(unpicked(name)))],
+            49..51 => vec![call(alone(unpicked(name)), by % 2 == 0)],
             51..69 => vec![Step::Run(Command::Release(self.release(name, by)))],
             69..75 => {
                 let leases = (0..self.number(3)).map(|_| self.renewal()).collect();

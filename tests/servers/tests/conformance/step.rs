@@ -113,8 +113,11 @@ pub(crate) fn leave(name: &str, waiter: WaiterId) -> Step {
     })
 }
 
-pub(crate) fn call(name: &str) -> Step {
-    Step::Run(Command::Call { keys: keys(name) })
+pub(crate) fn call(name: &str, in_any_case: bool) -> Step {
+    Step::Run(Command::Call {
+        keys: keys(name),
+        in_any_case,
+    })
 }
 
 pub(crate) fn look(name: &str) -> Step {

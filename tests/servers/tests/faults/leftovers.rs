@@ -12,7 +12,7 @@ use quorlock_test_support::{
 
 use crate::rig::{
     LONG, blocking, client, five, is_unavailable, nothing_held, nothing_left, owner, patient,
-    proxies, set_foreign, within,
+    proxies, set_foreign, urls, within,
 };
 
 /// Polls `call` for so long, to the microsecond, which no timer does, and drops it.
@@ -27,10 +27,6 @@ async fn cut_off<T>(span: Duration, call: impl Future<Output = T>) -> Option<T> 
         }
     })
     .await
-}
-
-fn urls(proxies: &[Proxy]) -> Vec<String> {
-    proxies.iter().map(Proxy::url).collect()
 }
 
 #[test]

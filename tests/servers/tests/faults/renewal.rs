@@ -10,11 +10,7 @@ use quorlock_test_support::{
     Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async, in_time_async,
 };
 
-use crate::rig::{LONG, client, nothing_held, patient, proxies};
-
-fn urls(proxies: &[Proxy]) -> Vec<String> {
-    proxies.iter().map(Proxy::url).collect()
-}
+use crate::rig::{LONG, client, nothing_held, patient, proxies, urls};
 
 /// Once an owner's key was deleted, nothing of that owner comes any more.
 #[tokio::test]

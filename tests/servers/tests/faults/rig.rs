@@ -31,6 +31,10 @@ pub(crate) fn proxies(servers: &[Server]) -> Vec<Proxy> {
         .collect()
 }
 
+pub(crate) fn urls(proxies: &[Proxy]) -> Vec<String> {
+    proxies.iter().map(Proxy::url).collect()
+}
+
 /// A builder that does not take a busy machine for a broken node.
 pub(crate) fn patient() -> ClientBuilder {
     Client::builder().node_timeout(Duration::from_millis(500))

@@ -66,6 +66,24 @@ fn first_come_first_served() {
     assert!(matches!(rig.poll(3, 3), Reply::Granted(_)));
 }
 
+#[test]
+fn a_call_passes_a_key_only_where_it_may_have_been_left_behind() {
+    let call = |in_any_case| Command::Call {
+        keys: keys(),
+        in_any_case,
+    };
+    let mut rig = Rig::new();
+    rig.acquire(1);
+    rig.poll(2, 2);
+    rig.run(&call(false));
+    assert!(rig.woken.is_empty(), "{:?}", rig.woken);
+    rig.run(&call(true));
+    assert_eq!(rig.woken, [2]);
+    rig.release(1);
+    rig.run(&call(false));
+    assert_eq!(rig.woken, [2, 2, 2], "by the release, and by the call");
+}
+
 /// A look at the first eight tells a poll all that it needs, and nothing of who stands behind them.
 #[test]
 fn a_long_queue_keeps_its_order() {
