@@ -1,5 +1,6 @@
 //! A scenario as it is written: `cases/<name>.toml`.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -21,6 +22,8 @@ pub(crate) struct Case {
     pub(crate) casts: Casts,
     /// Locks may be left on the servers when all drivers have ended.
     pub(crate) leaves_locks: bool,
+    /// How often it is played at most, where a pause of the machine rightly changes what happens.
+    pub(crate) tries: u32,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -65,6 +68,7 @@ struct File {
     casts: Casts,
     #[serde(default)]
     leaves_locks: bool,
+    tries: Option<NonZeroU32>,
     steps: Vec<Map<String, Value>>,
 }
 
@@ -111,6 +115,7 @@ impl Case {
             client: file.connect.then(|| file.client.unwrap_or_default()),
             casts: file.casts,
             leaves_locks: file.leaves_locks,
+            tries: file.tries.map_or(1, NonZeroU32::get),
             actors: file.actors,
         })
     }

@@ -118,6 +118,7 @@ mod tests {
             client: None,
             casts,
             leaves_locks: false,
+            tries: 1,
             steps: Vec::new(),
         }
     }

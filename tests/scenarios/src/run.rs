@@ -38,10 +38,16 @@ pub(crate) struct Outcome {
 pub(crate) fn play(run: &Run, pool: &Pool, troupe: &Troupe) -> Outcome {
     let began = Instant::now();
     let transcript = Arc::new(Transcript::new());
-    let played = catch_unwind(AssertUnwindSafe(|| play_on(run, pool, troupe, &transcript)));
-    let failure = played
-        .unwrap_or_else(|_| Err("the supervisor panicked".to_owned()))
-        .err();
+    let once = || {
+        let played = catch_unwind(AssertUnwindSafe(|| play_on(run, pool, troupe, &transcript)));
+        played.unwrap_or_else(|_| Err("the supervisor panicked".to_owned()))
+    };
+    let mut failure = once().err();
+    for _ in 1..run.case.tries {
+        let Some(why) = failure else { break };
+        println!("again {}: {why}", run.name);
+        failure = once().err();
+    }
     Outcome {
         name: run.name.clone(),
         failure,
