@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorlock::{ErrorKind, FaultClass, NodeStatus, blocking};
-use quorlock_test_support::{LyingServer, Phase, ServerKind, Servers};
+use quorlock_test_support::{LyingServer, Phase, ServerKind, Servers, in_time};
 
 use crate::rig::{blocking, in_use, is_unavailable, median, set_foreign, within};
 
@@ -100,16 +100,14 @@ impl Fleet {
 #[test]
 fn a_broken_minority_costs_nothing_to_speak_of() {
     for (nodes, broken) in [(3, 1), (5, 2)] {
-        let healthy = Fleet::new(nodes, 0, Broken::Killed).median();
+        let healthy = Fleet::new(nodes, 0, Broken::Killed);
         for how in Broken::ALL {
-            let median = Fleet::new(nodes, broken, how).median();
-            println!(
-                "{broken} of {nodes} {how:?}: acquire and release {median:?}, healthy {healthy:?}"
-            );
-            assert!(
-                median < healthy + Duration::from_millis(10),
-                "{how:?}: {median:?}, healthy {healthy:?}"
-            );
+            let what = format!("what {broken} of {nodes} {how:?} add to acquire and release");
+            // Both are measured in each try, because the load of the machine changes.
+            in_time(Duration::from_millis(10), &what, || {
+                let median = Fleet::new(nodes, broken, how).median();
+                median.saturating_sub(healthy.median())
+            });
         }
     }
 }
