@@ -11,8 +11,8 @@ use quorlock_test_support::{
 };
 
 use crate::rig::{
-    LONG, blocking, client, five, is_unavailable, nothing_held, nothing_left, owner, patient,
-    proxies, set_foreign, urls, within,
+    LONG, blocking, client, five, is_unavailable, median, nothing_held, nothing_left, owner,
+    patient, proxies, set_foreign, urls, within,
 };
 
 /// Polls `call` for so long, to the microsecond, which no timer does, and drops it.
@@ -68,13 +68,19 @@ async fn calls_cancelled_at_random_leave_nothing() {
     let mut dice = Dice::new(0x71);
     let (mut won, mut cancelled) = (0, 0);
     // Every moment of a call, however fast this machine is.
-    let begun = Instant::now();
+    let mut cycles = Vec::new();
     for _ in 0..100 {
+        let begun = Instant::now();
         let guard = ours.mutex("a").acquire(()).await.expect("free");
         guard.release().await.expect("held");
+        cycles.push(begun.elapsed());
     }
-    let cycle_us = u64::try_from(begun.elapsed().as_micros() / 100).expect("short");
-    for round in 0..3_000 {
+    let cycle_us = u64::try_from(median(cycles).as_micros()).expect("short");
+    for round in 0..30_000 {
+        // More are needed where the machine has become faster or slower since.
+        if round >= 3_000 && won > 100 && cancelled > 100 {
+            break;
+        }
         let name = ["a", "b", "c"][round % 3];
         let span = Duration::from_micros(dice.below(cycle_us));
         let client = if round % 2 == 0 { &ours } else { &theirs };
