@@ -37,7 +37,8 @@ def main() -> None:
         for ended in as_completed(running):
             name, result = running[ended], ended.result()
             if result.returncode == 0:
-                print(f"{name}: {result.stdout.splitlines()[-1]}", flush=True)
+                summary = result.stdout.splitlines()[-1]
+                print(f"{name}: {result.stdout if 'warning' in summary else summary}", flush=True)
             else:
                 print(f"{name}: exit status {result.returncode}\n{result.stdout}", flush=True)
                 failed.append(name)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -54,12 +54,15 @@ def test_over_an_embedded_node(example: str) -> None:
     run(example, [])
 
 
+@pytest.mark.filterwarnings("always:.* is tried again after")
 @pytest.mark.parametrize("example", ENDS)
 def test_over_five_servers(example: str) -> None:
     # Examples keep the default node timeout, which servers on a busy machine can miss.
     for _ in range(2):
-        with Servers(5) as five, contextlib.suppress(AssertionError):
-            run(example, five.urls)
-            return
+        with Servers(5) as five:
+            try:
+                return run(example, five.urls)
+            except AssertionError as error:
+                warnings.warn(f"{example} is tried again after: {error}", stacklevel=1)
     with Servers(5) as five:
-        run(example, five.urls)
+        return run(example, five.urls)

@@ -1,5 +1,6 @@
 //! Runs an example as a user does, with `QUORLOCK_NODES` or without.
 
+use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
@@ -35,6 +36,10 @@ impl Example<'_> {
         };
         let failures: Vec<String> = (0..TRIES).map_while(once).collect();
         assert!(failures.len() < TRIES, "{}", failures.join("\n"));
+        for failure in failures {
+            // Not `eprintln!`, which the harness hides for a test that passes.
+            writeln!(std::io::stderr(), "tried again after: {failure}").expect("open");
+        }
     }
 
     fn run(self, nodes: Option<&str>) -> Result<(), String> {
