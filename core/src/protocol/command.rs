@@ -26,8 +26,8 @@ pub enum Command {
     Call {
         /// The resource.
         keys: Keys,
-        /// Also where the lock is taken here. That is for a holder who did not have the key here: it may have been left
-        /// behind. After a holder who had, it is the next one's, whom a called waiter would race for the other nodes.
+        /// Call even if the lock is taken here. Set when the release did not find its own key, because the key that is
+        /// there may be stale. Otherwise it belongs to the next holder, and a called waiter could overtake that one.
         in_any_case: bool,
     },
     /// Delete the key if it is still the caller's.
