@@ -49,6 +49,8 @@ pub(super) struct Connection {
     /// A subscription was asked for: a push confirms it.
     subscribing: bool,
     channel: String,
+    /// Messages on every subscribed channel go to `on_message`.
+    has_all_channels: bool,
     on_message: OnMessage,
     /// Why nothing can be sent any more; what has come may still be read.
     broken: Option<Fault>,
@@ -68,8 +70,17 @@ impl Connection {
             replies: VecDeque::new(),
             subscribing: false,
             channel,
+            has_all_channels: false,
             on_message,
             broken: None,
+        }
+    }
+
+    /// Creates a connection that passes the messages of every subscribed channel to `on_message`.
+    pub(super) fn on_all_channels(stream: Box<dyn Stream>, on_message: OnMessage) -> Self {
+        Connection {
+            has_all_channels: true,
+            ..Connection::new(stream, String::new(), on_message)
         }
     }
 
@@ -237,7 +248,7 @@ impl Connection {
         match value.map_err(|_| Violation::UNREADABLE)? {
             Value::Push { kind, data } => match (kind, &data[..]) {
                 (PushKind::Message, [Value::BulkString(from), Value::BulkString(payload)])
-                    if from == self.channel.as_bytes() =>
+                    if self.has_all_channels || from == self.channel.as_bytes() =>
                 {
                     (self.on_message)(payload);
                 }

@@ -18,7 +18,7 @@ use crate::node::redis::owner::Plan;
 use crate::node::redis::promises::check as check_promises;
 use crate::node::redis::run::OwnEnd;
 use crate::node::redis::scheme::{with_tls, without_tls};
-use crate::node::redis::sentinel::find_primary;
+use crate::node::redis::sentinel::{Primary, find_primary};
 use crate::node::redis::tcp::{TcpStream, connect};
 use crate::node::redis::tls::Tls;
 use crate::node::redis::tls_failure::TlsFailure;
@@ -33,6 +33,8 @@ pub(super) struct Session {
     pub(super) ear: Option<Ear>,
     /// When the login runs out.
     pub(super) until: Option<Instant>,
+    /// Set if sentinels named the server.
+    pub(super) primary: Option<Primary>,
 }
 
 /// What was reached.
@@ -45,10 +47,10 @@ pub(super) enum Reached {
 /// Connects and logs in. `previous` is our earlier connection, which the server may still serve.
 pub(super) async fn dial(plan: &Arc<Plan>, previous: Option<Peer>) -> Result<Reached, Fault> {
     let identity = plan.identity(&plan.address).await?;
-    let (stream, own_end) = reach_node(plan, &identity).await?;
+    let (stream, own_end, primary) = reach_node(plan, &identity).await?;
     let is_first = previous.is_none();
     let late = "no end of the login in time";
-    let logged_in = login(plan, stream, previous, &own_end, &identity);
+    let logged_in = login(plan, stream, previous, &own_end, &identity, primary);
     let session = within(plan.settings.connect_timeout, late, logged_in).await;
     match (session, &plan.address.target) {
         // A server that once was spoken to is down, and no other than was thought.
@@ -68,7 +70,7 @@ pub(super) async fn dial(plan: &Arc<Plan>, previous: Option<Peer>) -> Result<Rea
 /// A connection for the client's channel alone.
 pub(super) async fn listen(plan: &Plan) -> Result<Connection, Fault> {
     let identity = plan.identity(&plan.address).await?;
-    let (stream, _) = reach_node(plan, &identity).await?;
+    let (stream, ..) = reach_node(plan, &identity).await?;
     let subscribed = async {
         let mut connection = connection(plan, stream);
         connection.log_in(&identity.login).await?;
@@ -83,23 +85,28 @@ pub(super) async fn listen(plan: &Plan) -> Result<Connection, Fault> {
     within(plan.settings.connect_timeout, late, subscribed).await
 }
 
-/// A stream to the server that the address stands for now, and our end of it.
-async fn reach_node(plan: &Plan, identity: &Identity) -> Result<(Box<dyn Stream>, OwnEnd), Fault> {
+/// Connects to the server that the address currently refers to. Returns the stream, its local end, and the primary
+/// if sentinels named the server.
+async fn reach_node(
+    plan: &Plan,
+    identity: &Identity,
+) -> Result<(Box<dyn Stream>, OwnEnd, Option<Primary>), Fault> {
     let bound = plan.settings.connect_timeout;
     let tls = identity.tls.as_ref();
-    Ok(match &plan.address.target {
+    let (stream, own_end) = match &plan.address.target {
         Target::Tcp { at, .. } => reach(plan, at, tls).await?,
-        // Asked each time: it may be another by now.
-        Target::Sentinel {
-            sentinels, primary, ..
-        } => {
-            let primary = find_primary(plan, sentinels, primary, tls).await?;
-            reach(plan, &primary, tls).await?
+        Target::Sentinel { .. } => {
+            let primary = find_primary(plan, tls).await?;
+            let (stream, own_end) = reach(plan, &primary.at, tls).await?;
+            return Ok((stream, own_end, Some(primary)));
         }
         Target::Unix { path } => {
             let connected = async { connect_to_path(path).await.map_err(|e| unreachable(&e)) };
             let stream = within(bound, "no connection in time", connected).await?;
-            (Box::new(stream), OwnEnd::Unix(path.clone()))
+            (
+                Box::new(stream) as Box<dyn Stream>,
+                OwnEnd::Unix(path.clone()),
+            )
         }
         Target::Memory { .. } | Target::Cluster { .. } => {
             return Err(Fault::refused(
@@ -107,11 +114,12 @@ async fn reach_node(plan: &Plan, identity: &Identity) -> Result<(Box<dyn Stream>
                 "not the address of a server",
             ));
         }
-    })
+    };
+    Ok((stream, own_end, None))
 }
 
 /// A stream to a server, with TLS or without, and our end of it.
-async fn reach(
+pub(super) async fn reach(
     plan: &Plan,
     at: &Endpoint,
     tls: Option<&Tls>,
@@ -163,7 +171,7 @@ pub(super) async fn ask(
     }
 }
 
-async fn within<T>(
+pub(super) async fn within<T>(
     bound: Duration,
     late: &'static str,
     phase: impl Future<Output = Result<T, Fault>>,
@@ -229,6 +237,7 @@ async fn login(
     previous: Option<Peer>,
     own_end: &OwnEnd,
     identity: &Identity,
+    primary: Option<Primary>,
 ) -> Result<Reached, Fault> {
     let mut connection = connection(plan, stream);
     let outcome = async {
@@ -259,6 +268,7 @@ async fn login(
             handshake: *handshake,
             ear: None,
             until: identity.until,
+            primary,
         })),
         HandshakeOutcome::Group(grouping) => Reached::Group(grouping),
     })

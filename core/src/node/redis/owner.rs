@@ -20,6 +20,7 @@ use crate::node::redis::pace::Pace;
 use crate::node::redis::resolver::Resolver;
 use crate::node::redis::scheme::Scheme;
 use crate::node::redis::send_queue::{SendQueue, Told};
+use crate::node::redis::sentinel::{Sentinels, watch_sentinels};
 use crate::node::redis::{RedisPipeline, RedisSettings, closed, own_key};
 
 /// A connection that held so long worked, even if nobody asked anything of it.
@@ -37,6 +38,7 @@ pub(super) struct Plan {
     pub(super) wake: mpsc::UnboundedSender<u64>,
     pub(super) resolver: Resolver,
     pub(super) scheme: Scheme,
+    pub(super) sentinels: Sentinels,
 }
 
 impl Plan {
@@ -49,6 +51,7 @@ impl Plan {
         let shown = address.to_string();
         let identity = Identity::fixed(&address, &settings);
         Plan {
+            sentinels: Sentinels::new(&address.target),
             address,
             shown,
             settings,
@@ -102,7 +105,16 @@ impl Owner {
     }
 
     /// Runs the node until it is closed.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
+        let plan = Arc::clone(&self.plan);
+        tokio::select! {
+            biased;
+            () = watch_sentinels(&plan) => {}
+            () = self.stay_connected() => {}
+        }
+    }
+
+    async fn stay_connected(mut self) {
         // The very first dial waits for nobody.
         let mut pause = Duration::ZERO;
         self.backoff.next();

@@ -16,6 +16,7 @@ use crate::node::redis::owner::Plan;
 use crate::node::redis::promises::Promises;
 use crate::node::redis::relogin::Relogin;
 use crate::node::redis::send_queue::Told;
+use crate::node::redis::sentinel::Primary;
 use crate::node::{Submission, Watch};
 use crate::protocol::{Abilities, Command, Line, Raw, Reply, joint};
 
@@ -49,6 +50,8 @@ pub(super) struct Pipe {
     pub(super) handshake: Handshake,
     /// Where the channel has a connection of its own.
     pub(super) ear: Option<Ear>,
+    /// Set if sentinels named the server.
+    pub(super) primary: Option<Primary>,
     /// Sent and not answered, oldest first.
     pub(super) sent: VecDeque<Entry>,
     /// The replies to the oldest, as far as they have come.
@@ -85,6 +88,7 @@ impl Pipe {
             connection: session.connection,
             handshake: session.handshake,
             ear: session.ear,
+            primary: session.primary,
             sent: VecDeque::new(),
             words: Vec::new(),
             shares: Default::default(),

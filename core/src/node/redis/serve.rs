@@ -75,6 +75,15 @@ impl Owner {
             refuse_stalled(queue, fresh, pipe, told);
         }
         loop {
+            if let Some(primary) = &pipe.primary {
+                // Replies that are still unread must not count, so the connection is not drained.
+                if let Err(fault) = self.plan.sentinels.check(primary) {
+                    return Poll::Ready(Some(fault));
+                }
+                if self.plan.sentinels.is_stale() {
+                    return Poll::Pending;
+                }
+            }
             pipe.log_in_anew(cx);
             pipe.fill(queue, &self.plan, told);
             if pipe.is_done() && (pipe.outdated.is_some() || self.closing.is_some()) {

@@ -37,6 +37,7 @@ mod restart;
 mod rig;
 mod secrets;
 mod sentinel;
+mod sentinel_planned;
 mod services;
 mod sharing;
 mod stored;

@@ -9,14 +9,14 @@ use quorlock_test_support::{Server, ServerKind, ServerOptions, Servers, eventual
 use crate::rig::{LONG, patient, value, within};
 
 /// A primary, a replica that has caught up, and three sentinels.
-struct Group {
-    primary: Server,
-    replica: Server,
-    sentinels: Servers,
+pub(crate) struct Group {
+    pub(crate) primary: Server,
+    pub(crate) replica: Server,
+    pub(crate) sentinels: Servers,
 }
 
 impl Group {
-    fn start(kind: ServerKind) -> Group {
+    pub(crate) fn start(kind: ServerKind) -> Group {
         // Else a server that comes back has its data five seconds later, and a lease does not last for ever.
         let options = ServerOptions::new(kind).config("repl-diskless-sync-delay 0");
         let primary = options.start().expect("starts");
@@ -38,7 +38,7 @@ impl Group {
         }
     }
 
-    fn url(&self, options: &str) -> String {
+    pub(crate) fn url(&self, options: &str) -> String {
         let sentinels: Vec<String> = self
             .sentinels
             .iter()

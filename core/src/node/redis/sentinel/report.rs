@@ -1,51 +1,58 @@
-//! Where the primary is that sentinels watch over.
+//! Parses the replies and events of a sentinel.
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-
-use crate::config::{Endpoint, quorum};
+use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::dial::ask;
-use crate::node::redis::owner::Plan;
-use crate::node::redis::tls::Tls;
-use crate::protocol::{Raw, Speech, classify};
+use crate::protocol::{Raw, classify, setting};
 
-/// What a majority of the sentinels says. One alone may be cut off from the others, and still name a
-/// primary that they have replaced.
-pub(super) async fn find_primary(
-    plan: &Plan,
-    sentinels: &[Endpoint],
-    name: &str,
-    tls: Option<&Tls>,
-) -> Result<Endpoint, Fault> {
-    let question = Speech::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]);
-    let login = &plan.address.sentinel_login;
-    let mut asked: FuturesUnordered<_> = sentinels
-        .iter()
-        .map(|at| ask(plan, at, tls, login, &question))
-        .collect();
-    let mut said: Vec<Endpoint> = Vec::with_capacity(sentinels.len());
-    let mut fault = None;
-    while let Some(answer) = asked.next().await {
-        match answer.and_then(|answer| endpoint(&answer)) {
-            Ok(at) => {
-                said.push(at);
-                let at = &said[said.len() - 1];
-                if said.iter().filter(|other| *other == at).count() >= quorum(sentinels.len()) {
-                    return Ok(at.clone());
-                }
+/// The channels on which a sentinel publishes an [`Event`].
+pub(super) const CHANNELS: [&str; 2] = ["+try-failover", "+switch-master"];
+
+/// A published step of a failover.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// The sentinel has started to replace the primary at this address.
+    Started(Endpoint),
+    /// The sentinel now names the primary at this address.
+    Switched(Endpoint),
+}
+
+impl Event {
+    /// Parses a message from one of [`CHANNELS`]. Returns `None` if it is not about the primary called `name`.
+    pub(super) fn read(payload: &[u8], name: &str) -> Option<Event> {
+        let words: Vec<&[u8]> = payload.split(|byte| *byte == b' ').collect();
+        match words[..] {
+            [_, of, host, port] if of == name.as_bytes() => read(host, port).map(Event::Started),
+            [of, _, _, host, port] if of == name.as_bytes() => {
+                read(host, port).map(Event::Switched)
             }
-            Err(why) => fault = fault.or(Some(why)),
+            _ => None,
         }
     }
-    Err(fault.map_or_else(disagreement, |fault| Fault {
-        detail: format!("of a sentinel: {}", fault.detail).into(),
-        ..fault
-    }))
+}
+
+/// The failover state in a reply to `SENTINEL MASTER`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub(super) epoch: u64,
+    /// The sentinel has started a failover and still names the old primary.
+    pub(super) is_promoting: bool,
+}
+
+impl Progress {
+    /// Returns `None` if the sentinel rejected the command.
+    pub(super) fn read(reply: &Raw) -> Option<Progress> {
+        let mut flags = setting(reply, "flags")?.split(',');
+        let state = setting(reply, "failover-state");
+        let has_promoted = matches!(state, Some("reconf_slaves" | "update_config"));
+        Some(Progress {
+            epoch: setting(reply, "config-epoch")?.parse().ok()?,
+            is_promoting: flags.any(|flag| flag == "failover_in_progress") && !has_promoted,
+        })
+    }
 }
 
 /// The address in a sentinel's answer.
-fn endpoint(answer: &Raw) -> Result<Endpoint, Fault> {
+pub(super) fn endpoint(answer: &Raw) -> Result<Endpoint, Fault> {
     match answer {
         Raw::List(words) => match &words[..] {
             [Raw::Bytes(host), Raw::Bytes(port)] => {
@@ -77,11 +84,6 @@ fn read(host: &[u8], port: &[u8]) -> Option<Endpoint> {
     })
 }
 
-fn disagreement() -> Fault {
-    let why = "the sentinels do not agree on the primary";
-    fault(FaultClass::Transient, why)
-}
-
 fn fault(class: FaultClass, why: &'static str) -> Fault {
     Fault::refused(class, why)
 }
@@ -92,6 +94,20 @@ mod tests {
 
     fn bytes(text: &str) -> Raw {
         Raw::Bytes(text.as_bytes().to_vec())
+    }
+
+    #[test]
+    fn events_of_other_primaries_are_ignored() {
+        let at = |port| Endpoint {
+            host: "::1".to_owned(),
+            port,
+        };
+        let read = |text: &str| Event::read(text.as_bytes(), "master");
+        assert_eq!(read("master master ::1 1"), Some(Event::Started(at(1))));
+        assert_eq!(read("master ::1 1 ::1 2"), Some(Event::Switched(at(2))));
+        for other in ["master b ::1 1", "b ::1 1 ::1 2", "master master ::1 x", ""] {
+            assert_eq!(read(other), None, "{other}");
+        }
     }
 
     #[test]

@@ -1,0 +1,183 @@
+//! Keeps a connection to one sentinel, subscribes to its failover events and polls it.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::config::Endpoint;
+use crate::error::{Fault, FaultClass};
+use crate::node::redis::backoff::{Backoff, Pause};
+use crate::node::redis::connection::Connection;
+use crate::node::redis::dial::{reach, within};
+use crate::node::redis::owner::Plan;
+use crate::node::redis::scheme::with_tls;
+use crate::node::redis::sentinel::report::{CHANNELS, Event, Progress, endpoint};
+use crate::node::redis::sentinel::view::Sentinel;
+use crate::node::redis::tls::Tls;
+use crate::protocol::{Raw, Speech};
+
+/// The polling interval while events arrive by subscription.
+const POLL_SUBSCRIBED: Duration = Duration::from_millis(250);
+
+/// The polling interval without a subscription, and during a failover. Together with [`REPLY_WAIT`] it is shorter than
+/// the 100 ms that a sentinel takes at least from starting a failover to promoting a replica.
+const POLL_FAST: Duration = Duration::from_millis(50);
+
+/// The longest time for which an overdue poll delays replies from the primary.
+const REPLY_WAIT: Duration = Duration::from_millis(40);
+
+/// Watches one sentinel.
+pub(super) struct Watcher<'a> {
+    plan: &'a Plan,
+    /// The sentinel's position in the URL.
+    index: usize,
+    at: &'a Endpoint,
+    /// The name of the primary.
+    name: &'a str,
+    backoff: Backoff,
+    /// Set when an event arrives, cleared when a poll starts.
+    was_notified: Arc<AtomicBool>,
+    has_warned: bool,
+}
+
+impl<'a> Watcher<'a> {
+    pub(super) fn new(plan: &'a Plan, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
+        Watcher {
+            plan,
+            index,
+            at,
+            name,
+            backoff: Backoff::new(Arc::clone(&plan.settings.entropy)),
+            was_notified: Arc::default(),
+            has_warned: false,
+        }
+    }
+
+    /// Connects, and reconnects after every failure. Never returns.
+    pub(super) async fn run(mut self) {
+        let plan = self.plan;
+        let mut shared_tls = plan.sentinels.tls.subscribe();
+        if plan.address.target.is_tls() {
+            let _ = shared_tls.wait_for(Option::is_some).await;
+        }
+        loop {
+            let tls = shared_tls.borrow().clone();
+            let Err(fault) = self.watch(tls.as_ref()).await;
+            let is_tls_failure = tls.is_some() && fault.class == FaultClass::Tls;
+            self.update(|sentinel| sentinel.fail(fault));
+            let (Pause::Short(pause) | Pause::Long(pause)) = self.backoff.next();
+            sleep(pause).await;
+            // Certificates may have been rotated since the node last connected.
+            if is_tls_failure && let Ok(identity) = plan.identity(&plan.address).await {
+                plan.sentinels.tls.send_replace(identity.tls);
+            }
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Sentinel)) {
+        let view = &self.plan.sentinels.view;
+        view.send_modify(|view| change(&mut view.0[self.index]));
+    }
+
+    /// Uses one connection until it fails.
+    async fn watch(&mut self, tls: Option<&Tls>) -> Result<Infallible, Fault> {
+        let (mut connection, is_subscribed) = self.connect(tls).await?;
+        let mut questions = vec![
+            // In this order: if the promotion happens between the two, the failover still counts as in progress.
+            Speech::plain(&["SENTINEL", "MASTER", self.name]),
+            Speech::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name]),
+        ];
+        let since = Instant::now();
+        loop {
+            self.was_notified.store(false, Ordering::Relaxed);
+            let asked = Instant::now();
+            let (mut replies, is_prompt) = self.poll(&mut connection, &questions).await?;
+            let at = endpoint(&replies.pop().unwrap_or(Raw::Other))?;
+            let progress = replies.pop().as_ref().and_then(Progress::read);
+            if progress.is_none() && questions.len() > 1 {
+                questions.remove(0);
+                self.warn();
+            }
+            let (now, mut next) = (Instant::now(), asked + POLL_FAST);
+            let is_overtaken = self.was_notified.load(Ordering::Relaxed);
+            self.update(|sentinel| {
+                sentinel.report(at, progress, is_overtaken, now);
+                if is_subscribed && sentinel.replacing(now).is_none() {
+                    next = asked + POLL_SUBSCRIBED;
+                }
+                sentinel.fresh_until = is_prompt.then_some(next + REPLY_WAIT);
+            });
+            if asked >= since + POLL_SUBSCRIBED {
+                self.backoff.reset();
+            }
+            while !self.was_notified.load(Ordering::Relaxed) && Instant::now() < next {
+                match timeout_at(next, poll_fn(|cx| connection.poll_replies(cx))).await {
+                    Ok(received) => received?,
+                    Err(_) => break,
+                }
+            }
+        }
+    }
+
+    /// Logs in and subscribes. Also returns whether the sentinel allowed every subscription.
+    async fn connect(&self, tls: Option<&Tls>) -> Result<(Connection, bool), Fault> {
+        let plan = self.plan;
+        let (stream, _) = reach(plan, self.at, tls).await?;
+        let (view, was_notified) = (plan.sentinels.view.clone(), Arc::clone(&self.was_notified));
+        let (index, name) = (self.index, self.name.to_owned());
+        let on_message = move |payload: &[u8]| {
+            if let Some(event) = Event::read(payload, &name) {
+                view.send_modify(|view| view.0[index].notify(event, Instant::now()));
+                was_notified.store(true, Ordering::Relaxed);
+            }
+        };
+        let mut connection = Connection::on_all_channels(stream, Box::new(on_message));
+        let subscribed = async {
+            connection.log_in(&plan.address.sentinel_login).await?;
+            let mut is_subscribed = true;
+            for channel in CHANNELS {
+                connection.will_subscribe();
+                let subscribe = Speech::plain(&["SUBSCRIBE", channel]);
+                is_subscribed &= connection.exchange(&[subscribe]).await? == [Raw::Okay];
+            }
+            Ok(is_subscribed)
+        };
+        match within(plan.settings.connect_timeout, NO_REPLY, subscribed).await {
+            Ok(is_subscribed) => Ok((connection, is_subscribed)),
+            Err(fault) if tls.is_none() => Err(with_tls(plan, self.at, fault).await),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// Sends `questions`. Returns the replies, and whether they arrived within [`REPLY_WAIT`].
+    async fn poll(
+        &self,
+        connection: &mut Connection,
+        questions: &[Speech],
+    ) -> Result<(Vec<Raw>, bool), Fault> {
+        let mut exchange = pin!(connection.exchange(questions));
+        if let Ok(replies) = timeout(REPLY_WAIT, &mut exchange).await {
+            return Ok((replies?, true));
+        }
+        self.update(|sentinel| sentinel.fresh_until = None);
+        let replies = within(self.plan.settings.connect_timeout, NO_REPLY, exchange).await?;
+        Ok((replies, false))
+    }
+
+    fn warn(&mut self) {
+        if !std::mem::replace(&mut self.has_warned, true) && self.plan.settings.guard.is_none() {
+            tracing::warn!(
+                target: "quorlock::node", node = %self.plan.shown, sentinel = %self.at,
+                "the sentinel rejects SENTINEL MASTER, so a lock acquired during a failover can get two holders. \
+                 Allow +sentinel|master for the sentinel user, or set restart_guard to on"
+            );
+        }
+    }
+}
+
+const NO_REPLY: &str = "timed out waiting for a reply";
