@@ -1,13 +1,9 @@
 //! Runs an example as a user does, with `QUORLOCK_NODES` or without.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{ServerKind, Servers};
-
-/// Examples keep the default node timeout, which servers on a busy machine can miss.
-const TRIES: usize = 3;
+use crate::{ServerKind, Servers, repeat_if_paused};
 
 /// A program among the examples, and what it says when it went as it should.
 #[derive(Debug, Clone, Copy)]
@@ -27,19 +23,13 @@ impl Example<'_> {
         }
     }
 
-    /// Panics unless it goes well in one of three tries, each over five new servers.
+    /// Panics unless the example succeeds on five new servers. A pause of the machine can expire a short lease.
     #[track_caller]
     pub fn run_over_servers(self) {
-        let once = |_| {
+        repeat_if_paused("example on five servers", || {
             let servers = Servers::start(5, ServerKind::Valkey);
-            self.run(Some(&servers.urls().join(", "))).err()
-        };
-        let failures: Vec<String> = (0..TRIES).map_while(once).collect();
-        assert!(failures.len() < TRIES, "{}", failures.join("\n"));
-        for failure in failures {
-            // Not `eprintln!`, which the harness hides for a test that passes.
-            writeln!(std::io::stderr(), "tried again after: {failure}").expect("open");
-        }
+            self.run(Some(&servers.urls().join(", ")))
+        });
     }
 
     fn run(self, nodes: Option<&str>) -> Result<(), String> {

@@ -6,8 +6,9 @@
 //! * [`LyingServer`] speaks the handshake of a server and then answers whatever a test wants, down to garbage and silence.
 //! * [`Service`] stands before a real server and answers as a rented service does, by the [`Rule`]s that it gets.
 //! * [`Example`] runs a program that users copy.
-//! * [`eventually`] waits for a condition instead of sleeping for a guess, and [`in_time`] limits how long something
-//!   takes without judging the machine.
+//! * [`eventually`] waits for a condition instead of sleeping for a guess.
+//! * [`repeat_if_paused`] and [`in_time`] repeat a failed round only if a [`PauseWatcher`] measured a pause of the
+//!   machine that explains the failure.
 //!
 //! Everything here is synchronous for its user: no call needs a runtime, so that the tests of the blocking facade, of the
 //! engine with its own runtime and of the bindings all use the same tools. Nothing leaves the loopback interface.
@@ -16,12 +17,13 @@ mod binary;
 mod connection;
 mod eventually;
 mod example;
-mod in_time;
 mod lying_server;
 mod monitor;
+mod pause;
 mod port;
 mod proxy;
 mod reaper;
+mod repeat;
 mod reply;
 mod server;
 mod server_options;
@@ -34,11 +36,14 @@ pub use binary::ServerKind;
 pub use connection::RespConnection;
 pub use eventually::{eventually, eventually_async, holds_within};
 pub use example::Example;
-pub use in_time::{in_time, in_time_async};
 pub use lying_server::{Action, Hello, LyingServer, LyingServerOptions, Phase};
 pub use monitor::{Monitor, Observed, Source};
+pub use pause::{Delays, PauseWatcher};
 pub use port::PortReservation;
 pub use proxy::{Flow, Mark, NewConnections, Proxy, Scope};
+pub use repeat::{
+    in_measured_time, in_time, in_time_async, repeat_if_paused, try_repeat_if_paused,
+};
 pub use reply::Reply;
 pub use server::Server;
 pub use server_options::{ServerOptions, TlsFiles};
