@@ -1,6 +1,5 @@
 //! A scenario as it is written: `cases/<name>.toml`.
 
-use std::num::NonZeroU32;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -22,8 +21,8 @@ pub(crate) struct Case {
     pub(crate) casts: Casts,
     /// Locks may be left on the servers when all drivers have ended.
     pub(crate) leaves_locks: bool,
-    /// How often it is played at most, where a pause of the machine rightly changes what happens.
-    pub(crate) tries: u32,
+    /// Whether a failed run is repeated if a pause of the machine was measured during it.
+    pub(crate) repeat_if_paused: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -68,7 +67,8 @@ struct File {
     casts: Casts,
     #[serde(default)]
     leaves_locks: bool,
-    tries: Option<NonZeroU32>,
+    #[serde(default)]
+    repeat_if_paused: bool,
     steps: Vec<Map<String, Value>>,
 }
 
@@ -115,7 +115,7 @@ impl Case {
             client: file.connect.then(|| file.client.unwrap_or_default()),
             casts: file.casts,
             leaves_locks: file.leaves_locks,
-            tries: file.tries.map_or(1, NonZeroU32::get),
+            repeat_if_paused: file.repeat_if_paused,
             actors: file.actors,
         })
     }

@@ -118,7 +118,7 @@ mod tests {
             client: None,
             casts,
             leaves_locks: false,
-            tries: 1,
+            repeat_if_paused: false,
             steps: Vec::new(),
         }
     }

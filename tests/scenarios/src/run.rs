@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorlock_test_support::try_repeat_if_paused;
 use serde_json::{Map, Value, json};
 
 use crate::cast::Run;
@@ -42,12 +43,10 @@ pub(crate) fn play(run: &Run, pool: &Pool, troupe: &Troupe) -> Outcome {
         let played = catch_unwind(AssertUnwindSafe(|| play_on(run, pool, troupe, &transcript)));
         played.unwrap_or_else(|_| Err("the supervisor panicked".to_owned()))
     };
-    let mut failure = once().err();
-    for _ in 1..run.case.tries {
-        let Some(why) = failure else { break };
-        println!("again {}: {why}", run.name);
-        failure = once().err();
-    }
+    let failure = match run.case.repeat_if_paused {
+        true => try_repeat_if_paused(&run.name, once).err(),
+        false => once().err(),
+    };
     Outcome {
         name: run.name.clone(),
         failure,
