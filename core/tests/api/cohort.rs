@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use quorlock::blocking::{Client, Guard};
 use quorlock::{AcquireOptions, ErrorKind, Released};
 
+use crate::clocks::client_that;
+
 fn connect(test: &str, cohort: bool) -> Client {
     connect_async(test, cohort).into()
 }
@@ -44,25 +46,37 @@ fn token(guard: &Guard) -> u64 {
 }
 
 #[test]
-fn holders_of_one_client_have_growing_tokens_and_few_rounds() {
+fn holders_of_one_client_have_growing_tokens() {
     let client = connect("tokens", true);
-    let mut tokens = Vec::new();
-    // On a busy machine a holder may be gone for longer than a lock is passed on.
-    for batch in 1..=50 {
-        let before = client.stats().expect("open").rounds;
-        tokens.extend(contend(&client, 8, 50));
-        let stats = client.stats().expect("open");
-        assert_eq!((stats.acquired, stats.released), (400 * batch, 400 * batch));
-        if stats.rounds - before < 100 {
-            break;
-        }
-        assert!(batch < 50, "{} rounds", stats.rounds);
-    }
+    let tokens = contend(&client, 8, 50);
+    let stats = client.stats().expect("open");
+    assert_eq!((stats.acquired, stats.released), (400, 400));
     assert!(tokens.is_sorted_by(|one, next| one < next));
     // Whoever comes from outside has a larger one than all of them.
     let other = connect("tokens", true);
     let guard = other.mutex("a").acquire(()).expect("free");
     assert!(token(&guard) > tokens[tokens.len() - 1]);
+}
+
+/// A client passes a lock on for a limited time, so the number of rounds is repeatable only in virtual time.
+#[tokio::test(start_paused = true)]
+async fn holders_of_one_client_need_few_rounds() {
+    let client = client_that(|| {});
+    let mut callers = tokio::task::JoinSet::new();
+    for _ in 0..8 {
+        let mutex = client.mutex("a");
+        callers.spawn(async move {
+            for _ in 0..50 {
+                let guard = mutex.acquire(()).await.expect("free soon");
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                assert_eq!(guard.release().await.expect("held"), Released::Released);
+            }
+        });
+    }
+    callers.join_all().await;
+    let stats = client.stats().expect("open");
+    assert_eq!((stats.acquired, stats.released), (400, 400));
+    assert!(stats.rounds < 100, "{} rounds", stats.rounds);
 }
 
 #[test]
@@ -176,35 +190,17 @@ fn what_is_released_is_free_though_others_gave_up_waiting() {
 }
 
 /// Handing over takes a round; meanwhile the guard may be released, and the lock be the next caller's.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_gave_the_lock_back_does_not_hand_it_over_any_more() {
-    let client = quorlock::Client::builder()
-        .runtime(tokio::runtime::Handle::current())
-        .connect(["memory://cohort-detach"])
-        .expect("valid");
-    for _ in 0..100 {
-        let first = client.mutex("a").acquire(()).await.expect("free");
-        let next = {
-            let mutex = client.mutex("a");
-            tokio::spawn(async move { mutex.acquire(()).await })
-        };
-        tokio::time::sleep(Duration::from_millis(2)).await;
-        let detaching = first.start_detach(None);
-        let Ok(released) = first.release().await else {
-            // On a busy machine the round may be over before: then the ticket is good, and this says nothing.
-            let ticket = detaching.await.expect("handed over");
-            let adopted = client.adopt(&ticket).await.expect("fresh");
-            adopted.release().await.expect("held");
-            let guard = next.await.expect("no panic").expect("its turn");
-            guard.release().await.expect("held");
-            continue;
-        };
-        assert_eq!(released, Released::Released);
-        let error = detaching.await.expect_err("released");
-        assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}");
-        let guard = next.await.expect("no panic").expect("its turn");
-        assert!(guard.is_held());
-        return;
-    }
-    panic!("no release came while the lock was handed over");
+    let client = client_that(|| {});
+    let first = client.mutex("a").acquire(()).await.expect("free");
+    let mutex = client.mutex("a");
+    let next = tokio::spawn(async move { mutex.acquire(()).await });
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    let detaching = first.start_detach(None);
+    assert_eq!(first.release().await.expect("held"), Released::Released);
+    let error = detaching.await.expect_err("released");
+    assert_eq!(error.kind(), ErrorKind::NotHeld, "{error}");
+    let guard = next.await.expect("no panic").expect("its turn");
+    assert!(guard.is_held());
 }

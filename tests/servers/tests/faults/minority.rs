@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use quorlock::{ErrorKind, FaultClass, NodeStatus, blocking};
-use quorlock_test_support::{LyingServer, Phase, ServerKind, Servers, in_time};
+use quorlock::testing::config::Keys;
+use quorlock::testing::quorum::Homes;
+use quorlock::{ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking};
+use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, Servers, in_measured_time};
 
-use crate::rig::{blocking, in_use, is_unavailable, median, set_foreign, within};
+use crate::rig::{LONG, blocking, in_use, is_unavailable, median, patient, set_foreign, within};
 
 /// How nodes are broken.
 #[derive(Debug, Clone, Copy)]
@@ -41,12 +43,14 @@ impl Broken {
 struct Fleet {
     servers: Servers,
     _liars: Vec<LyingServer>,
+    /// The broken nodes come first.
+    urls: Vec<String>,
     client: blocking::Client,
 }
 
 impl Fleet {
     /// `broken` of `nodes` nodes are broken, after the client has connected where that can be.
-    fn new(nodes: usize, broken: usize, how: Broken) -> Fleet {
+    fn new(nodes: usize, broken: usize, how: Broken, builder: ClientBuilder) -> Fleet {
         let make = || match how {
             Broken::Hung | Broken::Killed => None,
             Broken::Deaf => Some(LyingServer::tarpit(Phase::Connect)),
@@ -58,7 +62,7 @@ impl Fleet {
         in_use(&servers);
         let mut urls: Vec<String> = liars.iter().map(LyingServer::url).collect();
         urls.extend(servers.urls());
-        let client = blocking(&urls);
+        let client = blocking::Client::from(builder.connect(&urls).expect("valid nodes"));
         if liars.is_empty() {
             client
                 .mutex("first")
@@ -76,38 +80,83 @@ impl Fleet {
         Fleet {
             servers,
             _liars: liars,
+            urls,
             client,
         }
     }
 
-    /// The median time of one acquire and its release.
-    fn median(&self) -> Duration {
-        let pair = || {
-            let began = Instant::now();
-            let guard = self
-                .client
-                .mutex("a")
-                .acquire(within(5_000))
-                .expect("a majority serves");
-            assert!(guard.is_held() && guard.fencing_token().is_some());
-            guard.release().expect("a majority serves");
-            began.elapsed()
-        };
-        median((0..60).map(|_| pair()).collect())
+    /// Returns a lock name whose queue is on the node with this index.
+    fn name_queued_on(&self, node: usize) -> String {
+        let homes = Homes::new(self.urls.iter().map(String::as_str));
+        let home = |name: &str| homes.first(Keys::new("", name).expect("valid").hash(), |_| true);
+        let mut names = (0..).map(|number| format!("a{number}"));
+        names.find(|name| home(name) == Some(node)).expect("found")
     }
 }
 
+/// Returns a builder with timeouts so long that [`cycle`] detects a single wait for a broken node.
+fn with_long_timeouts() -> ClientBuilder {
+    let builder = patient().ttl(20 * LONG);
+    builder.node_timeout(2 * LONG).connect_timeout(2 * LONG)
+}
+
+/// Acquires and releases a lock, and returns the time for both.
+fn cycle(client: &blocking::Client, name: &str) -> Duration {
+    let began = Instant::now();
+    let guard = client
+        .mutex(name)
+        .acquire(())
+        .expect("a majority is healthy");
+    assert!(guard.is_held() && guard.fencing_token().is_some());
+    guard.release().expect("a majority is healthy");
+    let took = began.elapsed();
+    assert!(took < LONG, "waited {took:?} for a broken node");
+    took
+}
+
+fn check_cost(what: &str, client: &blocking::Client, healthy: &[Server], name: &str) {
+    const CYCLES: usize = 20;
+    // The first calls connect and load scripts.
+    for _ in 0..3 {
+        cycle(client, name);
+    }
+
+    let monitors: Vec<_> = healthy.iter().map(Server::monitor).collect();
+    for _ in 0..CYCLES {
+        cycle(client, name);
+    }
+    // The majority needs every healthy server, so each one has run its commands when a call returns.
+    for monitor in monitors {
+        let mut sent = monitor.tcp_commands();
+        sent.retain(|command| command.args.iter().any(|arg| arg == name));
+        assert_eq!(sent.len(), 2 * CYCLES, "{what}: {sent:?}");
+    }
+
+    // A short fixed wait for the minority sends no command, so only a comparison of latencies detects it. The baseline
+    // is a client of the healthy servers alone. Both clients alternate, so that they run under the same load.
+    let urls: Vec<String> = healthy.iter().map(Server::url).collect();
+    let baseline = with_long_timeouts()
+        .connect(urls)
+        .expect("valid nodes")
+        .into();
+    in_measured_time(what, || {
+        let both = |_| (cycle(client, name), cycle(&baseline, "baseline"));
+        let (broken, baseline) = (0..CYCLES).map(both).unzip();
+        (median(broken), 3 * median(baseline))
+    });
+}
+
 #[test]
-fn a_broken_minority_costs_nothing_to_speak_of() {
+fn a_broken_minority_adds_no_wait_and_no_request() {
     for (nodes, broken) in [(3, 1), (5, 2)] {
-        let healthy = Fleet::new(nodes, 0, Broken::Killed);
         for how in Broken::ALL {
-            let what = format!("what {broken} of {nodes} {how:?} add to acquire and release");
-            // Both are measured in each try, because the load of the machine changes.
-            in_time(Duration::from_millis(10), &what, || {
-                let median = Fleet::new(nodes, broken, how).median();
-                median.saturating_sub(healthy.median())
-            });
+            let fleet = Fleet::new(nodes, broken, how, with_long_timeouts());
+            let healthy = &fleet.servers[fleet.servers.len() - (nodes - broken)..];
+            // The queue node is broken for the first name and healthy for the second.
+            for node in [0, nodes - 1] {
+                let what = format!("{broken} of {nodes} nodes {how:?}, queue on node {node}");
+                check_cost(&what, &fleet.client, healthy, &fleet.name_queued_on(node));
+            }
         }
     }
 }
@@ -123,7 +172,7 @@ fn a_broken_majority_is_told_node_by_node_and_in_time() {
     ];
     for (nodes, broken, ways) in cases {
         for &how in ways {
-            let fleet = Fleet::new(nodes, broken, how);
+            let fleet = Fleet::new(nodes, broken, how, patient());
             // The first time, and when the state of the nodes is known.
             for _ in 0..2 {
                 let began = Instant::now();

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use quorlock::testing::config::{COUNTERS, Keys};
 use quorlock::{AcquireOptions, Client, ErrorKind, Guard, Loss};
 use quorlock_test_support::{
-    Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async, in_time_async,
+    Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async,
 };
 
-use crate::rig::{LONG, client, nothing_held, patient, proxies, urls};
+use crate::rig::{LONG, client, nothing_held, patient, proxies, urls, value};
 
 /// Once an owner's key was deleted, nothing of that owner comes any more.
 #[tokio::test]
@@ -237,30 +237,27 @@ fn outlived(servers: &[Server], guard: &Guard) {
     );
 }
 
-/// The nodes are asked at the same time, not one after the other.
+/// Every node receives the acquire while all replies are still held back.
 #[tokio::test]
 async fn all_nodes_are_asked_at_once() {
     let servers = Servers::start(5, ServerKind::Valkey);
     let proxies = proxies(&servers);
-    let client = patient().connect(urls(&proxies)).expect("valid");
-    let first = client.mutex("a").acquire(()).await.expect("free");
+    // No timeout lets the client continue with the next node during this test.
+    let builder = patient().ttl(20 * LONG).node_timeout(4 * LONG);
+    let client = builder.connect(urls(&proxies)).expect("valid");
+    let is_on_all = |key: &str| servers.iter().all(|server| value(server, key).is_some());
+    // A new client may acquire without a node that is still connecting.
+    client.health().await.expect("open");
+    let first = client.mutex("first").acquire(()).await.expect("free");
+    eventually_async(LONG, "all nodes vote", || is_on_all("first")).await;
     first.release().await.expect("held");
-    let slow = Duration::from_millis(60);
-    proxies
-        .iter()
-        .for_each(|proxy| proxy.replies(Flow::delay(slow)));
-    // Long before any answer could be there.
-    in_time_async(slow / 6, "the first bytes to five nodes", async || {
-        // All is quiet, so that what comes next is the acquire.
-        tokio::time::sleep(2 * slow).await;
-        proxies.iter().for_each(Proxy::clear_request_marks);
-        let guard = client.mutex("a").acquire(()).await.expect("free");
-        let first = |proxy: &Proxy| Some(proxy.request_marks().first()?.at);
-        let firsts = || proxies.iter().map(first).collect::<Option<Vec<Instant>>>();
-        eventually_async(LONG, "all are asked", || firsts().is_some()).await;
-        let firsts = firsts().expect("five");
-        guard.release().await.expect("held");
-        *firsts.iter().max().expect("five") - *firsts.iter().min().expect("five")
-    })
-    .await;
+
+    proxies.iter().for_each(|proxy| proxy.replies(Flow::Hold));
+    let mutex = client.mutex("a");
+    let acquiring = tokio::spawn(async move { mutex.acquire(()).await });
+    eventually_async(LONG, "all nodes have the key", || is_on_all("a")).await;
+    assert!(!acquiring.is_finished());
+    proxies.iter().for_each(Proxy::pass);
+    let guard = acquiring.await.expect("no panic").expect("free");
+    guard.release().await.expect("held");
 }

@@ -9,6 +9,7 @@ use quorlock::{AcquireOptions, Result, blocking};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{
     Reply, Rule, Ruling, Server, ServerKind, ServerOptions, Servers, Service, eventually, in_time,
+    repeat_if_paused,
 };
 
 use crate::rig::{LONG, median, nothing_held, within};
@@ -95,13 +96,14 @@ fn waiters_without_a_channel_come_in_order_beside_others() {
         let servers = servers(3, kind);
         let watcher = connect(&servers.urls());
         for (what, acquire) in LOCKS {
-            // Whoever the machine keeps from asking for 600 ms loses its turn, as if it had died.
-            let is_in_order = (0..5).any(|_| {
+            // A waiter that cannot poll for 600 ms loses its position.
+            repeat_if_paused(&format!("{kind:?}, {what}"), || {
                 let order = served(&servers, &watcher, what, acquire);
-                println!("{kind:?}, {what}: {order:?}");
-                order.is_sorted()
+                match order.is_sorted() {
+                    true => Ok(()),
+                    false => Err(format!("served in the order {order:?}")),
+                }
             });
-            assert!(is_in_order, "{kind:?}, {what}");
         }
     }
 }

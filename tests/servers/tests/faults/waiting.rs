@@ -1,15 +1,19 @@
 //! Waiting: in order, woken and not polling, and past everybody who has died.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorlock::{Client, blocking};
 use quorlock_server_tests::{Worker, requests};
-use quorlock_test_support::{Server, ServerKind, Servers, eventually, eventually_async, in_time};
+use quorlock_test_support::{
+    Server, ServerKind, Servers, eventually, eventually_async, holds_within, in_time,
+    repeat_if_paused,
+};
 
 use crate::rig::{
-    LONG, blocking, client, five, home_of, nothing_held, owner, set_foreign, within, worker,
+    LONG, blocking, client, five, home_of, median, nothing_held, owner, set_foreign, within, worker,
 };
 
 fn calls(servers: &[Server]) -> u64 {
@@ -55,24 +59,28 @@ fn tokens_in_turn(servers: &Servers, client: &blocking::Client) -> Vec<u64> {
 fn processes_are_served_in_the_order_they_came() {
     let servers = five();
     let client = blocking(&servers.urls());
-    // Whoever the machine keeps from asking for 600 ms loses its turn, as if it had died.
-    let is_in_order = (0..5).any(|_| {
+    // A waiter that cannot poll for 600 ms loses its position.
+    repeat_if_paused("order of eight processes", || {
         let tokens = tokens_in_turn(&servers, &client);
-        println!("{tokens:?}");
-        tokens.is_sorted()
+        match tokens.is_sorted() {
+            true => Ok(()),
+            false => Err(format!("fencing tokens in arrival order: {tokens:?}")),
+        }
     });
-    assert!(is_in_order);
 }
 
 #[test]
 fn twenty_waiters_are_woken_and_do_not_poll() {
-    // A beat apart would be 200 ms: they were called.
-    let called = Duration::from_millis(150);
-    in_time(called, "a section", twenty_take_turns);
+    // The first release does not expect a waiter, so a poll can overtake its notification. After a pause, the same is
+    // true of any release.
+    repeat_if_paused("notifications", || match twenty_take_turns() {
+        19.. => Ok(()),
+        notified => Err(format!("only {notified} of 20 waiters were notified")),
+    });
 }
 
-/// Gives the time from one holder to the next.
-fn twenty_take_turns() -> Duration {
+/// Returns the number of waiters that were notified.
+fn twenty_take_turns() -> usize {
     let servers = five();
     let clients: Vec<_> = (0..20).map(|_| blocking(&servers.urls())).collect();
     let holder = blocking(&servers.urls());
@@ -102,48 +110,85 @@ fn twenty_take_turns() -> Duration {
     println!("20 waiters, 2 s: {quiet} requests on 5 nodes");
     // A beat each 200 ms on one node makes 200. Polling each 20 ms on all would make 10,000.
     assert!(quiet < 600, "{quiet} requests of 20 quiet waiters in 2 s");
-    let (before, began) = (calls(&servers), Instant::now());
+    let home = servers[home_of("a", &servers, &[])].monitor();
+    let before = calls(&servers);
     guard.release().expect("held");
     for thread in waiting {
         thread.join().expect("no panic");
     }
-    let (each, took) = ((calls(&servers) - before) / 20, began.elapsed() / 20);
-    println!("then {each} requests and {took:?} per section");
+    let each = (calls(&servers) - before) / 20;
     assert!(each < 60, "{each} requests per critical section");
     nothing_held(&servers);
-    took
+    let commands = home.commands();
+    let published = commands
+        .iter()
+        .filter(|command| command.name() == "PUBLISH");
+    let channels: HashSet<&String> = published.map(|command| &command.args[1]).collect();
+    channels.len()
 }
 
-/// A release that expects nobody only looks, and calls whom it sees.
+/// The release follows right after the waiter's first poll, so the next poll is almost 200 ms away.
+#[test]
+fn a_notified_waiter_does_not_wait_for_its_next_poll() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
+    let hand_over = || {
+        let guard = holder.mutex("a").acquire(()).expect("free");
+        thread::scope(|scope| {
+            let next = scope.spawn(|| waiter.mutex("a").acquire(within(60_000)));
+            queued(&holder, 1);
+            let released = Instant::now();
+            guard.release().expect("held");
+            let next = next.join().expect("no panic").expect("its turn comes");
+            let took = released.elapsed();
+            next.release().expect("held");
+            took
+        })
+    };
+    in_time(Duration::from_millis(100), "median hand-over", || {
+        median((0..9).map(|_| hand_over()).collect())
+    });
+}
+
+/// A release that expects no waiter deletes the key first, and then notifies the waiter that it finds.
 #[test]
 fn the_first_waiter_is_called_though_nobody_expected_it() {
-    let servers = five();
-    let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
-    for client in [&holder, &waiter] {
-        client.health().expect("open");
-    }
-    // Now and then its beat finds the lock free before the call, which then has nobody to call.
-    let is_called = (0..10).any(|round| {
-        let name = format!("a:{round}");
-        let guard = holder.mutex(&name).acquire(()).expect("free");
-        owner(&servers, &name);
-        let home = servers[home_of(&name, &servers, &[])].monitor();
-        thread::scope(|scope| {
-            let waiting = scope.spawn(|| waiter.mutex(&name).acquire(within(60_000)));
-            eventually(LONG, "it stands in the queue", || {
-                let view = holder.inspect(&name).expect("open");
-                view.nodes.iter().any(|node| node.waiters == Some(1))
-            });
-            guard.release().expect("held");
-            let next = waiting.join().expect("no panic").expect("its turn comes");
-            let said = home.commands();
-            next.release().expect("held");
-            assert!(said.iter().any(|command| command.name() == "DELIFEQ"));
-            said.iter().any(|command| command.name() == "PUBLISH")
-        })
+    // The waiter's entry in the queue expires 600 ms after its last poll.
+    repeat_if_paused("notification", || {
+        let servers = five();
+        let holder = blocking(&servers.urls());
+        holder.health().expect("open");
+        let guard = holder.mutex("a").acquire(()).expect("free");
+        owner(&servers, "a");
+        let home = &servers[home_of("a", &servers, &[])];
+        let mut waiter = worker(&servers.urls(), 10_000, true);
+        eventually(LONG, "both clients are subscribed", || {
+            home.command(&["PUBSUB", "CHANNELS", "*"]).items().len() == 2
+        });
+        waiter.say("acquire a 60000");
+        queued(&holder, 1);
+        // A stopped waiter cannot acquire the lock by polling before it is notified.
+        waiter.pause();
+        let monitor = home.monitor();
+        let ran = |name: &str| {
+            monitor
+                .commands()
+                .iter()
+                .any(|command| command.name() == name)
+        };
+        guard.release().expect("held");
+        let is_notified = holds_within(Duration::from_secs(5), || ran("PUBLISH"));
+        assert!(ran("DELIFEQ"), "the release expected a waiter");
+        waiter.resume();
+        waiter.hear("acquired", LONG);
+        waiter.say("release");
+        waiter.hear("released", LONG);
+        nothing_held(&servers);
+        match is_notified {
+            true => Ok(()),
+            false => Err(format!("no PUBLISH in {:#?}", monitor.lines())),
+        }
     });
-    assert!(is_called);
-    nothing_held(&servers);
 }
 
 /// The first time it only looks; from then on it is known that others want the semaphore.
