@@ -115,6 +115,16 @@ test-rust: export QUORLOCK_SEEDS ?= 1000
 test-rust: | $(SERVERS) # All, or some: make test-rust ARGS="--test faults fairness"
 	MAKEFLAGS= $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 
+# Many containers forbid PID namespaces, and a Rust test cannot report at run time that it was skipped.
+suites: test-pid-namespace
+.PHONY: test-pid-namespace
+test-pid-namespace: | $(SERVERS)
+	@if unshare --pid --fork true 2>/dev/null || unshare --user --pid --fork true 2>/dev/null; then \
+		MAKEFLAGS= $(CARGO) test $(TESTED) --test faults -- --ignored fork::; \
+	else \
+		echo 'SKIPPED: the fork test in a PID namespace, because `unshare --user --pid` fails on this system'; \
+	fi
+
 # Today's version has to work beside the release before, and a difference that is planted has to be noticed.
 .PHONY: test-upgrade
 test-upgrade: | $(SERVERS) ## A rolling upgrade from the release before, whose sources this builds too (ARGS="--rounds 100")

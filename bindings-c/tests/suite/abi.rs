@@ -127,7 +127,10 @@ fn the_header_is_clean_in_every_dialect() {
         std::fs::write(&path, &source).expect("an empty folder");
         let mut command = compiler(cpp);
         if cpp && command.arg("--version").output().is_err() {
-            println!("no C++ compiler here: the header was not compiled as C++");
+            // The test harness hides the output of `println!` if the test passes.
+            let skipped =
+                "SKIPPED: compiling quorlock.h as C++, because there is no C++ compiler\n";
+            std::io::Write::write_all(&mut std::io::stderr(), skipped.as_bytes()).expect("open");
             continue;
         }
         let mut command = compiler(cpp);

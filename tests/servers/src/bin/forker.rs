@@ -103,12 +103,12 @@ fn main() {
     println!("done");
 }
 
-/// Goes on as the process with the number 1 of a PID namespace, where the system allows that.
+/// Continues as process 1 of a new PID namespace. Panics if the system forbids that.
 fn become_the_first() {
-    if let Err(error) = unshare(CloneFlags::CLONE_NEWPID) {
-        println!("not allowed: {error}");
-        exit(0);
-    }
+    // A process without privileges needs a user namespace as well.
+    unshare(CloneFlags::CLONE_NEWPID)
+        .or_else(|_| unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWPID))
+        .expect("the system allows PID namespaces");
     // SAFETY: there is one thread yet.
     match unsafe { fork() }.expect("one more process") {
         ForkResult::Parent { child } => exit(end_of(child).unwrap_or(98)),

@@ -76,6 +76,7 @@ fn children_of_a_process_with_a_runtime_of_its_own_are_on_their_own() {
 
 /// The first process of a container has the number 1, and so has the first in a namespace that it makes.
 #[test]
+#[ignore = "needs PID namespaces: `make test` runs it separately if the system allows them"]
 fn a_child_with_its_parents_number_is_on_its_own() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let folder = TempDir::new().expect("a folder");
@@ -88,13 +89,7 @@ fn a_child_with_its_parents_number_is_on_its_own() {
     let mut forker = Worker::start(env!("CARGO_BIN_EXE_forker"), &args);
     let status = forker.finish(Duration::from_secs(60));
     assert!(status.success(), "{status:?} {:?}", forker.heard());
-    let heard = forker.heard();
-    if let Some(why) = heard.iter().find(|line| line.starts_with("not allowed")) {
-        // The counting itself has a test that needs no rights: `client::process`.
-        println!("nothing was tested, for this system lets nobody make PID namespaces: {why}");
-        return;
-    }
-    assert_eq!(heard, ["done"]);
+    assert_eq!(forker.heard(), ["done"]);
     nothing_held(&servers);
 }
 
