@@ -13,8 +13,8 @@ if ARGV[8] == '1' and ARGV[3] ~= '0' and redis.call('EXISTS', unpack(KEYS, 2, lo
       for counter = 9, #ARGV do
         scores[#scores + 1], scores[#scores + 2] = ARGV[3], ARGV[counter]
       end
-      -- A counter that is raised in vain skips numbers, no more.
-      counted = redis.call('ZADD', KEYS[1], 'GT', 'CH', unpack(scores)) == #ARGV - 8
+      -- A counter that is raised in vain skips numbers, no more. Redis 6.0 rejects GT and continues in acquire.lua.
+      counted = redis.pcall('ZADD', KEYS[1], 'GT', 'CH', unpack(scores)) == #ARGV - 8
     end
   end
   if counted then

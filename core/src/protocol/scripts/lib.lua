@@ -34,7 +34,9 @@ local function next_token(fence, counters, first, proposed, passed)
     -- Most often it is past every counter, which one command for each can tell.
     local raised = 0
     for at = first, #counters do
-      raised = raised + redis.call('ZADD', fence, 'GT', 'CH', proposed, counters[at])
+      -- Redis 6.0 rejects GT. The commands below work there, and raise any other error again.
+      if redis.pcall('ZADD', fence, 'GT', 'CH', proposed, counters[at]) ~= 1 then break end
+      raised = raised + 1
     end
     if raised == #counters - first + 1 then return proposed end
   end

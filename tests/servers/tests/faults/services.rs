@@ -226,6 +226,12 @@ fn where_scripts_touch_only_what_they_were_given() {
 }
 
 #[test]
+fn redis_6_0_serves_every_lock() {
+    let rented = Rented::start(ServerKind::Redis62, &Rule::redis_6_0());
+    serves_every_lock(&rented, "redis");
+}
+
+#[test]
 fn where_the_version_is_no_version() {
     // KeyDB is in this like Redis 6.2.
     let rule = Rule::own_version("redis", "255.255.255");

@@ -1,6 +1,7 @@
 //! What rented services do otherwise, as their documents and sources say.
 
 use std::collections::{BTreeSet, HashMap};
+use std::slice::from_ref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -11,6 +12,9 @@ use crate::{Reply, lock};
 
 /// Put before a script: its commands may touch the keys that it was given, and no others.
 const ONLY_GIVEN_KEYS: &str = include_str!("only_given_keys.lua");
+
+/// Prepended to a script: its commands accept only the options that Redis 6.0 has.
+const REDIS_6_0: &str = include_str!("redis_6_0.lua");
 
 const MANY_CLIENTS: &str = "ERR max number of clients reached";
 const PLAN_LIMIT: &str = "ERR max requests limit exceeded.";
@@ -93,12 +97,40 @@ impl Rule {
 
     /// Scripts may touch only the keys that they were given (Dragonfly).
     pub fn strict_scripts() -> Rule {
+        Rule::script_prelude(ONLY_GIVEN_KEYS)
+    }
+
+    /// Makes Redis 6.2 behave like Redis 6.0 (Azure Cache for Redis): rejects `ZADD GT` and `LT`, `SET GET`, `EXAT` and
+    /// `PXAT`, and the commands that 6.2 added, both as plain commands and in scripts.
+    pub fn redis_6_0() -> Rule {
+        let options = Rule::new(|command| {
+            let has = |from: usize, options: &[&str]| {
+                let mut words = command.iter().skip(from);
+                words.any(|word| options.iter().any(|one| is(from_ref(word), &[one])))
+            };
+            if is(command, &["ZADD"]) && has(2, &["GT", "LT"]) {
+                Ruling::refuse("ERR value is not a valid float")
+            } else if is(command, &["SET"]) && has(3, &["GET", "EXAT", "PXAT"]) {
+                Ruling::refuse("ERR syntax error")
+            } else {
+                Ruling::Pass
+            }
+        });
+        let added = ["CLIENT INFO", "COPY", "GETDEL", "GETEX", "RESET", "ZMSCORE"];
+        options
+            .and(Rule::without(&added))
+            .and(Rule::script_prelude(REDIS_6_0))
+            .and(Rule::own_version("redis", "6.0.16"))
+    }
+
+    /// Runs the Lua code `prelude` at the start of every script.
+    pub fn script_prelude(prelude: &'static str) -> Rule {
         // By the digest that the client knows: the digest that the server knows.
         let digests: Arc<Mutex<HashMap<Vec<u8>, String>>> = Arc::default();
         Rule::new(move |command| {
             let mut words = command.to_vec();
             if is(command, &["EVAL"]) {
-                let text = [ONLY_GIVEN_KEYS.as_bytes(), &command[1]].concat();
+                let text = [prelude.as_bytes(), &command[1]].concat();
                 let known = Sha1::from(&command[1]).hexdigest().into_bytes();
                 lock(&digests).insert(known, Sha1::from(&text).hexdigest());
                 words[1] = text;
