@@ -70,6 +70,12 @@ impl Keys {
         Ok(Keys::made(fnv_1a(&lock), prefix.len(), lock, None))
     }
 
+    /// Returns the keys of the trial lock of `health`. `key` is a [`trial_key`], followed by a hash tag in a cluster.
+    pub(crate) fn trial(key: &str) -> Self {
+        let prefix_bytes = key.rfind(OWN).unwrap_or(0);
+        Keys::made(fnv_1a(key), prefix_bytes, key.to_owned(), None)
+    }
+
     pub(super) fn made(
         hash: u64,
         prefix_bytes: usize,

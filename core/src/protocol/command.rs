@@ -131,12 +131,14 @@ pub enum Command {
     Changes,
     /// Tell about the server's memory alone: whether it may evict locks.
     Memory,
-    /// Take a write as a lock needs it, on a key that is no lock's and is gone again at once.
+    /// Acquire, renew and release a reserved key like a real lock.
     Trial {
         /// The key; in a cluster each server has its own, with its tag behind it.
         key: std::sync::Arc<str>,
         /// False where it is enough that the server would take a write, and nothing is written.
         writes: bool,
+        /// True if the client uses fencing tokens.
+        fencing: bool,
     },
     /// Answer, whatever it is: asked where nobody has asked anything for a while.
     Ping {

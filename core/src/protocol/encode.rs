@@ -11,13 +11,19 @@ use crate::protocol::script;
 use crate::protocol::shared;
 use crate::protocol::shown::SETTINGS;
 use crate::protocol::speech::Speech;
+use crate::protocol::trial;
 use crate::protocol::wire::Abilities;
 
 /// The words for `command`; a fault where this server cannot serve it.
 pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
-    check(command, can)?;
     let mut speech = Speech::new();
-    let to = &mut speech;
+    append(&mut speech, command, can)?;
+    Ok(speech)
+}
+
+/// Appends the words for `command`. Returns a fault if this server cannot serve the command.
+pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Result<(), Fault> {
+    check(command, can)?;
     match command {
         Command::Acquire(claim) if claim.is_plain(can) => plain::claim(to, claim, can),
         Command::Acquire(claim) => acquire(to, claim, can),
@@ -47,15 +53,15 @@ pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
         Command::Extend { leases, fill_in } if !command.is_shared() => {
             if !can.scripts {
                 plain::extend(to, leases);
-                return Ok(speech);
+                return Ok(());
             }
             if plain::lengthens(leases, fill_in.as_ref(), can) {
                 plain::lengthen(to, leases);
-                return Ok(speech);
+                return Ok(());
             }
             if can.reads_many && plain::is_light(leases, fill_in.as_ref(), can) {
                 renew(to, leases);
-                return Ok(speech);
+                return Ok(());
             }
             let mut names = Vec::with_capacity(3 + leases.len());
             names.extend(leases.first().map(|lease| can.fence(&lease.keys)));
@@ -141,10 +147,12 @@ pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
         }
         Command::Memory => to.words(&["INFO", "memory"]),
         // Refused as any other write where writes are refused, and costs no disk and no replica anything.
-        Command::Trial { key, writes: false } => {
+        Command::Trial {
+            key, writes: false, ..
+        } => {
             to.words(&["SET", key, "trial", "XX", "PX", "1000"]);
         }
-        Command::Trial { key, writes: true } => plain::trial(to, key, can),
+        Command::Trial { key, fencing, .. } => trial::encode(to, key, *fencing, can)?,
         Command::Ping { key } => to.words(&["GET", key]),
         Command::Mark(mark) => keep_marker(to, mark),
         Command::Shared(..)
@@ -153,7 +161,7 @@ pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
         | Command::Shift { .. }
         | Command::Sharers { .. } => shared::encode(to, command, can)?,
     }
-    Ok(speech)
+    Ok(())
 }
 
 /// A fault where the user of this server may not run what the command needs.

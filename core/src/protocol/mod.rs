@@ -14,6 +14,7 @@ mod script;
 mod shared;
 mod shown;
 mod speech;
+mod trial;
 mod wire;
 
 pub use class::classify;

@@ -9,6 +9,7 @@ use crate::protocol::plain;
 use crate::protocol::reply::{Counted, Grant, LeaseWord, Refusal, RefusalKind, ReleaseWord, Reply};
 use crate::protocol::shared;
 use crate::protocol::shown::{parse_changes, parse_info, parse_view, slot_of};
+use crate::protocol::trial;
 use crate::protocol::wire::{Abilities, Raw};
 
 /// The reply to `command` in the server's words, of which there is one per line of [`encode`].
@@ -34,6 +35,7 @@ pub fn parse(
             return plain::parse_lengthened(leases, words);
         }
         Command::Inspect { .. } if !can.scripts => return plain::parse_view(words),
+        Command::Trial { .. } => return trial::parse(words),
         Command::Changes => return parse_changes(words),
         _ => {}
     }
@@ -90,8 +92,6 @@ pub fn parse(
         (Command::Sharers { .. }, Raw::List(list)) => shared::parse_sharers(&list)
             .map(Reply::Sharers)
             .ok_or_else(nonsense),
-        // Another trial may be under way.
-        (Command::Trial { .. }, Raw::Okay | Raw::Nil) => Ok(Reply::Tried),
         (Command::Ping { .. }, _) => Ok(Reply::Tried),
         (Command::Facts | Command::Memory, Raw::Bytes(bytes)) => {
             Ok(Reply::Facts(Box::new(parse_info(&bytes))))

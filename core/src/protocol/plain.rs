@@ -112,17 +112,6 @@ fn set_if_free(speech: &mut Speech, claim: &Claim, can: &Abilities) {
     }
 }
 
-/// What a lock begins and ends with, by nobody: the server looks at its memory, its disk and its replicas before it
-/// takes any such write. The key goes by itself where it may not be deleted.
-pub(super) fn trial(speech: &mut Speech, key: &str, can: &Abilities) {
-    speech.words(&["SET", key, "trial", "NX", "PX", "1000"]);
-    match can.compare_delete {
-        Some(CompareDelete::DelIfEq) => speech.words(&["DELIFEQ", key, "trial"]),
-        Some(CompareDelete::DelEx) => speech.words(&["DELEX", key, "IFEQ", "trial"]),
-        None => speech.words(&["DEL", key]),
-    }
-}
-
 /// All keys where nobody has any. Who has the first tells whether they are the claim's own already.
 fn set_all_if_free(speech: &mut Speech, claim: &Claim) {
     let parts = claim.keys.parts();

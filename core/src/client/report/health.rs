@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::client::report::known::{Known, Need};
 use crate::client::report::weakness::of_rights;
-use crate::config::{NodeAddress, trial_key};
+use crate::config::{Fencing, NodeAddress, trial_key};
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus, words};
 use crate::node::{Standing, TAKES_TURNS};
 use crate::protocol::{Command, Facts, Reply, Request};
@@ -331,9 +331,14 @@ async fn ask(
     bound: Duration,
 ) -> (Vec<Facts>, Vec<NodeOutcome>) {
     let key: Arc<str> = trial_key(&nodes.settings.key_prefix).into();
+    let fencing = nodes.settings.fencing != Fencing::Off;
     let [trial, probe] = [true, false].map(|writes| {
         let key = Arc::clone(&key);
-        Arc::new(Request::from(Command::Trial { key, writes }))
+        Arc::new(Request::from(Command::Trial {
+            key,
+            writes,
+            fencing,
+        }))
     });
     let (all, changes) = (Command::Facts.into(), Command::Changes.into());
     let mut facts: Vec<Facts> = vec![Facts::default(); nodes.size()];
@@ -364,6 +369,11 @@ async fn ask(
             if again.status == NodeStatus::Granted {
                 outcome.elapsed = outcome.elapsed.min(again.elapsed);
             }
+        }
+    }
+    for (node, outcome) in nodes.all.iter().zip(&outcomes) {
+        if outcome.status != NodeStatus::Granted {
+            known.trial_failed(node.address());
         }
     }
     (facts, outcomes)

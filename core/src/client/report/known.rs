@@ -22,8 +22,8 @@ struct Told {
     /// On which connection.
     epoch: Option<u64>,
     facts: Facts,
-    /// When something was written there.
-    wrote: Instant,
+    /// When the trial lock last ran there. `None` after a failure.
+    wrote: Option<Instant>,
     /// False where its user may not ask for the settings alone.
     tells_settings: bool,
 }
@@ -44,10 +44,18 @@ impl Known {
         let known = locked(&self.0);
         let told = known.get(node);
         let told = told.filter(|told| epoch.is_some() && told.epoch == epoch);
+        let wrote = told.and_then(|told| told.wrote);
         Need {
             epoch,
             all: told.is_none_or(|told| !told.tells_settings),
-            write: told.is_none_or(|told| told.wrote.elapsed() >= WRITE_EVERY),
+            write: wrote.is_none_or(|wrote| wrote.elapsed() >= WRITE_EVERY),
+        }
+    }
+
+    /// Makes the next report run the full trial again. The check without writes could hide the failure.
+    pub(crate) fn trial_failed(&self, node: &str) {
+        if let Some(told) = locked(&self.0).get_mut(node) {
+            told.wrote = None;
         }
     }
 
@@ -55,8 +63,8 @@ impl Known {
     pub(crate) fn learn(&self, node: &str, need: &Need, said: Facts) -> Facts {
         let mut known = locked(&self.0);
         let before = known.remove(node);
-        let wrote = before.as_ref().map(|told| told.wrote);
-        let wrote = wrote.filter(|_| !need.write).unwrap_or_else(Instant::now);
+        let wrote = before.as_ref().and_then(|told| told.wrote);
+        let wrote = need.write.then(Instant::now).or(wrote);
         let (facts, tells_settings) = match before {
             Some(told) if !need.all => {
                 let tells_settings = said.eviction.is_some() && said.append_only.is_some();

@@ -174,9 +174,14 @@ impl ServerRun {
                 ..self.on(mark.clone())
             }),
             Command::Mark(mark) => Command::Mark(self.on(mark.clone())),
-            Command::Trial { key, writes } => Command::Trial {
+            Command::Trial {
+                key,
+                writes,
+                fencing,
+            } => Command::Trial {
                 key: own_key(key, self.tag).into(),
                 writes: *writes,
+                fencing: *fencing,
             },
             _ => return None,
         };

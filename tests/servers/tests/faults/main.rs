@@ -41,6 +41,7 @@ mod sentinel_planned;
 mod services;
 mod sharing;
 mod stored;
+mod trial_lock;
 mod unheard;
 mod waiting;
 mod weakness;

@@ -1,0 +1,100 @@
+//! The trial lock of `health`: acquires, renews and releases a reserved key with the same commands and scripts as a real
+//! mutex, so that the trial fails if locking would.
+
+use crate::config::{FencingToken, Keys, OwnerToken, Ttl};
+use crate::error::{Fault, FaultClass};
+use crate::protocol::classify;
+use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
+use crate::protocol::encode::append;
+use crate::protocol::parse::nonsense;
+use crate::protocol::reply::Reply;
+use crate::protocol::speech::Speech;
+use crate::protocol::wire::{Abilities, Raw};
+
+/// All clients use one owner token, so concurrent trials do not block each other.
+const OWNER: &str = "q1.0000000000000000000000000000000000000000.health/0/rust/";
+
+/// The key expires after this time if the release fails.
+const TTL_MS: u64 = 1000;
+
+/// Appends the commands of one trial on `key`. Real locks use plain commands or scripts depending on contention, so the
+/// trial runs both forms if the server supports both.
+pub(super) fn encode(
+    speech: &mut Speech,
+    key: &str,
+    fencing: bool,
+    can: &Abilities,
+) -> Result<(), Fault> {
+    let valid = OwnerToken::parse(OWNER).zip(Ttl::from_millis(TTL_MS).ok());
+    let (token, ttl) = valid.ok_or_else(nonsense)?;
+    let keys = Keys::trial(key);
+    // The smallest token runs the fencing commands and advances a shared counter by one at most.
+    let fence = FencingToken::new(1).filter(|_| fencing);
+    let acquire = Command::Acquire(Claim {
+        keys: keys.clone(),
+        token: token.clone(),
+        ttl,
+        proposal: fence.map(FencingToken::get),
+        heed_queue: true,
+        called: None,
+    });
+    let renew = |by_script| Command::Extend {
+        leases: vec![Renewal {
+            keys: keys.clone(),
+            token: token.clone(),
+            ttl,
+            by_script,
+            fence: fence.filter(|_| by_script),
+            stance: None,
+        }],
+        fill_in: None,
+    };
+    let release = |wake| {
+        Command::Release(Release {
+            keys: keys.clone(),
+            token: token.clone(),
+            fence: None,
+            tomb_ms: 0,
+            spent: None,
+            wake,
+            put_back: None,
+        })
+    };
+    for command in [&acquire, &renew(true), &renew(false), &release(Wake::Look)] {
+        append(speech, command, can)?;
+    }
+    if can.scripts {
+        let scripts_only = Abilities {
+            plain: false,
+            ..*can
+        };
+        append(speech, &acquire, &scripts_only)?;
+        append(speech, &release(Wake::Next), &scripts_only)?;
+    }
+    Ok(())
+}
+
+/// Returns the first error among the replies to a trial. A key that another client's trial holds is not an error.
+pub(super) fn parse(words: impl Iterator<Item = Raw>) -> Result<Reply, Fault> {
+    let mut result = Err(nonsense());
+    for word in words {
+        match word {
+            Raw::Error(code, text) => return Err(fault_of(&code, &text)),
+            Raw::Other => return Err(nonsense()),
+            _ => result = Ok(Reply::Tried),
+        }
+    }
+    result
+}
+
+/// Classifies an error reply. A key of another type normally means that another program holds a lock, but the trial
+/// touches only Quorlock's own keys.
+fn fault_of(code: &str, text: &str) -> Fault {
+    let fault = classify(code, text);
+    if fault.class != FaultClass::ForeignFormat {
+        return fault;
+    }
+    let why = "WRONGTYPE: one of Quorlock's own keys (quorlock:fence or quorlock:trial) has another type. Delete \
+               the key or use another key prefix";
+    Fault::refused(FaultClass::Operator, why)
+}
