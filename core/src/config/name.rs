@@ -211,6 +211,12 @@ impl Keys {
         self.companion(&["tomb:", token.id()].concat())
     }
 
+    /// Returns the key that stores the sequence number of an owner's latest renewal. Like a tombstone, the key stops
+    /// commands that arrive late.
+    pub fn renewal_sequence(&self, token: &OwnerToken) -> String {
+        self.companion(&["tomb:", token.id(), ":renewal"].concat())
+    }
+
     /// The mark that a ticket was seen, and that its work is done.
     pub fn spent(&self, ticket: &TicketId) -> String {
         self.companion(&["spent:", ticket.as_str()].concat())

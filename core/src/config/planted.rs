@@ -48,6 +48,10 @@ planted_bugs! {
     OwnerNotAsked,
     /// A renewal by plain commands gives the key its time, also where it is another's and has more.
     RenewalShortens,
+    /// A renewal script shortens the expiry although the renewal has no sequence number.
+    LateRenewalShortens,
+    /// A renewal with a sequence number runs even if a later renewal ran first.
+    RenewalSequenceIgnored,
     /// Validity starts when the votes are in, not before they were asked for.
     StartAfterSend,
     /// The drift is left out of the validity.
@@ -175,6 +179,8 @@ impl PlantedBug {
                     "redis.call('SET', lock, token, 'PX', ttl_ms)",
                 ),
             ],
+            PlantedBug::LateRenewalShortens => &[("left > tonumber(ttl_ms)", "false")],
+            PlantedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
             PlantedBug::AdoptWithoutCompare => {
                 &[("elseif value ~= ARGV[1] then", "elseif false then")]
             }

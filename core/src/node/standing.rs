@@ -344,6 +344,8 @@ mod tests {
                 token: OwnerToken::parse(&format!("q1.{:040x}.test/1/rust/", 1)).expect("formed"),
                 ttl: seconds(ttl),
                 by_script: false,
+                sequence: 1,
+                is_exact: false,
                 fence: None,
                 stance: None,
             }],

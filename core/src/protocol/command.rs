@@ -272,8 +272,13 @@ pub struct Renewal {
     pub token: OwnerToken,
     /// How long the key lives from now.
     pub ttl: Ttl,
-    /// True where plain commands do not do: the key may be another's, or may have been given longer than that.
+    /// True where plain commands do not do: the key may be another's.
     pub by_script: bool,
+    /// The position of this renewal among the renewals of its lease, starting at 1.
+    pub sequence: u64,
+    /// True if the key gets exactly `ttl`, even if that shortens its expiry. The server then stores `sequence` and
+    /// ignores earlier renewals. Once a lease has sent an exact renewal, all its later renewals must be exact.
+    pub is_exact: bool,
     /// The lease's fencing token, where a node may not have it.
     pub fence: Option<FencingToken>,
     /// How its owner stands in a read/write lock; `None` for every other lock. All leases of one command

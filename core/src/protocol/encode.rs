@@ -66,6 +66,10 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
             let mut names = Vec::with_capacity(3 + leases.len());
             names.extend(leases.first().map(|lease| can.fence(&lease.keys)));
             names.extend(leases.iter().flat_map(|lease| locks(&lease.keys)));
+            for lease in leases {
+                let parts = lease.keys.parts().iter();
+                names.extend(parts.filter_map(|_| lease.sequence_key(can)));
+            }
             let ticket = fill_in.iter().zip(leases.first());
             names.extend(ticket.flat_map(|(ticket, lease)| lease.keys.signs(ticket, &lease.token)));
             to.call(&script::EXTEND, names.iter());
@@ -75,6 +79,7 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
                     to.number(lease.ttl.as_millis());
                     to.number(raised_to(lease.fence, can));
                     counter(to, part, can);
+                    to.number(lease.sequence_argument(can));
                 }
             }
         }

@@ -11,6 +11,7 @@ mod redirect;
 mod reply;
 mod request;
 mod script;
+mod sequence;
 mod shared;
 mod shown;
 mod speech;

@@ -73,6 +73,8 @@ pub fn parse(
                 Raw::Int(2) => Ok(LeaseWord::Other),
                 Raw::Int(3) => Ok(LeaseWord::FilledIn),
                 Raw::Int(4) => Ok(LeaseWord::Uncounted),
+                Raw::Int(5) => Ok(LeaseWord::Longer),
+                Raw::Int(6) => Ok(LeaseWord::Unheard),
                 _ => Err(nonsense()),
             });
             per_lease(leases, words)

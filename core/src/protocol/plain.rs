@@ -169,8 +169,12 @@ pub(super) fn extend(speech: &mut Speech, leases: &[Renewal]) {
 /// True where keys only have to be given their time and read, all at once, and no counter is to be raised. In a cluster a
 /// slot may be on its way, and then only single commands are served.
 pub(super) fn is_light(leases: &[Renewal], fill_in: Option<&TicketId>, can: &Abilities) -> bool {
-    let is_plain =
-        |lease: &Renewal| lease.stance.is_none() && lease.fence.is_none() && !lease.by_script;
+    let is_plain = |lease: &Renewal| {
+        lease.stance.is_none()
+            && lease.fence.is_none()
+            && !lease.by_script
+            && !lease.is_numbered(can)
+    };
     !can.sharded && fill_in.is_none() && leases.iter().all(is_plain)
 }
 

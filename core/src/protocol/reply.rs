@@ -131,7 +131,7 @@ pub enum LeaseWord {
     Other,
     /// It was missing and was set again.
     FilledIn,
-    /// Its server in a cluster gave no answer.
+    /// There is no answer that counts: for example, its server in a cluster did not reply, or a later renewal ran first.
     Unheard,
 }
 

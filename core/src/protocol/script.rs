@@ -9,8 +9,8 @@ pub struct Script {
     digest: LazyLock<String>,
 }
 
-/// Declares the scripts, each behind the shared functions of `lib.lua`, and of one more file where it
-/// is `beside` that. Where a common case needs none of them it stands before or alone: a server makes a
+/// Declares the scripts, each behind the shared functions of `lib.lua`, and of each file that it
+/// is `beside`. Where a common case needs none of them it stands before or alone: a server makes a
 /// script's functions anew at every call.
 macro_rules! scripts {
     (@body $file:literal alone) => { include_str!($file) };
@@ -18,8 +18,8 @@ macro_rules! scripts {
     (@body $file:literal after $common:literal) => {
         concat!(include_str!($common), include_str!("scripts/lib.lua"), include_str!($file))
     };
-    (@body $file:literal beside $more:literal) => {
-        concat!(include_str!("scripts/lib.lua"), include_str!($more), include_str!($file))
+    (@body $file:literal $(beside $more:literal)+) => {
+        concat!(include_str!("scripts/lib.lua"), $(include_str!($more),)+ include_str!($file))
     };
     ($( $(#[$doc:meta])* $name:ident = $file:literal $($how:ident $($common:literal)?)*; )*) => { $(
         $(#[$doc])*
@@ -55,7 +55,7 @@ scripts! {
     /// Gives locks back where that is all.
     DELETE = "scripts/delete.lua" alone;
     /// Renews many leases.
-    EXTEND = "scripts/extend.lua";
+    EXTEND = "scripts/extend.lua" beside "scripts/sequence.lua";
     /// Renews many leases where that is all.
     RENEW = "scripts/renew.lua" alone;
     /// Writes a fencing token back.
@@ -73,7 +73,7 @@ scripts! {
     /// Gives a read/write lock back.
     SHARED_RELEASE = "scripts/shared_release.lua" beside "scripts/shared.lua";
     /// Renews leases of read/write locks.
-    SHARED_EXTEND = "scripts/shared_extend.lua" beside "scripts/shared.lua";
+    SHARED_EXTEND = "scripts/shared_extend.lua" beside "scripts/shared.lua" beside "scripts/sequence.lua";
     /// Makes an owner weaker.
     SHARED_SHIFT = "scripts/shared_shift.lua" beside "scripts/shared.lua";
     /// Writes a fencing token back for an owner of a read/write lock.

@@ -73,6 +73,7 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
                 let keys = &lease.keys;
                 names.extend([keys.exclusive(), keys.readers(), keys.operations()]);
             }
+            names.extend(leases.iter().filter_map(|lease| lease.sequence_key(can)));
             let ticket = fill_in.iter().zip(leases.first());
             names.extend(ticket.flat_map(|(ticket, lease)| lease.keys.signs(ticket, &lease.token)));
             speech.call(&script::SHARED_EXTEND, names.iter());
@@ -81,6 +82,7 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
                 speech.number(lease.ttl.as_millis());
                 speech.number(raised_to(lease.fence, can));
                 counter(speech, &lease.keys, can);
+                speech.number(lease.sequence_argument(can));
             }
         }
         Command::Raise {

@@ -44,6 +44,8 @@ pub(super) fn encode(
             token: token.clone(),
             ttl,
             by_script,
+            sequence: 1,
+            is_exact: false,
             fence: fence.filter(|_| by_script),
             stance: None,
         }],

@@ -28,6 +28,8 @@ pub struct Heard {
     pub missing: Vec<(usize, usize, LeaseWord)>,
     /// Per lease the nodes that renewed it and have its token, one bit for each.
     pub confirmed: Vec<u32>,
+    /// Per lease: true if a node reported that the key expires later than requested.
+    pub outlives_ttl: Vec<bool>,
     /// The connections that it went over.
     pub over: Arc<Connections>,
 }
@@ -59,6 +61,7 @@ impl<'a> Extension<'a> {
         let heard = Heard {
             missing: Vec::new(),
             confirmed: vec![0; count],
+            outlives_ttl: vec![false; count],
             over: Connections::of(nodes),
         };
         let wait_for_all = fill_in.is_some();
@@ -158,6 +161,9 @@ impl<'a> Extension<'a> {
         self.heard.missing.extend(missing);
         for (confirmed, word) in self.heard.confirmed.iter_mut().zip(&words) {
             *confirmed |= u32::from(*word == LeaseWord::Renewed) << answered.node;
+        }
+        for (outlives, word) in self.heard.outlives_ttl.iter_mut().zip(&words) {
+            *outlives |= *word == LeaseWord::Longer;
         }
         words
     }

@@ -55,6 +55,7 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
             ..Scenario::frozen()
         },
         ShortenedTooLate => Scenario::retiming(),
+        LateRenewalShortens | RenewalSequenceIgnored => Scenario::late_renewals(),
         NoDrift => Scenario::drifting(),
         FenceFromGrantsOnly => Scenario::forgetful(),
         ClientClockForExpiry

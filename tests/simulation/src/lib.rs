@@ -10,6 +10,7 @@ mod net;
 mod operator;
 pub mod plan;
 mod process;
+mod renewal_scenarios;
 mod rng;
 mod run;
 pub mod scenario;

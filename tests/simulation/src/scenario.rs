@@ -816,6 +816,7 @@ impl Scenario {
             ("cohorts", Scenario::cohorts()),
             ("frozen", Scenario::frozen()),
             ("retiming", Scenario::retiming()),
+            ("late-renewals", Scenario::late_renewals()),
             ("slow", Scenario::slow()),
             ("breaking", Scenario::breaking()),
             ("impatient", Scenario::impatient()),

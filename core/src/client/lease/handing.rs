@@ -75,7 +75,7 @@ pub(crate) async fn detach(
         // The guard counts on nothing any more. Where this comes behind an adoption, it says nothing there.
         let renewal = Renewal {
             fence: None,
-            ..lease.renewal(&locked(&lease.state), ttl)
+            ..lease.renewal(&mut locked(&lease.state), ttl)
         };
         let timeout = nodes.settings.node_timeout(lease.ttl());
         drop(Extension::start(

@@ -67,6 +67,8 @@ struct State {
     ttl: Ttl,
     /// The longest time that its keys were ever given.
     ttl_longest: Ttl,
+    /// True once a renewal may have shortened its keys: see [`crate::protocol::Renewal::is_exact`].
+    renews_exactly: bool,
     /// What the renewal under way asks for.
     renewing: Option<Ttl>,
     next_renewal: Moment,
@@ -152,6 +154,7 @@ impl Lease {
                 refusals: Vec::new(),
                 ttl: terms.ttl,
                 ttl_longest: terms.ttl,
+                renews_exactly: false,
                 renewing: None,
                 next_renewal,
                 footing: Footing::new(won.nodes),

@@ -229,6 +229,8 @@ async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
     let mut next = Vec::new();
     for (index, (id, lease, fence, number)) in leases.into_iter().enumerate() {
         let mut state = locked(&lease.state);
+        // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
+        state.renews_exactly |= heard.outlives_ttl[index];
         // One that began meanwhile may have found a key gone.
         if state.turns == number {
             let over = Arc::clone(&heard.over);
@@ -308,9 +310,8 @@ impl Lease {
             return None;
         }
         state.renewing = Some(ttl);
-        state.turns += 1;
         let unsure = mem::take(&mut state.confirmed).unsure(nodes, state.fence);
-        let renewal = self.renewal(&state, ttl);
+        let renewal = self.renewal(&mut state, ttl);
         let turn = RenewalTurn {
             lease: Arc::clone(self),
             nodes: Arc::clone(nodes),
@@ -322,8 +323,8 @@ impl Lease {
         Some((turn, renewal))
     }
 
-    /// What the nodes are asked for to renew it with `ttl`.
-    pub(super) fn renewal(&self, state: &State, ttl: Ttl) -> Renewal {
+    /// Returns the next renewal of this lease, with `ttl`.
+    pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
         let planted = &self.context.nodes.planted;
         let unfenced = planted.has(PlantedBug::FenceFromGrantsOnly);
         let first_only = planted.has(PlantedBug::RenewFirstOfMulti);
@@ -331,11 +332,15 @@ impl Lease {
         let longest = state
             .offered
             .map_or(longest, |offered| offered.max(longest));
+        state.turns += 1;
+        state.renews_exactly |= ttl < longest;
         Renewal {
             keys: self.held.keys.first_if(first_only),
             token: self.held.token.clone(),
             ttl,
-            by_script: ttl < longest,
+            by_script: false,
+            sequence: state.turns,
+            is_exact: state.renews_exactly,
             fence: state.fence.filter(|_| !unfenced),
             stance: state.mode.as_ref().map(HeldMode::stance),
         }

@@ -47,6 +47,8 @@ pub(super) struct Handshake {
     pub(super) standing: Standing,
     /// What is known of this run of the server.
     pub(super) run: ServerRun,
+    /// True if no command of the previous connection can still run.
+    pub(super) killed_previous: bool,
 }
 
 /// What a server's clock said, and when it was asked.
@@ -256,6 +258,7 @@ pub(super) async fn shake_hands(
         clock,
         standing,
         run,
+        killed_previous: previous.is_some() && matches!(ended[..], [Raw::Int(_)]),
     })))
 }
 

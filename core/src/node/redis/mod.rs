@@ -14,6 +14,7 @@ mod faults;
 mod guard;
 mod handshake;
 mod identity;
+mod late_renewals;
 mod owner;
 mod pace;
 mod pem;

@@ -16,6 +16,7 @@ use crate::node::redis::cluster::ClusterNode;
 use crate::node::redis::dial::{Reached, Session, dial};
 use crate::node::redis::handshake::{Grouping, Peer};
 use crate::node::redis::identity::{Identity, Logins};
+use crate::node::redis::late_renewals::LateRenewals;
 use crate::node::redis::pace::Pace;
 use crate::node::redis::resolver::Resolver;
 use crate::node::redis::scheme::Scheme;
@@ -81,6 +82,7 @@ pub(super) struct Owner {
     pub(super) backoff: Backoff,
     pub(super) pace: Pace,
     pub(super) epoch: u64,
+    pub(super) late_renewals: LateRenewals,
     previous: Option<Peer>,
 }
 
@@ -100,6 +102,7 @@ impl Owner {
             backoff,
             pace,
             epoch: 0,
+            late_renewals: LateRenewals::default(),
             previous: None,
         }
     }
@@ -210,6 +213,9 @@ impl Owner {
     }
 
     fn session_began(&mut self, session: Box<Session>) -> Connected {
+        if session.handshake.killed_previous {
+            self.late_renewals.connection_killed(self.epoch);
+        }
         self.epoch += 1;
         self.previous.clone_from(&session.handshake.peer);
         let facts = &session.handshake.facts;

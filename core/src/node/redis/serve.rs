@@ -36,6 +36,9 @@ impl Owner {
             let mut state = send_queue.lock();
             let end = self.poll_serve(&mut state, alarm.as_mut(), cx, &mut told);
             if let Poll::Ready(end) = &end {
+                if let Some(pipe) = &state.pipe {
+                    self.late_renewals.record(pipe, self.epoch);
+                }
                 state.end_pipe(end, &mut told);
             }
             drop(state);
@@ -187,7 +190,8 @@ impl Owner {
         let result = shown(result, command, &pipe.handshake);
         let outdated = self.hear(&mut pipe.handshake, command, &result);
         pipe.outdated = pipe.outdated.take().or(outdated);
-        let result = pipe.handshake.standing.counted(command, result);
+        let mut result = pipe.handshake.standing.counted(command, result);
+        self.late_renewals.discount(command, &mut result);
         let end = match &result {
             Ok(_) => {
                 self.backoff.reset();

@@ -1,19 +1,27 @@
 -- Renews what many owners hold. What is gone, or another's, stays as it is.
--- KEYS 1 fence; per lease: exclusive holder  readers  operations; to set a missing owner again, last: spent mark,
---      tombstone of the first owner
--- ARGV per lease: token  mode  operation  ttl_ms  fencing token or '0'  counter
+-- KEYS 1 fence; per lease: exclusive holder  readers  operations; then sequence keys;
+--      to set a missing owner again, last: spent mark, tombstone of the first owner
+-- ARGV per lease: token  mode  operation  ttl_ms  fencing token or '0'  counter  sequence number or '0'
 -- -> per lease: 1 renewed | 0 not held, or in a weaker mode | 2 another's, or heard of newer | 3 set again
-local said, leases, fills_in = {}, #ARGV / 6, false
-if #KEYS > 1 + 3 * leases then
+--    | 5 already expires later | 6 superseded
+local said, leases, fills_in = {}, #ARGV / 7, false
+local sequences, last = sequence_keys(7, 1 + 3 * leases)
+if #KEYS > last then
   fills_in = not redis.pcall('GET', KEYS[#KEYS - 1]) and not redis.pcall('GET', KEYS[#KEYS])
 end
 for lease = 1, leases do
-  local key, word = 3 * lease - 2, 6 * lease - 6
+  local key, word = 3 * lease - 2, 7 * lease - 7
   exclusive, readers, operations = KEYS[key + 1], KEYS[key + 2], KEYS[key + 3]
   local token, mode, op, ttl_ms = ARGV[word + 1], ARGV[word + 2], tonumber(ARGV[word + 3]), ARGV[word + 4]
   expire_readers()
   local mine, done = held_mode(token)
-  if mine and done > op then
+  local sequence = ARGV[word + 7]
+  local left = mine and not sequences[lease] and left_ms(token, mine) or 0
+  local is_longer = left > tonumber(ttl_ms)
+  if is_longer then ttl_ms = left end
+  if is_superseded(sequences[lease], sequence) then
+    said[lease] = 6
+  elseif mine and done > op then
     said[lease] = 2
   elseif mine and strength[mine] < strength[mode] then
     -- It missed the upgrade: what it has stays, and is no vote for more.
@@ -22,7 +30,8 @@ for lease = 1, leases do
   elseif mine then
     -- It may have missed that the owner became weaker.
     grant(token, mode, op, ttl_ms)
-    said[lease] = 1
+    store_sequence(sequences[lease], sequence, ttl_ms)
+    said[lease] = is_longer and 5 or 1
   elseif not fills_in then
     said[lease] = 0
   else
@@ -32,6 +41,7 @@ for lease = 1, leases do
       said[lease] = 2
     else
       grant(token, mode, op, ttl_ms)
+      store_sequence(sequences[lease], sequence, ttl_ms)
       said[lease] = 3
     end
   end

@@ -146,6 +146,8 @@ pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
         token: owner(by),
         ttl: ttl(LONG_MS),
         by_script: false,
+        sequence: 1,
+        is_exact: false,
         fence: None,
         stance: None,
     }

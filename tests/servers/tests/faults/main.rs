@@ -20,6 +20,7 @@ mod guarded;
 mod handoff;
 mod hostile;
 mod jobs;
+mod late_renewal;
 mod leaders;
 mod leftovers;
 mod logins;

@@ -182,6 +182,8 @@ async fn two_commands_are_enough_on_valkey_9() {
         token: mine.clone(),
         ttl: quorlock::testing::config::Ttl::from_millis(90_000).expect("in bounds"),
         by_script: false,
+        sequence: 1,
+        is_exact: false,
         fence: None,
         stance: None,
     }];

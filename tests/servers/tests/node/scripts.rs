@@ -202,6 +202,8 @@ async fn extend_tells_each_lease() {
             token: mine.clone(),
             ttl: Ttl::from_millis(90_000).expect("in bounds"),
             by_script: false,
+            sequence: 1,
+            is_exact: false,
             fence: Some(fence(9)),
             stance: None,
         };
@@ -245,6 +247,8 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
             token: mine.clone(),
             ttl: Ttl::from_millis(ttl_ms).expect("in bounds"),
             by_script: false,
+            sequence: 1,
+            is_exact: false,
             fence: None,
             stance: None,
         };

@@ -207,6 +207,8 @@ fn renewal(owner: u8, fence: Option<FencingToken>) -> Renewal {
         token: token(owner),
         ttl: Ttl::from_millis(TTL_MS).expect("in bounds"),
         by_script: false,
+        sequence: 1,
+        is_exact: false,
         fence,
         stance: None,
     }
