@@ -34,7 +34,7 @@ pub use request::Request;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use script::SCRIPTS;
 pub use script::Script;
-pub(crate) use script::{DELETE, PROBE, make_digests};
+pub(crate) use script::{DELETE, PROBE, ROUTING, make_digests};
 pub(crate) use shown::setting;
 pub use speech::{Line, Speech};
 pub use wire::{Abilities, CompareDelete, Raw, proposals_max};

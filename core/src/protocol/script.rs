@@ -88,6 +88,8 @@ scripts! {
     SHARED_UNADOPT = "scripts/shared_unadopt.lua" beside "scripts/shared.lua";
     /// Shows a read/write lock.
     SHARED_INSPECT = "scripts/shared_inspect.lua" beside "scripts/shared.lua";
+    /// Detects a proxy that sends scripts to different servers.
+    ROUTING = "scripts/routing.lua" alone;
     /// Asks what this user may do.
     PROBE = "scripts/probe.lua" alone;
 }

@@ -10,6 +10,7 @@ use crate::node::redis::faults::replaced;
 use crate::node::redis::guard::{first_mark, said, standing_of};
 use crate::node::redis::own_key;
 use crate::node::redis::owner::Plan;
+use crate::node::redis::routing;
 use crate::node::redis::run::{OwnEnd, ServerRun};
 use crate::protocol::{
     Abilities, Claim, Command, CompareDelete, DELETE, Facts, PROBE, Raw, Speech, classify,
@@ -183,9 +184,9 @@ pub(super) async fn shake_hands(
     abilities.reads_many = abilities.scripts && reads_many;
     let time = next();
     let clock = server_clock(&time, asked);
+    let is_direct = |peer: &Peer| own_end.is_seen_as(&peer.address);
+    let is_direct = peer.as_ref().is_some_and(is_direct);
     let mut run = if plan.settings.guard.is_some() {
-        let is_direct = |peer: &Peer| own_end.is_seen_as(&peer.address);
-        let is_direct = peer.as_ref().is_some_and(is_direct);
         ServerRun::read(ServerRun::QUESTIONS.map(|_| next()), &time, is_direct)
     } else {
         ServerRun::default()
@@ -221,6 +222,10 @@ pub(super) async fn shake_hands(
     if tag.is_none() {
         questions.push(Speech::plain(&["ZADD", &fence, "NX", "1", WIDE]));
     }
+    let routing_from = questions.len();
+    if tag.is_none() && abilities.scripts && !is_direct {
+        questions.extend(routing::commands(&key, &fence, WIDE));
+    }
     let unread = questions.len();
     questions.push(end_old);
     questions.extend(mark.iter().map(said));
@@ -232,6 +237,7 @@ pub(super) async fn shake_hands(
                    +unsubscribe to its rules";
         return Err(Fault::refused(FaultClass::Permission, why));
     }
+    routing::check(&ended[routing_from..unread])?;
     ended.drain(..unread);
     let behind = ended.split_off(1 + usize::from(mark.is_some()));
     if !behind.is_empty() && !run.is_still(&behind) {

@@ -23,6 +23,7 @@ mod promises;
 mod relogin;
 #[cfg_attr(target_family = "wasm", path = "hosted/resolver.rs")]
 mod resolver;
+mod routing;
 mod run;
 mod scheme;
 mod secret_file;

@@ -40,6 +40,7 @@ mod secrets;
 mod sentinel;
 mod sentinel_planned;
 mod services;
+mod sharding_proxy;
 mod sharing;
 mod stored;
 mod trial_lock;

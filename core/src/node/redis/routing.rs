@@ -1,0 +1,71 @@
+//! Detects a proxy that spreads keys over several servers and routes each script by its first key, as Envoy does.
+//!
+//! Such a proxy runs a script on a server that does not own the script's other keys, and reports no error. Locks and
+//! completed-job records would be written to one server and read from another, so the node is rejected.
+//!
+//! The check loads one script on the server that owns the fencing counters, and calls the script by digest with many
+//! different first keys. Another server either does not know the script or does not have the counters. The check writes
+//! nothing, so it also works on a server that is out of memory.
+
+use crate::error::{Fault, FaultClass};
+use crate::protocol::{ROUTING, Raw, Speech};
+
+/// The number of first keys. With two shards, the chance that all keys are routed to one shard is 1 in 65,536.
+const SAMPLES: u64 = 16;
+
+/// Returns the commands of the check. `member` is a member of `fence` that only plain commands write.
+pub(super) fn commands(probe_key: &str, fence: &str, member: &str) -> Vec<Speech> {
+    let mut load = Speech::new();
+    load.call(&ROUTING, [fence, fence].into_iter());
+    load.word(member.as_bytes());
+    let call =
+        |first: &str| Speech::plain(&["EVALSHA", ROUTING.digest(), "2", first, fence, member]);
+    // Some hash functions send similar keys to the same shard, so the suffixes differ in every digit.
+    let suffix = |sample: u64| sample.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let samples = (1..=SAMPLES).map(|sample| call(&format!("{probe_key}:{:x}", suffix(sample))));
+    let mut commands = vec![load];
+    commands.extend(samples);
+    commands.push(call(fence));
+    commands
+}
+
+/// Returns a fault if the replies to [`commands`] come from more than one server.
+pub(super) fn check(replies: &[Raw]) -> Result<(), Fault> {
+    // If the last call differs from the first, the script cache or the data changed during the check.
+    let [first @ Raw::Int(_), samples @ .., last] = replies else {
+        return Ok(());
+    };
+    let is_elsewhere = |reply: &Raw| match reply {
+        Raw::Int(_) => reply != first,
+        Raw::Error(code, _) => code == "NOSCRIPT",
+        _ => false,
+    };
+    if first != last || !samples.iter().any(is_elsewhere) {
+        return Ok(());
+    }
+    let why = "this address is a proxy that spreads keys over several servers and routes scripts by their first key \
+               (as Envoy does), so locks are not safe there. Connect to the servers directly, or route the whole key \
+               prefix to one server";
+    Err(Fault::refused(FaultClass::Topology, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_difference_between_first_keys_rejects_the_node() {
+        let (found, missing) = (|| Raw::Int(1), || Raw::Int(0));
+        let error = |code: &str| Raw::Error(code.to_owned(), String::new());
+        for (replies, is_accepted) in [
+            ([found(), found(), found()], true),
+            ([missing(), missing(), missing()], true),
+            ([found(), missing(), found()], false),
+            ([missing(), error("NOSCRIPT"), missing()], false),
+            ([found(), error("NOSCRIPT"), error("NOSCRIPT")], true),
+            ([found(), error("BUSY"), found()], true),
+        ] {
+            assert_eq!(check(&replies).is_ok(), is_accepted, "{replies:?}");
+        }
+    }
+}
