@@ -228,6 +228,23 @@ impl Keys {
         [self.spent(ticket), self.tombstone(owner)]
     }
 
+    /// Returns true if the lock admits several holders, so that holding it does not exclude a ticket's other workers.
+    pub fn needs_worker_lock(&self) -> bool {
+        self.is_shared() || self.is_semaphore()
+    }
+
+    /// Returns the mutex that the one worker of `ticket` holds, if the lock type [needs it](Keys::needs_worker_lock).
+    pub fn worker_lock(&self, ticket: &TicketId) -> Keys {
+        let [_, lock] = self.worker_keys(ticket);
+        Keys::made(self.hash(), self.0.prefix_bytes, lock, None)
+    }
+
+    /// Returns the key that records the last adopter of `ticket`, and the key of its worker lock.
+    pub fn worker_keys(&self, ticket: &TicketId) -> [String; 2] {
+        let mark = self.spent(ticket);
+        [format!("{mark}:adopter"), format!("{mark}:worker")]
+    }
+
     /// What the channels of waiting clients begin with.
     pub fn channels(&self) -> String {
         wake_channel(self.prefix(), "")

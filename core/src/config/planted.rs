@@ -92,6 +92,12 @@ planted_bugs! {
     OnceLooksTooEarly,
     /// A ticket that has run out is not asked for once more under the lock that was taken in its place.
     RelockLooksTooEarly,
+    /// After a relock, any majority may report that the ticket is unused, including nodes that did not grant the lock.
+    RelockAsksAnyMajority,
+    /// The worker lock of a ticket does not exclude a second worker.
+    WorkerLockIgnored,
+    /// The worker lock of a ticket expires while the lease is renewed.
+    WorkerLockNotRenewed,
     /// One node that does not know of a job that is done is enough to do it.
     OnceAsksOneNode,
     /// A refusal whose holder is unknown counts as a grant.
@@ -183,6 +189,9 @@ impl PlantedBug {
             PlantedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
             PlantedBug::AdoptWithoutCompare => {
                 &[("elseif value ~= ARGV[1] then", "elseif false then")]
+            }
+            PlantedBug::WorkerLockIgnored => {
+                &[("if worker and worker ~= owner then", "if false then")]
             }
             PlantedBug::TicketTakenTwice => &[("'taken', 'PX'", "'seen', 'PX'")],
             PlantedBug::MarkerForgetsTooEarly => &[("if now >= ends then", "if true then")],

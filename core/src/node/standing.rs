@@ -346,6 +346,7 @@ mod tests {
                 by_script: false,
                 sequence: 1,
                 is_exact: false,
+                worker_lock: None,
                 fence: None,
                 stance: None,
             }],

@@ -52,7 +52,7 @@ pub enum Command {
         /// is.
         past: bool,
     },
-    /// Swap the old owner for the new one.
+    /// Swap the old owner for the new one, and register the new one as the ticket's worker.
     Adopt {
         /// The new owner's claim.
         claim: Claim,
@@ -62,6 +62,8 @@ pub enum Command {
         ticket: TicketId,
         /// How long to remember that it was tried.
         seen_ms: u64,
+        /// Also take the lock if it is free. Allowed only while the ticket's keys block every majority.
+        takes_free: bool,
     },
     /// Swap back an adoption that found no majority.
     Unadopt {
@@ -117,6 +119,8 @@ pub enum Command {
     Recall {
         /// The resource.
         keys: Keys,
+        /// If set, the node reports "not done" only if this owner has the lock there, and refuses otherwise.
+        owner: Option<OwnerToken>,
     },
     /// Remember that the job of this resource is done, where that is not known.
     Remember {
@@ -284,6 +288,8 @@ pub struct Renewal {
     /// How its owner stands in a read/write lock; `None` for every other lock. All leases of one command
     /// are of one kind.
     pub stance: Option<Stance>,
+    /// The worker lock of the lease's ticket. It is renewed by a separate command.
+    pub worker_lock: Option<Keys>,
 }
 
 /// What may be asked of every command.
@@ -325,7 +331,7 @@ impl Command {
                 votes: true,
                 ..of(Some(keys))
             },
-            Command::Raise { keys, .. } | Command::Recall { keys } => About {
+            Command::Raise { keys, .. } | Command::Recall { keys, .. } => About {
                 votes: true,
                 ..of(Some(keys))
             },
@@ -379,7 +385,8 @@ impl Command {
         }
     }
 
-    fn bare_mut(&mut self) -> &mut Command {
+    /// The same as [`Command::bare`], for changing the command.
+    pub fn bare_mut(&mut self) -> &mut Command {
         match self {
             Command::Shared(_, inner) => inner,
             command => command,

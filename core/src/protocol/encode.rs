@@ -102,15 +102,19 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
             from,
             ticket,
             seen_ms,
+            takes_free,
         } => {
             let keys = &claim.keys;
             let mut names = vec![can.fence(keys)];
             names.extend(keys.signs(ticket, &claim.token));
+            names.extend(keys.worker_keys(ticket));
             names.extend(locks(keys));
             to.call(&script::ADOPT, names.iter());
             to.word(from.as_bytes());
             owner(to, claim, can);
             to.number(*seen_ms);
+            to.flag(keys.needs_worker_lock());
+            to.flag(*takes_free);
             counters(to, keys, can);
         }
         Command::Unadopt {
@@ -121,6 +125,7 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
             tomb_ms,
         } => {
             let mut names = keys.signs(ticket, adopter).to_vec();
+            names.extend(keys.worker_keys(ticket));
             names.extend(locks(keys));
             to.call(&script::UNADOPT, names.iter());
             to.word(from.as_bytes());
@@ -137,7 +142,13 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
             to.call(&script::INSPECT, names.iter());
             counter(to, keys, can);
         }
-        Command::Recall { keys } => to.words(&["PTTL", &keys.spent(&TicketId::once())]),
+        Command::Recall { keys, owner } => {
+            // The lock is read first: a mark left by an earlier holder is then certain to be visible.
+            if owner.is_some() {
+                to.words(&["GET", keys.lock()]);
+            }
+            to.words(&["PTTL", &keys.spent(&TicketId::once())]);
+        }
         Command::Remember { keys, ms } => {
             let mark = keys.spent(&TicketId::once());
             to.words(&["SET", &mark, "spent", "NX", "PX"]);
@@ -263,6 +274,10 @@ fn give_back(speech: &mut Speech, release: &Release, can: &Abilities) {
     let mark = spent.map_or_else(|| tombstone.clone(), |spent| keys.spent(&spent.ticket));
     let mut names = vec![can.fence(&keys), tombstone, mark];
     let (n, q) = add_locks_and_queues(&mut names, &keys);
+    if let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) {
+        let used = 1 + usize::from(keys.needs_worker_lock());
+        names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
+    }
     // Without a score it had no place: put back, it would stand before everybody.
     let place = release.put_back.as_ref();
     let place = place.filter(|place| can.queue && place.score.is_some());

@@ -1,6 +1,6 @@
 //! The words that come back, as replies.
 
-use crate::config::{FencingToken, Keys};
+use crate::config::{FencingToken, Keys, OwnerToken};
 use crate::error::{Fault, FaultClass};
 use crate::protocol::classify;
 use crate::protocol::command::{Command, Renewal};
@@ -36,6 +36,7 @@ pub fn parse(
         }
         Command::Inspect { .. } if !can.scripts => return plain::parse_view(words),
         Command::Trial { .. } => return trial::parse(words),
+        Command::Recall { owner, .. } => return parse_recall(owner.as_ref(), words),
         Command::Changes => return parse_changes(words),
         _ => {}
     }
@@ -81,14 +82,6 @@ pub fn parse(
         }
         (Command::Raise { .. }, Raw::Bytes(bytes)) => fence_of(&bytes).map(Reply::Raised),
         (Command::Inspect { keys }, Raw::List(list)) => parse_view(keys, &list),
-        (Command::Recall { .. }, Raw::Int(ms)) => match ms {
-            -2 => Ok(Reply::Recalled(None)),
-            // Somebody else wrote it, for ever.
-            -1 => Ok(Reply::Recalled(Some(u64::MAX))),
-            ms => u64::try_from(ms)
-                .map(|ms| Reply::Recalled(Some(ms)))
-                .map_err(|_| nonsense()),
-        },
         (Command::Remember { .. }, Raw::Okay | Raw::Nil) => Ok(Reply::Remembered),
         (Command::Mark(_), Raw::List(list)) => Marker::read(&list),
         (Command::Sharers { .. }, Raw::List(list)) => shared::parse_sharers(&list)
@@ -99,6 +92,29 @@ pub fn parse(
             Ok(Reply::Facts(Box::new(parse_info(&bytes))))
         }
         _ => Err(nonsense()),
+    }
+}
+
+/// Parses the lock's value, if there is an `owner` to compare it with, and the time left of the job's mark.
+fn parse_recall(
+    owner: Option<&OwnerToken>,
+    mut words: impl Iterator<Item = Raw>,
+) -> Result<Reply, Fault> {
+    let is_owner = match owner.map(|owner| (owner, words.next())) {
+        None => true,
+        Some((owner, Some(Raw::Bytes(value)))) => value == owner.as_bytes(),
+        Some((_, Some(Raw::Nil))) => false,
+        Some((_, word)) => return Err(fault_of(word)),
+    };
+    match words.next() {
+        Some(Raw::Int(-2)) if is_owner => Ok(Reply::Recalled(None)),
+        Some(Raw::Int(-2)) => Ok(Reply::Refused(Refusal::bare(RefusalKind::Missing))),
+        // Another program wrote the mark without an expiry.
+        Some(Raw::Int(-1)) => Ok(Reply::Recalled(Some(u64::MAX))),
+        Some(Raw::Int(ms)) => u64::try_from(ms)
+            .map(|ms| Reply::Recalled(Some(ms)))
+            .map_err(|_| nonsense()),
+        word => Err(fault_of(word)),
     }
 }
 

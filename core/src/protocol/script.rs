@@ -61,7 +61,7 @@ scripts! {
     /// Writes a fencing token back.
     RAISE = "scripts/raise.lua";
     /// Takes a lease over.
-    ADOPT = "scripts/adopt.lua";
+    ADOPT = "scripts/adopt.lua" beside "scripts/ticket.lua";
     /// Takes an adoption back.
     UNADOPT = "scripts/unadopt.lua" alone;
     /// Shows a lock, or the slots of a semaphore.
@@ -83,7 +83,7 @@ scripts! {
     /// Stops waiting for a read/write lock.
     SHARED_LEAVE = "scripts/shared_leave.lua" beside "scripts/shared.lua";
     /// Takes over what an owner of a read/write lock has.
-    SHARED_ADOPT = "scripts/shared_adopt.lua" beside "scripts/shared.lua";
+    SHARED_ADOPT = "scripts/shared_adopt.lua" beside "scripts/shared.lua" beside "scripts/ticket.lua";
     /// Takes such an adoption back.
     SHARED_UNADOPT = "scripts/shared_unadopt.lua" beside "scripts/shared.lua";
     /// Shows a read/write lock.

@@ -102,14 +102,17 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
             from,
             ticket,
             seen_ms,
+            takes_free,
         } => {
             let marks = claim.keys.signs(ticket, &claim.token);
+            let marks = marks.into_iter().chain(claim.keys.worker_keys(ticket));
             call(speech, can, &script::SHARED_ADOPT, &claim.keys, marks);
             owner(speech, &claim.token, stance);
             speech.number(claim.ttl.as_millis());
             proposal(speech, claim, can);
             speech.word(from.as_bytes());
             speech.number(*seen_ms);
+            speech.flag(*takes_free);
             counter(speech, &claim.keys, can);
         }
         Command::Unadopt {
@@ -120,6 +123,7 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
             tomb_ms,
         } => {
             let marks = keys.signs(ticket, to);
+            let marks = marks.into_iter().chain(keys.worker_keys(ticket));
             call(speech, can, &script::SHARED_UNADOPT, keys, marks);
             speech.word(from.as_bytes());
             speech.word(to.as_bytes());
@@ -186,6 +190,8 @@ fn give_back(speech: &mut Speech, stance: Stance, release: &Release, can: &Abili
         // Without a ticket no mark is set, and any key that is declared already does.
         spent.map_or_else(|| keys.exclusive(), |spent| keys.spent(&spent.ticket)),
     ];
+    let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
+    let marks = marks.into_iter().chain(worker.into_iter().flatten());
     call(speech, can, &script::SHARED_RELEASE, keys, marks);
     owner(speech, &release.token, stance);
     speech.number(raised_to(release.fence, can));
@@ -206,14 +212,15 @@ fn give_back(speech: &mut Speech, stance: Stance, release: &Release, can: &Abili
 }
 
 /// A script about one lock, with the keys that all have, and `more`.
-fn call<const MORE: usize>(
+fn call(
     speech: &mut Speech,
     can: &Abilities,
     script: &'static Script,
     keys: &Keys,
-    more: [String; MORE],
+    more: impl IntoIterator<Item = String>,
 ) {
-    let mut names = Vec::with_capacity(7 + MORE);
+    let more = more.into_iter();
+    let mut names = Vec::with_capacity(7 + more.size_hint().0);
     names.extend([
         keys.exclusive(),
         keys.readers(),

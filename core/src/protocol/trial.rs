@@ -45,6 +45,7 @@ pub(super) fn encode(
             ttl,
             by_script,
             sequence: 1,
+            worker_lock: None,
             is_exact: false,
             fence: fence.filter(|_| by_script),
             stance: None,

@@ -10,6 +10,7 @@ use crate::config::{OwnerToken, PlantedBug, Stance, Terms, Ticket};
 use crate::error::NodeOutcome;
 use crate::protocol::{Claim, Command, RefusalKind, Reply, Request, Spent};
 use crate::quorum::ballot::{Ballot, Why, Won, listed_twice};
+use crate::quorum::refusals::Refusals;
 use crate::quorum::{Nodes, Sent, Sweep, Verdict, Vote};
 
 /// An adoption not won; what it changed is being rolled back.
@@ -65,13 +66,14 @@ pub async fn adopt(
         from: used.from.clone(),
         ticket: used.ticket.clone(),
         seen_ms: used.retention_ms,
+        takes_free: false,
     }));
     ballot.held.ticket = Some(used.clone());
     let mut adoption = Adoption {
         ballot,
         used,
-        words: Vec::new(),
-        was_adopted: false,
+        refusals: Refusals::new(nodes),
+        claimed: 0,
         won: false,
     };
     for node in 0..nodes.size() {
@@ -84,9 +86,9 @@ pub async fn adopt(
 struct Adoption<'a> {
     ballot: Ballot<'a>,
     used: Spent,
-    words: Vec<(RefusalKind, Option<Vec<u8>>)>,
-    /// A node remembers that somebody adopted the ticket.
-    was_adopted: bool,
+    refusals: Refusals,
+    /// The nodes that had no key and were asked to grant the free lock, one bit each.
+    claimed: u32,
     won: bool,
 }
 
@@ -103,11 +105,10 @@ impl Adoption<'_> {
                 Ok(Reply::Granted(grant)) => self.ballot.grant(node, grant.counted),
                 Ok(Reply::Refused(refusal)) => {
                     self.ballot.tally.set(node, Vote::Against);
-                    self.was_adopted |= refusal.place.is_some();
-                    self.words.push((refusal.why, refusal.owner));
                     if refusal.why == RefusalKind::Spent {
                         return Err(self.lost(Rejection::Spent));
                     }
+                    self.refusals.record(node, refusal);
                 }
                 Ok(_) => self.ballot.tally.set(node, Vote::Faulted),
                 Err(fault) => {
@@ -127,11 +128,13 @@ impl Adoption<'_> {
             if self.ballot.tally.verdict() == Verdict::Won {
                 return self.settle().await;
             }
+            self.claim_missing(command);
             // A spent ticket is told from an expired one by any node that knows, so a lost round
             // listens until every node has answered or the time is up.
         }
         self.ballot.tally.close(|_| false);
-        let why = self.rejection();
+        let defeat = Rejection::NotWon(Why::Defeat(self.ballot.tally.defeat()));
+        let why = self.refusals.rejection().unwrap_or(defeat);
         Err(self.lost(why))
     }
 
@@ -141,28 +144,27 @@ impl Adoption<'_> {
         self.ballot.round.times(node) == 1 && !planted.has(PlantedBug::AdoptWithOneToken)
     }
 
-    /// What the refusals amount to.
-    fn rejection(&self) -> Rejection {
-        let nodes = self.ballot.nodes.size();
-        let blocking = nodes - self.ballot.nodes.quorum() + 1;
-        let of = |kind| self.words.iter().filter(|(word, _)| *word == kind).count();
-        let owners = self.words.iter().filter_map(|(_, owner)| owner.as_ref());
-        let most = owners
-            .clone()
-            .map(|one| owners.clone().filter(|other| *other == one).count())
-            .max();
-        if most.unwrap_or(0) >= self.ballot.nodes.quorum() {
-            match self.was_adopted {
-                true => Rejection::Adopted,
-                false => Rejection::Overtaken,
+    /// Claims the nodes that have no key, once the ticket's keys are known to block every majority.
+    ///
+    /// After one change of the node list, a ticket may be on exactly half of the nodes. No other client can have
+    /// acquired the lock then, but the adopter still needs a majority.
+    fn claim_missing(&mut self, command: &Request) {
+        let ballot = &mut self.ballot;
+        if ballot.tally.count(Vote::For) < self.refusals.blocking() {
+            return;
+        }
+        let mut claim = Command::clone(command);
+        if let Command::Adopt { takes_free, .. } = claim.bare_mut() {
+            *takes_free = true;
+        }
+        let claim = Arc::<Request>::from(claim);
+        for node in 0..ballot.nodes.size() {
+            if self.claimed & (1 << node) == 0 && self.refusals.take_missing(node) {
+                self.claimed |= 1 << node;
+                ballot.tally.set(node, Vote::Open);
+                ballot.prolong();
+                ballot.round.ask(node, &claim);
             }
-        } else if of(RefusalKind::Missing) + of(RefusalKind::Newer) >= blocking {
-            match of(RefusalKind::Newer) {
-                0 => Rejection::Expired,
-                _ => Rejection::Newer,
-            }
-        } else {
-            Rejection::NotWon(Why::Defeat(self.ballot.tally.defeat()))
         }
     }
 

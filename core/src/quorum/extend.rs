@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::config::{Moment, PlantedBug, TicketId};
 use crate::node::Answered;
 use crate::protocol::{Claim, Command, LeaseWord, Renewal, Reply, Request, Spent};
+use crate::quorum::worker::WorkerRenewals;
 use crate::quorum::{Connections, Held, Nodes, Round, Sent, Votes};
 
 /// What the nodes said about each lease of a batch.
@@ -42,6 +43,7 @@ pub struct Extension<'a> {
     leases: usize,
     wait_for_all: bool,
     heard: Heard,
+    workers: Option<Box<WorkerRenewals<'a>>>,
 }
 
 impl<'a> Extension<'a> {
@@ -57,6 +59,7 @@ impl<'a> Extension<'a> {
     ) -> Self {
         let count = leases.len();
         let sent = nodes.now();
+        let workers = WorkerRenewals::start(nodes, &leases, unsure, timeout);
         let mut round = Round::new(nodes, timeout);
         let heard = Heard {
             missing: Vec::new(),
@@ -92,6 +95,7 @@ impl<'a> Extension<'a> {
             leases: count,
             wait_for_all,
             heard,
+            workers,
         }
     }
 
@@ -131,6 +135,9 @@ impl<'a> Extension<'a> {
                 break;
             }
         }
+        if let Some(workers) = &mut self.workers {
+            Box::pin(workers.limit(&mut votes)).await;
+        }
         let late = self.nodes.planted.has(PlantedBug::ExtendFromReply);
         let sent = if late { self.nodes.now() } else { self.sent };
         Extended {
@@ -145,6 +152,9 @@ impl<'a> Extension<'a> {
         let by = Instant::now() + most;
         while let Ok(Some(answered)) = timeout_at(by, self.round.next()).await {
             self.words(answered);
+        }
+        if let Some(workers) = self.workers {
+            Box::pin(workers.add_to(&mut self.heard, by)).await;
         }
         self.heard
     }
@@ -192,10 +202,12 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
             from: spent.from.clone(),
             ticket: spent.ticket.clone(),
             seen_ms: spent.retention_ms,
+            takes_free: false,
         };
         Arc::<Request>::from(held.say(adopt))
     });
     let request = Arc::<Request>::from(held.say(Command::Acquire(claim)));
+    let registration = held.worker_lock().and_then(|_| held.registration());
     let timeout = nodes.settings.node_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout).voided_by(&held.void);
     for &node in missing {
@@ -203,6 +215,9 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
             round.ask(node, adoption);
         }
         round.ask(node, &request);
+        if let Some(registration) = &registration {
+            round.ask(node, registration);
+        }
     }
     let mut sent = round.sent();
     for sent in &mut sent {

@@ -3,6 +3,7 @@
 
 mod admission;
 mod adopt;
+mod backlog;
 mod ballot;
 mod busy;
 mod claim;
@@ -15,12 +16,14 @@ mod homes;
 mod lease;
 mod nodes;
 mod recall;
+mod refusals;
 mod release;
 mod roster;
 mod round;
 mod sweep;
 mod tally;
 mod warden;
+mod worker;
 
 pub use adopt::{NotAdopted, Rejection, adopt};
 pub use ballot::{Why, Won};
@@ -41,3 +44,4 @@ pub use round::{Next, Round, Sent};
 pub use sweep::Sweep;
 pub use tally::{Defeat, Tally, Verdict, Vote};
 pub use warden::{Change, watch};
+pub use worker::{register_worker, release_worker_lock};

@@ -13,6 +13,7 @@ use crate::config::{Keys, NodeAddress, PlantedBug, quorum};
 use crate::error::{Fault, FaultClass, NodeOutcome};
 use crate::node::{Answer, Link, Listener, Mailbox, Node, Submission, Void};
 use crate::protocol::Request;
+use crate::quorum::backlog::Backlog;
 use crate::quorum::{Busy, Environment, Homes};
 
 /// How long a node that is about to vote is waited for where a majority does.
@@ -30,6 +31,8 @@ pub struct Nodes {
     homes: Homes,
     /// How much is still to be cleaned up on each.
     unclean: Vec<Arc<AtomicUsize>>,
+    /// The marks that each node has missed.
+    pub(super) backlogs: Vec<Arc<Backlog>>,
     /// Rounds under way in which this list's votes decide something.
     pub voting: Arc<Busy>,
 }
@@ -59,6 +62,7 @@ impl Nodes {
         Nodes {
             homes: Homes::new(all.iter().map(|node| node.address())),
             unclean: all.iter().map(|_| Arc::default()).collect(),
+            backlogs: all.iter().map(|_| Arc::default()).collect(),
             voting: Arc::default(),
             environment,
             all,
@@ -69,9 +73,10 @@ impl Nodes {
     /// Another list of the same client, in which some nodes are those of this one.
     pub fn changed(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
         let mut changed = Nodes::new(Arc::clone(&self.environment), all, addresses);
-        for (node, unclean) in changed.all.iter().zip(&mut changed.unclean) {
+        for (index, node) in changed.all.iter().enumerate() {
             if let Some(place) = self.place_of(&**node) {
-                *unclean = Arc::clone(&self.unclean[place]);
+                changed.unclean[index] = Arc::clone(&self.unclean[place]);
+                changed.backlogs[index] = Arc::clone(&self.backlogs[place]);
             }
         }
         changed

@@ -1,13 +1,13 @@
 //! Whether a job that runs once is done: a mark that a majority of the nodes keeps.
 //!
-//! Who did the job leaves the mark with the release of its lock, on the nodes where the key was still
-//! its own at that moment. Any majority then has a node that knows, so a majority that does not know
-//! says that it is not done; and who hears of it from any node first sees that a majority knows.
+//! The worker writes the mark when it releases the lock, on a majority of nodes that still had its key. The next holder
+//! needs "not done" from a majority of nodes that have its own key. One node is in both majorities, and there the mark
+//! was written before the next holder's key. A client that finds the mark copies it to a majority before reporting it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Keys, PlantedBug, RETENTION_MAX};
+use crate::config::{Keys, OwnerToken, PlantedBug, RETENTION_MAX};
 use crate::error::NodeOutcome;
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::{Defeat, Nodes, Round, Tally, Verdict, Vote};
@@ -21,16 +21,24 @@ pub struct NotKnown {
     pub outcomes: Vec<NodeOutcome>,
 }
 
-/// True where the job of `keys` is done. That it is not is the truth only for the owner of the lock.
+/// Returns true if the job of `keys` is done. Without an `owner`, false may already be out of date. With an `owner`,
+/// false means that no earlier holder completed the job: it requires a majority of nodes on which `owner` has the lock.
 ///
 /// Waits for every node, one node timeout at most: the more nodes are heard, the fewer have to have
 /// kept their data.
-pub async fn recall(nodes: &Arc<Nodes>, keys: &Keys) -> Result<bool, NotKnown> {
+pub async fn recall(
+    nodes: &Arc<Nodes>,
+    keys: &Keys,
+    owner: Option<&OwnerToken>,
+) -> Result<bool, NotKnown> {
     let _voting = nodes.voting.begin();
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     let asked_at = nodes.clock.now();
     let mut round = Round::new(nodes, timeout);
-    let command = Arc::<Request>::from(Command::Recall { keys: keys.clone() });
+    let command = Arc::<Request>::from(Command::Recall {
+        keys: keys.clone(),
+        owner: owner.cloned(),
+    });
     for node in 0..nodes.size() {
         round.ask(node, &command);
     }
@@ -50,6 +58,11 @@ pub async fn recall(nodes: &Arc<Nodes>, keys: &Keys) -> Result<bool, NotKnown> {
                 };
                 knowing.set(node, knows);
             }
+            // The node has no mark, but the previous holder's release may still be on its way there.
+            Ok(Reply::Refused(_)) => {
+                answers.set(node, Vote::Against);
+                knowing.set(node, Vote::Against);
+            }
             Ok(_) => answers.set(node, Vote::Faulted),
             Err(fault) if fault.class.is_permanent() => answers.set(node, Vote::Permanent),
             Err(_) => answers.set(node, Vote::Faulted),
@@ -59,7 +72,11 @@ pub async fn recall(nodes: &Arc<Nodes>, keys: &Keys) -> Result<bool, NotKnown> {
         }
     }
     answers.close(|_| false);
-    if answers.verdict() != Verdict::Won {
+    let counted = match left_ms {
+        Some(_) => answers.count(Vote::For) + answers.count(Vote::Against),
+        None => answers.count(Vote::For),
+    };
+    if counted < nodes.quorum() {
         return Err(NotKnown {
             permanent: answers.defeat() == Defeat::Permanent,
             outcomes: round.outcomes(),

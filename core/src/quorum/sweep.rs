@@ -10,6 +10,7 @@ use crate::config::{Keys, Ttl};
 use crate::error::{Fault, FaultClass};
 use crate::node::{Answered, Link, Listener, Mailbox};
 use crate::protocol::{Command, ReleaseWord, Reply, Request};
+use crate::quorum::backlog::send_mark_later;
 use crate::quorum::nodes::Cleaning;
 use crate::quorum::tally::PerNode;
 use crate::quorum::{Nodes, Sent};
@@ -76,6 +77,13 @@ impl Sweep {
         }
         let since = Instant::now();
         let open = late.len() + behind.len();
+        if open < nodes.size() && command.leaves_mark() {
+            let is_skipped =
+                |node: &usize| late.iter().chain(&behind).all(|sent| sent.node != *node);
+            for node in (0..nodes.size()).filter(is_skipped) {
+                send_mark_later(nodes, node, &command, since);
+            }
+        }
         let job = Arc::new(Job {
             nodes: Arc::clone(nodes),
             command,
@@ -146,6 +154,9 @@ impl Listener for Job {
         {
             self.call(node, &release.keys, *word);
         }
+        if is_clean && answered.result.is_err() {
+            send_mark_later(&self.nodes, node, &self.command, self.since);
+        }
         self.mailbox.answered(answered);
         if resolved {
             self.nodes.cleaned(node);
@@ -184,7 +195,7 @@ impl Job {
 
 /// Repeats the clean-up on one node until its word is definite or the key has expired.
 async fn insist(
-    nodes: &Nodes,
+    nodes: &Arc<Nodes>,
     index: usize,
     (entombed, since): (&Command, Instant),
     until: Instant,
@@ -202,7 +213,8 @@ async fn insist(
         was_stopped |= now > due + OVERSLEPT;
         if now >= until {
             if !was_stopped {
-                return;
+                // The keys have expired, but a mark is needed for much longer.
+                return send_mark_later(nodes, index, entombed, since);
             }
             // What this undoes may have arrived while the process was stopped.
             (until, was_stopped) = (now + ttl.as_duration(), false);
@@ -234,7 +246,7 @@ async fn insist(
 }
 
 /// A release said so much later: the mark it leaves is for the rest of its time.
-fn said_later(command: &Command, by: Duration) -> Command {
+pub(super) fn said_later(command: &Command, by: Duration) -> Command {
     let mut command = command.clone();
     if let Command::Release(release) = &mut command
         && let Some(spent) = &mut release.spent
@@ -246,7 +258,7 @@ fn said_later(command: &Command, by: Duration) -> Command {
 }
 
 /// A word that settles the matter; a key of a foreign type is certainly not ours.
-fn definite(result: Result<Reply, Fault>) -> Result<ReleaseWord, Fault> {
+pub(super) fn definite(result: Result<Reply, Fault>) -> Result<ReleaseWord, Fault> {
     match result {
         Ok(Reply::Released(word) | Reply::Awaited(word)) => Ok(word),
         Ok(_) => Err(Fault::unresolved(

@@ -106,6 +106,7 @@ impl Server {
             from: owner(from),
             ticket: TicketId::fresh(&Same(9)),
             seen_ms: 10_000,
+            takes_free: false,
         });
     }
 
@@ -191,6 +192,17 @@ fn stored(row: &Row) -> Value {
         "a ticket in use" => {
             server.acquire(&door, 1);
             server.adopt(&door, 1, 2);
+            // This row has the keys that every release writes. The next case has the key that was added later.
+            let [adopter, _] = door.worker_keys(&work.ticket);
+            server.store.set_foreign(NOW, &adopter, b"", Some(0));
+        }
+        "a ticket with its adopter" => {
+            server.acquire(&door, 1);
+            server.adopt(&door, 1, 2);
+        }
+        "a semaphore's ticket with its worker lock" => {
+            server.acquire(&slots("pool", 1, &[1]), 1);
+            server.adopt(&slots("pool", 1, &[1]), 1, 2);
         }
         "a ticket whose work is done" => {
             server.acquire(&door, 1);

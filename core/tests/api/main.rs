@@ -24,5 +24,6 @@ mod runtimes;
 mod rwlock;
 mod semaphore;
 mod terms;
+mod tickets;
 #[cfg(feature = "testing")]
 mod vectors;

@@ -69,6 +69,8 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         LeaderByFlag | ResignLeavesGuards => Scenario::leaders(),
         OnceLooksTooEarly => Scenario::jobs(),
         RelockLooksTooEarly => Scenario::relocking(),
+        WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
+        RelockAsksAnyMajority => Scenario::relocking_permits(),
         OnceAsksOneNode => Scenario::halved_jobs(),
         TicketTakenTwice => Scenario::late_hand_over(),
         AdoptWithOneToken => Scenario::hostile_hand_over(),

@@ -15,6 +15,7 @@ mod rng;
 mod run;
 pub mod scenario;
 mod sharing;
+mod ticket_scenarios;
 mod trace;
 mod user;
 mod wanted;

@@ -262,6 +262,9 @@ impl User {
             let number = {
                 let mut judge = world.judge();
                 judge.count(Count::Acquired);
+                if let Some(ticket) = &self.ticket {
+                    judge.ticket_work_begins(world.now(), ticket, self.client, &guard);
+                }
                 judge.acquired(world.now(), (self.client, &places), &guard)
             };
             world.stop_if_violated();

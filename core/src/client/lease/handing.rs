@@ -10,7 +10,7 @@ use crate::client::runtime::locked;
 use crate::config::{Ticket, TicketId, Ttl};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::Renewal;
-use crate::quorum::{Extension, Held, Renewed, Standing, start_release};
+use crate::quorum::{Extension, Held, Renewed, Standing, release_worker_lock, start_release};
 
 /// What other guards of a lease would lose it to, without a word.
 const CHANGE: &str = "it is handed over";
@@ -59,7 +59,7 @@ pub(crate) async fn detach(
         let (reached, held) = lease.holding();
         let mut nobody = Held {
             token: nodes.fresh_token(),
-            ..held.into_owned()
+            ..held.clone().into_owned()
         };
         // Locked afresh, it had nobody before it but itself, and its keys are the new ticket's now.
         let before = nobody.ticket.as_mut();
@@ -67,6 +67,7 @@ pub(crate) async fn detach(
             spent.from = nobody.token.clone();
         }
         drop(start_release(&reached, &nobody));
+        release_worker_lock(&reached, &held);
     }
     lease.context.events.detached(&lease.held.keys, id.as_str());
     let fence = lease.holding().1.fence;
@@ -75,6 +76,7 @@ pub(crate) async fn detach(
         // The guard counts on nothing any more. Where this comes behind an adoption, it says nothing there.
         let renewal = Renewal {
             fence: None,
+            worker_lock: None,
             ..lease.renewal(&mut locked(&lease.state), ttl)
         };
         let timeout = nodes.settings.node_timeout(lease.ttl());

@@ -343,6 +343,7 @@ impl Lease {
             is_exact: state.renews_exactly,
             fence: state.fence.filter(|_| !unfenced),
             stance: state.mode.as_ref().map(HeldMode::stance),
+            worker_lock: self.held.worker_lock(),
         }
     }
 

@@ -126,7 +126,7 @@ impl Once {
         self.mutex.client.begin(call, ready, |engine, (keys, _)| {
             engine.clone().calls.run(async move {
                 connect(&engine).await;
-                is_done(&engine, &keys, ("is_done", Instant::now())).await
+                is_done(&engine, &keys, None, ("is_done", Instant::now())).await
             })
         })
     }
@@ -156,7 +156,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: Terms) -> Result<Opti
     let asking = ("begin", Instant::now() + terms.wait);
     connect(&engine).await;
     // The usual answer, and without the lock: whoever comes late must not hold up the others.
-    if is_done(&engine, &keys, asking).await? {
+    if is_done(&engine, &keys, None, asking).await? {
         return Ok(None);
     }
     terms.wait = asking.1.saturating_duration_since(Instant::now());
@@ -166,7 +166,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: Terms) -> Result<Opti
         return Ok(Some(guard));
     }
     // Only now does nobody else do it: who held the lock before may have.
-    if is_done(&engine, &keys, asking).await? {
+    if is_done(&engine, &keys, Some(&guard), asking).await? {
         return Ok(None);
     }
     if !guard.is_held() {
@@ -186,24 +186,29 @@ async fn connect(engine: &Engine) {
 }
 
 /// Whether the job is done; asked again until the limit while too few nodes can tell, as one waits for a
-/// lock that too few can grant.
+/// lock that too few can grant. With a `guard`, only nodes that have its key can report that the job is not done.
 async fn is_done(
     engine: &Engine,
     keys: &Keys,
+    guard: Option<&Guard>,
     (operation, limit): (&'static str, Instant),
 ) -> Result<bool> {
+    let owner = guard.map(|guard| &guard.lease().held.token);
     loop {
         engine.calls.usable()?;
+        let (list, voting) = engine.nodes.list_for_vote();
+        let recalled = recall(&list, keys, owner).await;
+        drop(voting);
         let NotKnown {
             permanent,
             outcomes,
-        } = match recall(&engine.nodes.list(), keys).await {
+        } = match recalled {
             Ok(is_done) => return Ok(is_done),
             Err(not_known) => not_known,
         };
         let message = if permanent {
             REFUSED
-        } else if Instant::now() >= limit {
+        } else if Instant::now() >= limit || guard.is_some_and(|guard| !guard.is_held()) {
             "too few nodes could tell whether the job is done"
         } else {
             sleep(ASK_EVERY).await;

@@ -12,7 +12,7 @@ use crate::client::waiting::acquiring::{LockRequest, REFUSED, acquire};
 use crate::client::waiting::guard::Guard;
 use crate::config::{Keys, PlantedBug, Stance, Terms, Ticket};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
-use crate::quorum::{Defeat, NotAdopted, Rejection, Why, adopt as try_once};
+use crate::quorum::{Defeat, NotAdopted, Rejection, Why, adopt as try_once, register_worker};
 
 /// How long several adopters of one ticket go on splitting the votes at most.
 const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -26,7 +26,8 @@ pub(crate) async fn adopt(
 ) -> Result<Guard> {
     let nodes = &engine.nodes;
     let started = nodes.clock.now();
-    let limit = Instant::now() + terms.wait.min(ADOPT_WAIT_MAX);
+    let wait_ends = Instant::now() + terms.wait;
+    let mut limit = wait_ends.min(Instant::now() + ADOPT_WAIT_MAX);
     let connected_by = Instant::now() + nodes.settings.connect_timeout;
     nodes.list().connected(connected_by).await;
     let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
@@ -45,7 +46,7 @@ pub(crate) async fn adopt(
         let (list, voting) = nodes.list_for_vote();
         let tried = try_once(&list, &keys, &ticket, &terms, token.clone()).await;
         drop(voting);
-        let NotAdopted { why, outcomes } = match tried {
+        let mut refused = match tried {
             Ok(won) => {
                 let share = Lease::begin(&engine.context, won, terms, None)
                     .map_err(|closed| sign(closed, attempts, Vec::new()))?;
@@ -70,11 +71,18 @@ pub(crate) async fn adopt(
             Err(not_adopted) => not_adopted,
         };
         if let Err(closed) = engine.calls.usable() {
-            return Err(sign(closed, attempts, outcomes));
+            return Err(sign(closed, attempts, refused.outcomes));
         }
-        if relock && matches!(why, Rejection::Expired) {
-            return Box::pin(lock_afresh(&engine, &keys, &ticket, terms)).await;
+        if relock && matches!(refused.why, Rejection::Expired | Rejection::Overtaken) {
+            limit = wait_ends;
+            let guard = Box::pin(reacquire(&engine, &keys, &ticket, terms, limit)).await?;
+            match Box::pin(become_worker(&engine, &guard)).await {
+                Ok(()) => return Ok(guard),
+                // Dropping the guard releases the lock without marking the ticket as spent.
+                Err(not_worker) => refused = not_worker,
+            }
         }
+        let NotAdopted { why, outcomes } = refused;
         let again = match &why {
             Rejection::NotWon(Why::Misconfigured(_) | Why::Defeat(Defeat::Permanent)) => false,
             Rejection::NotWon(_) => true,
@@ -92,17 +100,18 @@ pub(crate) async fn adopt(
     }
 }
 
-/// Takes the lock of a ticket that has run out, and uses the ticket up with it.
-async fn lock_afresh(
+/// Acquires the lock of an expired ticket, waiting until `limit`. Releasing the guard marks the ticket as spent.
+async fn reacquire(
     engine: &Arc<Engine>,
     keys: &Keys,
     ticket: &Ticket,
-    terms: Terms,
+    mut terms: Terms,
+    limit: Instant,
 ) -> Result<Guard> {
-    let nodes = &engine.nodes;
+    // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
+    engine.context.hints.give_back(keys);
     let request = LockRequest {
         keys: match keys.is_semaphore() {
-            // Any slots do.
             true => keys.with_slots(&[]),
             false => keys.clone(),
         },
@@ -110,37 +119,26 @@ async fn lock_afresh(
         uses_up: Some((ticket.id.clone(), terms.ticket_retention_ms)),
         campaigns: false,
     };
-    let guard = acquire(Arc::clone(engine), request, terms).await?;
-    if nodes.planted.has(PlantedBug::RelockLooksTooEarly) {
-        return Ok(guard);
+    // Keep a non-zero wait non-zero, so that the error is still a timeout.
+    let left = limit.saturating_duration_since(Instant::now());
+    terms.wait = terms.wait.min(left + Duration::from_millis(1));
+    acquire(Arc::clone(engine), request, terms).await
+}
+
+/// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
+async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), NotAdopted> {
+    if engine.nodes.planted.has(PlantedBug::RelockLooksTooEarly) {
+        return Ok(());
     }
-    // Only now does nobody else do its work: who held the lock before may have.
-    let (list, voting) = nodes.list_for_vote();
-    let asked = try_once(&list, keys, ticket, &terms, nodes.fresh_token()).await;
-    drop(voting);
-    let (why, outcomes) = match asked.map_err(|refused| (refused.why, refused.outcomes)) {
-        // A majority told who has the lock, and none of it that the work is done.
-        Ok(_)
-        | Err((
-            Rejection::Adopted
-            | Rejection::Overtaken
-            | Rejection::Expired
-            | Rejection::NotWon(Why::Defeat(Defeat::Contended)),
-            _,
-        )) => {
-            if guard.is_held() {
-                return Ok(guard);
-            }
-            (Rejection::NotWon(Why::Late), Vec::new())
-        }
-        Err(refused) => refused,
-    };
-    let error = refusal(why)
-        .with_operation("adopt")
-        .with_resource(keys.name())
-        .with_outcomes(outcomes);
-    engine.events.failed(keys, &error);
-    Err(error)
+    let (list, _voting) = engine.nodes.list_for_vote();
+    register_worker(&list, &guard.lease().held).await?;
+    match guard.is_held() {
+        true => Ok(()),
+        false => Err(NotAdopted {
+            why: Rejection::NotWon(Why::Late),
+            outcomes: Vec::new(),
+        }),
+    }
 }
 
 fn refusal(why: Rejection) -> Error {

@@ -561,7 +561,10 @@ impl fmt::Debug for Guard {
 async fn is_known(lease: &Lease, limit: Instant) -> bool {
     let context = &lease.context;
     while Instant::now() < limit && context.calls.usable().is_ok() {
-        if matches!(recall(&lease.nodes(), &lease.held.keys).await, Ok(true)) {
+        if matches!(
+            recall(&lease.nodes(), &lease.held.keys, None).await,
+            Ok(true)
+        ) {
             return true;
         }
         sleep(ASK_EVERY).await;

@@ -1,5 +1,6 @@
 -- Gives n locks back: deletes the keys that are still the caller's, and tells the first waiters.
--- KEYS 1 fence  2 tombstone  3 spent mark  n locks  q queues  q beats
+-- KEYS 1 fence  2 tombstone  3 spent mark  n locks  q queues  q beats; with a ticket: adopter; of a semaphore also its
+--      worker lock (see ticket.lua)
 -- ARGV 1 token  2 fencing token or '0'  3 tombstone ms or '0'  4 '1' = wake waiters where the lock is free,
 --      '2' = in any case: a holder gives it back, who need not have had it here
 --      5 spent mark ms or '0'  6 waiter to put back or ''  7 its score  8 its beat_ms  9 channels
@@ -27,6 +28,14 @@ if #gone > 0 then redis.call('DEL', unpack(gone)) end
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[2], '1', 'PX', ARGV[3]) end
 for counter = 14, ARGV[2] ~= '0' and #ARGV or 0 do raise(KEYS[1], ARGV[counter], tonumber(ARGV[2])) end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[3], 'spent', 'PX', ARGV[5]) end
+local adopter, worker_lock = KEYS[4 + n + 2 * q], KEYS[5 + n + 2 * q]
+if adopter and ARGV[5] ~= '0' then redis.call('DEL', adopter) end
+if worker_lock and redis.call('GET', worker_lock) == ARGV[1] then
+  redis.call('DEL', worker_lock)
+elseif worker_lock and found == 1 then
+  -- Without the worker lock, this node cannot confirm that the mark precedes the next worker.
+  found = 0
+end
 local waits = ARGV[6] ~= '' or ARGV[4] ~= '0' and (q == 1 or redis.call('EXISTS', unpack(KEYS, 4 + n, 3 + n + q)) > 0)
 for at = 1, waits and q or 0 do
   local queue, beats = KEYS[3 + n + at], KEYS[3 + n + q + at]

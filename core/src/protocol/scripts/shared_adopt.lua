@@ -1,33 +1,44 @@
--- Takes over what an owner holds: swaps the old owner for the new one, renews, and takes the next token.
--- KEYS 8 spent mark  9 tombstone of the new owner
+-- Takes over what an owner holds: swaps the old owner for the new one, renews, and takes the next token. If the new
+-- owner already holds the lock, only registers it as the ticket's worker.
+-- KEYS 8 spent mark  9 tombstone of the new owner  10 adopter  11 worker lock
 -- ARGV 1 new token  2 mode  3 operation  4 ttl_ms  5 proposed token, '' = no fencing  6 old token
---      7 ms to remember the ticket
+--      7 ms to remember the ticket  8 '1' = also take a free lock
 -- -> {1, token} swapped | {2, token} already mine
 --    | {0, 'missing' | 'spent' | 'newer' | kind, remaining ms, 1 = adopted, owner}
+local token, mode, old = ARGV[1], ARGV[2], ARGV[6]
 local mark = redis.call('GET', KEYS[8])
-if mark and mark ~= 'seen' and mark ~= 'taken' then return {0, mark == 'spent' and 'spent' or 'newer', -1, -1, ''} end
+local refused = ticket_refusal(mark, KEYS[11], token)
+if refused then return refused end
 -- From now on its publisher's last renewal comes late.
 if not mark then redis.call('SET', KEYS[8], 'seen', 'PX', ARGV[7]) end
 expire_readers()
-local token, mode, old = ARGV[1], ARGV[2], ARGV[6]
 if held_mode(token) == mode then
-  return {2, next_token(fence, ARGV, #ARGV, ARGV[5])}
+  local counted = next_token(fence, ARGV, #ARGV, ARGV[5])
+  take_ticket(KEYS[8], KEYS[10], KEYS[11], token, ARGV[4], ARGV[7])
+  return {2, counted}
 end
 local had = held_mode(old)
 -- A taken ticket's old owner is here again only because a message of its publisher was run late.
 if mark == 'taken' then had = nil end
 if not had or strength[had] < strength[mode] then
   local taken, _, holder = exclusive_holder()
+  local has_readers = redis.call('ZCARD', readers) > 0
   if taken and mode ~= 'r' and holder ~= old then
     local kind = string.sub(holder, 1, 3) == 'q1.' and 'held' or 'newer'
-    return {0, kind, redis.call('PTTL', exclusive), mark == 'taken' and 1 or -1, holder}
+    return {0, kind, redis.call('PTTL', exclusive), is_adopter(holder, mark, KEYS[10]) and 1 or -1, holder}
   end
-  return {0, 'missing', -1, -1, ''}
+  -- An older client adopted the ticket without a worker lock, and any holder may be that client. The old token stands
+  -- for it, so that all nodes report the same owner.
+  if mark == 'taken' and (taken or has_readers) and not redis.call('GET', KEYS[10]) then
+    return {0, 'held', -1, 1, old}
+  end
+  local is_free = taken ~= 'w' and (mode == 'r' or not taken) and (mode ~= 'w' or not has_readers)
+  if ARGV[8] ~= '1' or mark == 'taken' or not is_free then return {0, 'missing', -1, -1, ''} end
 end
 if redis.call('GET', KEYS[9]) then return {0, 'buried', -1, -1, ''} end
 -- The token comes first: a script that fails on the counter must not have swapped the owner.
 local granted = next_token(fence, ARGV, #ARGV, ARGV[5])
 drop(old)
 grant(token, mode, tonumber(ARGV[3]), ARGV[4])
-redis.call('SET', KEYS[8], 'taken', 'PX', ARGV[7])
+take_ticket(KEYS[8], KEYS[10], KEYS[11], token, ARGV[4], ARGV[7])
 return {1, granted}

@@ -1,5 +1,5 @@
 -- Gives the lock back for one owner, and tells whoever is next.
--- KEYS 8 tombstone  9 spent mark
+-- KEYS 8 tombstone  9 spent mark; with a ticket: 10 adopter  11 worker lock (see ticket.lua)
 -- ARGV 1 token  2 mode  3 operation  4 fencing token or '0'  5 tombstone ms or '0'  6 '1' = tell waiters,
 --      '2' = and a writer is done, known here or not
 --      7 waiter to put back or ''  8 its beat_ms  9 its score  10 spent mark ms or '0'
@@ -16,6 +16,13 @@ end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[8], '1', 'PX', ARGV[5]) end
 if ARGV[4] ~= '0' then raise(fence, ARGV[#ARGV], tonumber(ARGV[4])) end
 if ARGV[10] ~= '0' then redis.call('SET', KEYS[9], 'spent', 'PX', ARGV[10]) end
+if KEYS[10] and ARGV[10] ~= '0' then redis.call('DEL', KEYS[10]) end
+if KEYS[11] and redis.call('GET', KEYS[11]) == ARGV[1] then
+  redis.call('DEL', KEYS[11])
+elseif KEYS[11] then
+  -- Without the worker lock, this node cannot confirm that the mark precedes the next worker.
+  found = 0
+end
 if ARGV[7] ~= '' and ARGV[6] ~= '0' then
   -- It had the home and not the others: that was no writer's turn.
   if found == 1 then redis.call('ZREM', operations, 'writing') end

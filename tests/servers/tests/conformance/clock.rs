@@ -45,6 +45,7 @@ fn everything_expires() {
         from: owner(1),
         ticket: ticket(2),
         seen_ms: BRIEF_MS,
+        takes_free: false,
     })]);
     // The queue is kept for a second after the last beat.
     thread::sleep(Duration::from_millis(BRIEF_MS + 1500));

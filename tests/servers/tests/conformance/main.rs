@@ -251,7 +251,12 @@ fn hand_over() {
 #[test]
 fn jobs_done_once() {
     let mut rig = Rig::new("jobs done once", ABLE);
-    let recall = || Step::Run(Command::Recall { keys: keys("job") });
+    let recall = || {
+        Step::Run(Command::Recall {
+            keys: keys("job"),
+            owner: None,
+        })
+    };
     let remember = |ms| {
         Step::Run(Command::Remember {
             keys: keys("job"),

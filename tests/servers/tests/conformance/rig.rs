@@ -234,7 +234,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::Look { keys }
         | Command::Raise { keys, .. }
         | Command::Unadopt { keys, .. }
-        | Command::Recall { keys }
+        | Command::Recall { keys, .. }
         | Command::Remember { keys, .. } => Some(keys),
         Command::Shared(_, inner) => keys_of(inner),
         Command::Intend { keys, .. } | Command::Shift { keys, .. } => Some(keys),

@@ -148,6 +148,7 @@ pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
         by_script: false,
         sequence: 1,
         is_exact: false,
+        worker_lock: None,
         fence: None,
         stance: None,
     }
@@ -182,6 +183,7 @@ pub(crate) fn adopt(name: &str, from: u64, to: u64, by_ticket: u8) -> Step {
         from,
         ticket,
         seen_ms: LONG_MS,
+        takes_free: false,
     })
 }
 

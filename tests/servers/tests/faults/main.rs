@@ -25,6 +25,7 @@ mod leaders;
 mod leftovers;
 mod logins;
 mod lua54;
+mod marks;
 mod minority;
 mod multi;
 mod presence;

@@ -184,6 +184,7 @@ async fn two_commands_are_enough_on_valkey_9() {
         by_script: false,
         sequence: 1,
         is_exact: false,
+        worker_lock: None,
         fence: None,
         stance: None,
     }];

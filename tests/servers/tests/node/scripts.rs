@@ -204,6 +204,7 @@ async fn extend_tells_each_lease() {
             by_script: false,
             sequence: 1,
             is_exact: false,
+            worker_lock: None,
             fence: Some(fence(9)),
             stance: None,
         };
@@ -249,6 +250,7 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
             by_script: false,
             sequence: 1,
             is_exact: false,
+            worker_lock: None,
             fence: None,
             stance: None,
         };
@@ -334,6 +336,7 @@ async fn adoption_swaps_and_swaps_back() {
             from: old.clone(),
             ticket: ticket.clone(),
             seen_ms: 60_000,
+            takes_free: false,
         };
         assert_eq!(
             refused(node.ask(adopt(&new)).await).why,

@@ -1,10 +1,11 @@
 //! Hand-overs: how often each ticket was adopted, and what its old owner can still do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
-use quorlock::Fault;
 use quorlock::testing::config::{OwnerToken, quorum};
 use quorlock::testing::protocol::{Command, LeaseWord, ReleaseWord, Reply};
+use quorlock::{Fault, Guard};
 
 use crate::counts::Count;
 use crate::judge::jobs::Job;
@@ -19,6 +20,8 @@ pub(crate) struct TicketLog {
     must_be_taken: bool,
     /// Its work.
     job: Job,
+    /// The clients that received a guard for it, by adoption or by relock.
+    workers: Vec<(usize, Weak<Guard>)>,
 }
 
 impl Judge {
@@ -38,6 +41,7 @@ impl Judge {
                 adopters: Vec::new(),
                 must_be_taken: must,
                 job: Job::default(),
+                workers: Vec::new(),
             },
         );
     }
@@ -57,6 +61,31 @@ impl Judge {
             let what = format!(
                 "{}: one ticket was adopted by clients {:?}",
                 self.resources[log.resource].name, log.adopters
+            );
+            self.object(now, Oracle::Adoption, what);
+        }
+    }
+
+    /// `client` starts the work of a ticket. No earlier worker of that ticket may still hold its guard, whatever the lock
+    /// type. A lost guard is never held again, so every overlap is visible at this moment.
+    pub(crate) fn ticket_work_begins(
+        &mut self,
+        now: u64,
+        ticket: &str,
+        client: usize,
+        guard: &Arc<Guard>,
+    ) {
+        let Some(log) = self.tickets.get_mut(ticket) else {
+            return;
+        };
+        let is_held = |guard: &Weak<Guard>| guard.upgrade().is_some_and(|guard| guard.is_held());
+        log.workers.retain(|(_, guard)| is_held(guard));
+        let other = log.workers.first().map(|(other, _)| *other);
+        log.workers.push((client, Arc::downgrade(guard)));
+        if let Some(other) = other.filter(|_| guard.is_held()) {
+            let name = &self.resources[log.resource].name;
+            let what = format!(
+                "{name}: clients {other} and {client} run the work of one ticket concurrently"
             );
             self.object(now, Oracle::Adoption, what);
         }
@@ -117,7 +146,16 @@ impl OldOwners {
     /// A server ran a command.
     pub(crate) fn see(&mut self, node: usize, command: &Command, result: &Result<Reply, Fault>) {
         match (command, result) {
-            (Command::Adopt { from, ticket, .. }, Ok(Reply::Granted(_))) => {
+            // A worker that only registers itself names its own token as the old owner.
+            (
+                Command::Adopt {
+                    claim,
+                    from,
+                    ticket,
+                    ..
+                },
+                Ok(Reply::Granted(_)),
+            ) if *from != claim.token => {
                 let id = ticket.as_str();
                 if !self.givers.contains_key(id) {
                     self.givers.insert(id.to_owned(), from.clone());

@@ -8,6 +8,7 @@ fn adopt(from: u8, to: u8) -> Command {
         from: token(from),
         ticket: ticket("t"),
         seen_ms: 5000,
+        takes_free: false,
     }
 }
 
@@ -126,6 +127,7 @@ fn a_spent_ticket_is_refused_until_the_mark_ends() {
         from: token(9),
         ticket: ticket("u"),
         seen_ms: 5000,
+        takes_free: false,
     };
     assert!(matches!(
         rig.run(&other),

@@ -81,6 +81,7 @@ fn filling_in_comes_too_late_once_the_ticket_was_seen() {
         from: token(1),
         ticket,
         seen_ms: 5000,
+        takes_free: false,
     };
     let extend = Command::Extend {
         leases: vec![renewal(1, fence(1))],

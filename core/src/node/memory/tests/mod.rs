@@ -209,6 +209,7 @@ fn renewal(owner: u8, fence: Option<FencingToken>) -> Renewal {
         by_script: false,
         sequence: 1,
         is_exact: false,
+        worker_lock: None,
         fence,
         stance: None,
     }

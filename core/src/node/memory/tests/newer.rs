@@ -102,6 +102,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         from: token(1),
         ticket: ticket("t"),
         seen_ms: 5000,
+        takes_free: false,
     };
     let unadopt = |keys| Command::Unadopt {
         keys,

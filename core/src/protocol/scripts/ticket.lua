@@ -1,0 +1,30 @@
+-- Shared by the two adopt scripts. Three keys describe a ticket on a node:
+--   mark         'seen', 'taken' or 'spent'
+--   adopter      the id of the owner that last adopted or relocked the ticket. Older clients do not write it.
+--   worker lock  the owner that runs the ticket's work now. Only semaphores and read/write locks use it, because they
+--                admit several holders. It is renewed and released with the lease.
+
+local function owner_id(owner) return string.sub(owner, 4, 43) end
+
+-- Returns a refusal if the ticket is spent, has a mark of a newer version, or has another worker.
+local function ticket_refusal(mark, worker_lock, owner)
+  if mark and mark ~= 'seen' and mark ~= 'taken' then return {0, mark == 'spent' and 'spent' or 'newer', -1, -1, ''} end
+  local worker = worker_lock and redis.call('GET', worker_lock)
+  if worker and worker ~= owner then return refusal(worker_lock, worker, 1, worker) end
+  return nil
+end
+
+-- Returns true if `holder` has the lock through this ticket. If an older client took the ticket, any holder may be it.
+local function is_adopter(holder, mark, adopter_key)
+  local adopter = redis.call('GET', adopter_key)
+  if adopter then return adopter == owner_id(holder) end
+  return mark == 'taken'
+end
+
+-- Records `owner` as the ticket's worker. An existing worker lock keeps its expiry, which a renewal may have extended.
+local function take_ticket(mark_key, adopter_key, worker_lock, owner, ttl_ms, retention_ms)
+  if worker_lock then redis.call('SET', worker_lock, owner, 'NX', 'PX', ttl_ms) end
+  redis.call('SET', mark_key, 'taken', 'PX', retention_ms)
+  redis.call('SET', adopter_key, owner_id(owner), 'PX', retention_ms)
+end
+

@@ -1,0 +1,71 @@
+//! Scenarios in which one ticket is delivered to several workers, or a completed job is started again.
+
+use crate::scenario::Scenario;
+
+impl Scenario {
+    /// Tickets of semaphores and multi-resource locks are delivered several times, with `relock`. The work often takes
+    /// longer than one TTL.
+    pub fn relocking_permits() -> Self {
+        Scenario {
+            resources: (2, 3),
+            semaphore: 800,
+            permits: (2, 6),
+            weights: (1, 2),
+            multi: 500,
+            users: (1, 3),
+            steps: (1, 2),
+            ttl_ms: (200, 600),
+            hold_ms: (0, 900),
+            ..Scenario::relocking()
+        }
+    }
+
+    /// The same with read/write locks in every mode. Workers also upgrade and downgrade.
+    pub fn relocking_shared() -> Self {
+        Scenario {
+            shared: 1000,
+            unfenced: 0,
+            users: (1, 3),
+            steps: (1, 2),
+            ttl_ms: (300, 900),
+            hold_ms: (0, 900),
+            ..Scenario::relocking()
+        }
+    }
+
+    /// Tickets of every lock type are adopted while the node list changes.
+    pub fn relisting_tickets() -> Self {
+        Scenario {
+            semaphore: 300,
+            shared: 300,
+            users: (2, 4),
+            steps: (3, 6),
+            hand_over: 700,
+            relock: 700,
+            deliveries: (2, 3),
+            delivered_percent: 150,
+            ..Scenario::relisting()
+        }
+    }
+
+    /// Several clients wait for the same job over connections that are slow and often break, so that a release reaches
+    /// its nodes at very different times.
+    pub fn stalled_jobs() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            clients: (4, 6),
+            resources: (4, 6),
+            users: (10, 16),
+            once: 1000,
+            forget: 0,
+            cancel: 0,
+            overstay: 0,
+            patient: 1000,
+            ttl_ms: (600, 1200),
+            hold_ms: (20, 120),
+            delay_micros: (100, 150_000),
+            drop_per_myriad: (500, 1200),
+            ..Scenario::halved_jobs()
+        }
+    }
+}
