@@ -19,6 +19,9 @@ impl Client {
     /// old list until then, and where that takes longer than `wait`, nothing has changed. `None` waits for as long as
     /// [`ClientBuilder::wait`](crate::ClientBuilder::wait) says.
     ///
+    /// To rename a server, replace its address in one call, or add the new address and then remove the old one. The client
+    /// verifies that both addresses reach the same server. The server keeps its locks and has one vote throughout.
+    ///
     /// The list that it has already is no error: it ends once every lock stands on it.
     ///
     /// ```
@@ -31,7 +34,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Config` where the list is wrong, differs by more than one node, or another change is under way: nothing was sent.
+    /// `Config` where the list is wrong, differs by more than one node, or another change is under way: the old list stays.
     /// `QuorumUnavailable` where the new list cannot serve in time: the old one stays. `Timeout` where the new list is in
     /// use and some locks do not stand on it yet: call again with the same list. `InvalidArgument` for a `wait` above
     /// seven days, `Closed`.
@@ -68,7 +71,7 @@ impl Client {
         let wanted = parse_nodes(nodes)?;
         check_urls(&self.settings().sources, &wanted)?;
         let wait = wait_for_change(self.settings(), wait)?;
-        self.engine()?.places_in_list(&wanted)?;
+        self.engine()?.step_to(&wanted)?;
         Ok((wanted, wait))
     }
 }

@@ -76,6 +76,12 @@ impl Keys {
         Keys::made(fnv_1a(key), prefix_bytes, key.to_owned(), None)
     }
 
+    /// Returns the keys of the short-lived lock that shows whether two addresses are the same server.
+    pub fn identity_probe(prefix: &str, id: &str) -> Self {
+        let lock = format!("{prefix}{OWN}identity:{id}");
+        Keys::made(fnv_1a(&lock), prefix.len(), lock, None)
+    }
+
     pub(super) fn made(
         hash: u64,
         prefix_bytes: usize,

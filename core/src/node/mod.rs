@@ -7,6 +7,7 @@ mod redis;
 mod standing;
 mod submission;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -67,6 +68,12 @@ pub trait Node: Send + Sync + 'static {
     fn is_unsettled(&self) -> bool {
         let standing = self.standing();
         standing.as_ref().is_some_and(Standing::is_unsettled)
+    }
+
+    /// Returns the unique id of the server process that the latest connection reached, even if that connection is now
+    /// closed. Returns `None` if the server reports no such id.
+    fn last_run(&self) -> Option<Arc<str>> {
+        None
     }
 
     /// Ends the connection once everything submitted so far is answered; later submissions are

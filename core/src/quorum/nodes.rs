@@ -14,7 +14,7 @@ use crate::error::{Fault, FaultClass, NodeOutcome};
 use crate::node::{Answer, Link, Listener, Mailbox, Node, Submission, Void};
 use crate::protocol::Request;
 use crate::quorum::backlog::Backlog;
-use crate::quorum::{Busy, Environment, Homes};
+use crate::quorum::{Busy, Environment, Homes, Naming};
 
 /// How long a node that is about to vote is waited for where a majority does.
 const SETTLE_MAX: Duration = Duration::from_millis(200);
@@ -35,6 +35,8 @@ pub struct Nodes {
     pub(super) backlogs: Vec<Arc<Backlog>>,
     /// Rounds under way in which this list's votes decide something.
     pub voting: Arc<Busy>,
+    /// Which addresses are, or may be, the same server.
+    pub naming: Naming,
 }
 
 impl Deref for Nodes {
@@ -64,6 +66,7 @@ impl Nodes {
             unclean: all.iter().map(|_| Arc::default()).collect(),
             backlogs: all.iter().map(|_| Arc::default()).collect(),
             voting: Arc::default(),
+            naming: Naming::default(),
             environment,
             all,
             addresses,
@@ -80,6 +83,11 @@ impl Nodes {
             }
         }
         changed
+    }
+
+    /// Returns the state that all lists of the client share.
+    pub fn environment(&self) -> Arc<Environment> {
+        Arc::clone(&self.environment)
     }
 
     /// Where `node` stands in this list.
@@ -184,7 +192,8 @@ impl Nodes {
     pub fn home(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
         self.homes.first(keys.hash(), |node| {
             let able = |node: usize| self.all[node].abilities().is_some_and(|can| can.queue);
-            !avoided(node) && able(node) && self.all[node].votes()
+            let votes = self.all[node].votes() && !self.naming.suspends(&*self.all[node]);
+            !avoided(node) && able(node) && votes
         })
     }
 

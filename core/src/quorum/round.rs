@@ -86,6 +86,20 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Describes a node that may have a key that was written through another address of its server. A command on that
+    /// other connection may still arrive.
+    pub fn inherited(node: usize) -> Self {
+        Sent {
+            node,
+            epoch: None,
+            settled: false,
+            lost: true,
+            refused: Arc::default(),
+            bit: bit(node),
+            raised: false,
+        }
+    }
+
     /// An earlier owner's key may be there, or one that was set again: whether this command ran says nothing
     /// of what is to be cleaned up.
     pub fn may_hold_others(&mut self) {
@@ -197,11 +211,17 @@ impl<'a> Round<'a> {
         asked.times += 1;
         asked.open += 1;
         self.open += 1;
+        let answer = Answer::new(node, Arc::clone(&self.answers) as Arc<dyn Listener>);
+        if self.nodes.naming.suspends(&*self.nodes.all[node]) && command.votes() {
+            let why =
+                "has no vote, because it may be the same server as a node that was added later";
+            return answer.give(Err(Fault::refused(FaultClass::Transient, why)));
+        }
         self.nodes.all[node].submit(Submission {
             command: Arc::clone(command),
             connect_by: self.by,
             void: self.void.clone(),
-            answer: Answer::new(node, Arc::clone(&self.answers) as Arc<dyn Listener>),
+            answer,
         });
     }
 

@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::engine::Engine;
-use crate::config::{NodeAddress, PlantedBug, next_nodes};
+use crate::client::engine::renaming::{Step, identified};
+use crate::config::{NodeAddress, PlantedBug};
 use crate::error::{Error, ErrorKind, NodeStatus, Result};
-use crate::node::Node;
+use crate::node::{Link, Node};
 use crate::quorum::Nodes;
 
 impl Engine {
@@ -43,10 +44,9 @@ impl Engine {
                 "another call is still changing the list",
             ));
         };
-        let places = self.places_in_list(&wanted)?;
-        let present = self.nodes.list();
-        if places.len() != present.size() || places.contains(&None) {
-            let next = self.join(&present, wanted, &places, limit).await?;
+        let step = self.step_to(&wanted)?;
+        if step.changes {
+            let next = self.join(&self.nodes.list(), &step, limit).await?;
             keep(&next.addresses);
             self.nodes.go_on_to(next);
         }
@@ -63,62 +63,73 @@ impl Engine {
         Ok(())
     }
 
-    /// Where each of the `wanted` nodes stands in the list; an error where this client cannot go on to them now.
-    pub(crate) fn places_in_list(&self, wanted: &[NodeAddress]) -> Result<Vec<Option<usize>>> {
+    /// Validates the change to the `wanted` list without I/O. Returns an error if this client cannot make it now.
+    pub(crate) fn step_to(&self, wanted: &[NodeAddress]) -> Result<Step> {
         let newest = Arc::clone(&self.nodes.newest().borrow());
         let most = match self.nodes.planted.has(PlantedBug::NodesChangedTogether) {
             true => usize::MAX,
             false => 1,
         };
-        let places = next_nodes(&newest.addresses, wanted, most)?;
-        let is_same = places.len() == newest.size() && !places.contains(&None);
-        if !is_same && (!self.nodes.is_present(&newest) || self.nodes.before().is_some()) {
+        let mut step = Step::new(&newest, wanted, most)?;
+        if step.changes && (!self.nodes.is_present(&newest) || self.nodes.before().is_some()) {
             let message = "another change is under way: not every lock of this client stands on the list before this one yet";
             return Err(Error::config("nodes", message));
         }
         // What `auto` means was decided when the nodes were first connected.
-        if self.nodes.markers.is_none() && self.nodes.settings.restart_guard.is_on(wanted.len()) {
+        let size = step.wanted.len();
+        if self.nodes.markers.is_none() && self.nodes.settings.restart_guard.is_on(size) {
             let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
                            off, and make a new client once";
-            return Err(Error::config("restart_guard", message));
+            step.require_rename(Error::config("restart_guard", message))?;
         }
-        Ok(places)
+        Ok(step)
     }
 
     /// The next list, once its nodes can serve; those that it has in common with the present one are the same. Until then
     /// everything goes on with the present one, and where it takes too long nothing has changed.
-    async fn join(
-        &self,
-        present: &Arc<Nodes>,
-        wanted: Vec<NodeAddress>,
-        places: &[Option<usize>],
-        limit: Instant,
-    ) -> Result<Arc<Nodes>> {
-        let mut all: Vec<Arc<dyn Node>> = Vec::with_capacity(wanted.len());
-        for (address, place) in wanted.iter().zip(places) {
-            all.push(match place {
-                Some(place) => Arc::clone(&present.all[*place]),
-                None => self.connector.connect(address)?,
-            });
-        }
-        let next = Arc::new(present.changed(all, wanted));
-        let added: Vec<usize> = (0..next.size())
-            .filter(|node| places[*node].is_none())
-            .collect();
+    async fn join(&self, present: &Arc<Nodes>, step: &Step, limit: Instant) -> Result<Arc<Nodes>> {
         let mut joining = Joining {
             engine: self,
             present,
-            added: added
-                .iter()
-                .map(|node| Arc::clone(&next.all[*node]))
-                .collect(),
+            added: Vec::new(),
             has_joined: false,
         };
+        let mut all: Vec<Arc<dyn Node>> = Vec::with_capacity(step.wanted.len());
+        for (address, place) in step.wanted.iter().zip(&step.places) {
+            let node = match place {
+                Some(place) => Arc::clone(&present.all[*place]),
+                None => self.connector.connect(address)?,
+            };
+            joining
+                .added
+                .extend(place.is_none().then(|| Arc::clone(&node)));
+            all.push(node);
+        }
+        let added_to = |list: &Nodes| -> Vec<usize> {
+            let added = joining.added.iter();
+            added.filter_map(|node| list.place_of(&**node)).collect()
+        };
+        let added_vote = || joining.added.iter().all(|node| node.votes());
+        if let Some(added) = step.added_server() {
+            // The new address can be compared with the others only after it is connected.
+            let listed = Arc::new(present.changed(all.clone(), step.wanted.clone()));
+            if step.unless_renamed.is_some() {
+                let has_tried = || *all[added].link().borrow() != Link::Connecting;
+                let _ = timeout_at(limit, listed.until(has_tried)).await;
+            } else {
+                self.nodes.look_after(Arc::clone(&listed));
+                if timeout_at(limit, listed.until(added_vote)).await.is_err() {
+                    return Err(not_ready(&listed, &[added]));
+                }
+            }
+        }
+        let next = Arc::new(identified(present, step, all, limit).await?);
+        let added = added_to(&next);
         self.nodes.look_after(Arc::clone(&next));
         for node in &added {
             self.introduce(&next, *node);
         }
-        let can_serve = || next.can_vote() && added.iter().all(|node| next.all[*node].votes());
+        let can_serve = || next.can_vote() && added_vote();
         if timeout_at(limit, next.until(can_serve)).await.is_err() {
             return Err(not_ready(&next, &added));
         }

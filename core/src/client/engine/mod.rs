@@ -2,6 +2,7 @@
 
 pub(crate) mod changing;
 mod connector;
+mod renaming;
 pub(crate) mod start;
 pub(crate) mod wakeups;
 

@@ -90,7 +90,10 @@ impl Footing {
         nodes: &Arc<Nodes>,
     ) -> (Arc<Nodes>, Vec<Sent>) {
         let before = Arc::clone(&self.reached);
-        let left = self.reach(claimed, nodes);
+        let mut left = self.reach(claimed, nodes);
+        if nodes.naming.keeps_removed_keys {
+            left.clear();
+        }
         self.nodes = Arc::clone(nodes);
         (before, left)
     }
@@ -105,6 +108,9 @@ impl Footing {
                 None => left.push(sent),
             }
         }
+        let is_new = |added: &usize| carried.iter().all(|sent| sent.node != *added);
+        let inherited = nodes.naming.added.filter(is_new).map(Sent::inherited);
+        carried.extend(inherited);
         self.reached = Arc::clone(nodes);
         self.sent = Some(carried);
         self.refilled.clear();

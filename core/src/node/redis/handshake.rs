@@ -135,6 +135,8 @@ pub(super) async fn shake_hands(
     ]);
     if plan.settings.guard.is_some() {
         questions.extend(ServerRun::QUESTIONS.map(Speech::plain));
+    } else {
+        questions.push(Speech::plain(&["INFO", "server"]));
     }
     // Last, with a question that was answered before: some servers take nothing else on a subscribed connection.
     questions.push(Speech::plain(&["SUBSCRIBE", channel]));
@@ -191,6 +193,8 @@ pub(super) async fn shake_hands(
     } else {
         ServerRun::default()
     };
+    let info = plan.settings.guard.is_none().then(&mut next);
+    plan.last_run.send_replace(run.unique_id(info.as_ref()));
     run.tag = tag;
     run.is_one_of_several = tag.is_some() && facts.mode.as_deref() != Some("cluster");
     let subscribed = !matches!(next(), Raw::Error(..));

@@ -125,6 +125,7 @@ pub struct RedisNode {
     shown: String,
     send_queue: Arc<SendQueue>,
     link: watch::Receiver<Link>,
+    last_run: watch::Receiver<Option<Arc<str>>>,
 }
 
 impl RedisNode {
@@ -151,12 +152,14 @@ impl RedisNode {
         let (link_tx, link) = watch::channel(Link::Connecting);
         let plan = Arc::new(Plan::new(address, settings, wake, pipeline));
         let send_queue = Arc::new(SendQueue::new(Arc::clone(&plan)));
+        let last_run = plan.last_run.subscribe();
         let driver = Owner::new(plan, Arc::clone(&send_queue), link_tx).run();
         (
             RedisNode {
                 shown,
                 send_queue,
                 link,
+                last_run,
             },
             driver,
         )
@@ -189,6 +192,10 @@ impl Node for RedisNode {
 
     fn votes(&self) -> bool {
         self.link.borrow().votes()
+    }
+
+    fn last_run(&self) -> Option<Arc<str>> {
+        self.last_run.borrow().clone()
     }
 
     fn close(&self) {

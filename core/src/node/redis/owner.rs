@@ -40,6 +40,8 @@ pub(super) struct Plan {
     pub(super) resolver: Resolver,
     pub(super) scheme: Scheme,
     pub(super) sentinels: Sentinels,
+    /// See [`crate::node::Node::last_run`].
+    pub(super) last_run: watch::Sender<Option<Arc<str>>>,
 }
 
 impl Plan {
@@ -62,6 +64,7 @@ impl Plan {
             wake,
             resolver: Resolver::default(),
             scheme: Scheme::default(),
+            last_run: watch::Sender::default(),
         }
     }
 

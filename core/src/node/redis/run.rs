@@ -126,6 +126,15 @@ impl ServerRun {
         }
     }
 
+    /// Returns an id that no other server process has. Without the restart guard, it is read from `info`, the reply to
+    /// `INFO server`. A start time is not unique, and neither is a short or constant placeholder of a proxy.
+    pub(super) fn unique_id(&self, info: Option<&Raw>) -> Option<Arc<str>> {
+        let id = self.id.clone().or_else(|| Sign::RunId.read(&[info?]))?;
+        let digits = id.strip_prefix(Sign::of(&id).prefix())?.as_bytes();
+        let is_random = digits.len() >= 32 && digits.iter().any(|digit| *digit != digits[0]);
+        is_random.then_some(id)
+    }
+
     /// A marker as this client knows it: what others could tell of the run does not guard its connections.
     pub(super) fn seen(&self, marker: Marker) -> Marker {
         Marker {

@@ -30,6 +30,7 @@ mod minority;
 mod multi;
 mod presence;
 mod relisting;
+mod renaming;
 mod renewal;
 mod replaced;
 mod replicas;
