@@ -22,21 +22,8 @@ SNAPSHOTS = {
     "c": "bindings-c/include/quorlock.h",
 }
 
-# What changed all the same since the last release.
-MEANT = {
-    "Client.locked()": "type checkers see its overloads, which say when it is None",
-    "AsyncClient.locked()": "the same; and it takes whatever can be awaited",
-    **{
-        f"{call}() {option}=": "left out, it means the same"
-        for call in (
-            "module quorlock.integrations.arq.locked_job",
-            "module quorlock.integrations.celery.locked_task",
-            "module quorlock.integrations.rq.locked_job",
-            "quorlock.integrations.dramatiq.QuorlockMiddleware.__init__",
-        )
-        for option in ("busy", "unlocked")
-    },
-}
+# Intended differences from the last release, each with the reason why it breaks no program.
+MEANT: dict[str, str] = {}
 
 
 def rust(text: str) -> dict[str, str]:

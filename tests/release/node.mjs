@@ -15,13 +15,8 @@ import { broken, surfaceOf } from './surface.mjs'
 const ENTRIES = ['', 'nestjs', 'bullmq', 'nestjs-bullmq', 'redlock']
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
-/** What changed all the same since the last release. */
-const MEANT = new Map([
-  ['quorlock/bullmq LockedWork', 'it can be told whether there is a guard'],
-  ['quorlock/bullmq lockedProcessor() takes 1', 'the same'],
-  ['new quorlock InvalidArgumentError() takes 1', 'one more detail, which may be left out'],
-  ['new quorlock/nestjs-bullmq LockedWorkerHost() takes 1', 'options of more kinds'],
-])
+/** Intended differences from the last release, each with the reason why it breaks no program. */
+const MEANT = new Map()
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [

@@ -1,5 +1,5 @@
-//! Who may use the servers. Today's workers log in as `app`, whose password changes and is read from a file. Those of the
-//! release before know only what their URL says, so their user keeps its password.
+//! The ACL users of the servers. Current workers log in as `app`, whose password is rotated and read from a file. Workers
+//! of the previous release have a fixed password in their URL, so both ways to log in are exercised.
 
 use std::fs;
 use std::net::SocketAddr;
