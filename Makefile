@@ -30,9 +30,17 @@ help: ## List the commands
 .PHONY: setup
 setup: $(SERVERS) ## Fetch the pinned Valkey and Redis servers into .venv (done on demand)
 
-$(SERVERS): scripts/fetch-servers.sh
+$(SERVERS): scripts/fetch-servers.sh scripts/server-wheels.txt
 	bash scripts/fetch-servers.sh
 	@touch $@
+
+# Tests prefer servers that are installed on PATH. If a variable is empty, the tests use the pinned server. Benchmarks
+# always use the pinned servers, so that their results stay comparable.
+ifneq ($(filter test test-% chaos,$(MAKECMDGOALS)),)
+export QUORLOCK_VALKEY_SERVER := $(shell bash scripts/servers.sh choose VALKEY)
+export QUORLOCK_REDIS82_SERVER := $(shell bash scripts/servers.sh choose REDIS82)
+export QUORLOCK_REDIS62_SERVER := $(shell bash scripts/servers.sh choose REDIS62)
+endif
 
 # What all languages use. One call builds the engine once for all of them: built one by one, each would want it, and
 # what it needs, with features of its own. Tests share the engine of Rust's tests, which has test doors; `demo` does not.
@@ -99,6 +107,7 @@ BUILDS := languages build-python build-node build-c build-payments
 .PHONY: test
 test: ## All tests: unit, documentation, simulation, real servers, every language
 	@$(MAKE) --no-print-directory --jobs=4 BUILT='$(BUILT_WITH_TESTS)' ready
+	@bash scripts/servers.sh show
 	@echo 'running the tests, two suites at a time'
 	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync=target $(BUILDS:%=--assume-old=%) suites
 
@@ -124,6 +133,10 @@ test-pid-namespace: | $(SERVERS)
 	else \
 		echo 'SKIPPED: the fork test in a PID namespace, because `unshare --user --pid` fails on this system'; \
 	fi
+
+.PHONY: test-servers
+test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis or Valkey on PATH (ARGS="/path/to/redis-server ...")
+	bash scripts/servers.sh test $(ARGS)
 
 # Today's version has to work beside the release before, and a difference that is planted has to be noticed.
 .PHONY: test-upgrade

@@ -34,7 +34,7 @@ pub(crate) fn in_words(count: usize) -> String {
 /// A kind in words.
 pub(crate) fn name(kind: ServerKind) -> &'static str {
     match kind {
-        ServerKind::Valkey => "Valkey 9",
+        ServerKind::Valkey | ServerKind::Valkey9 => "Valkey 9",
         ServerKind::Redis82 => "Redis 8",
         ServerKind::Redis62 => "Redis 6.2",
     }

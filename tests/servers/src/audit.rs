@@ -42,6 +42,6 @@ pub fn requests(server: &Server) -> u64 {
         let count = line.and_then(|line| line.split(',').next()?.parse::<u64>().ok());
         count.unwrap_or(0)
     };
-    let names = ["evalsha", "eval", "set", "delifeq"];
+    let names = ["evalsha", "eval", "set", "delifeq", "delex"];
     names.into_iter().map(calls).sum()
 }

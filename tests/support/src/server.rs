@@ -136,6 +136,19 @@ impl Server {
             .unwrap_or_default()
     }
 
+    /// Returns true if the server has this command, for example `DELEX`.
+    pub fn knows(&self, command: &str) -> bool {
+        let info = self.command(&["COMMAND", "INFO", command]);
+        let entry = info.items().first();
+        entry.is_some_and(|entry| !entry.items().is_empty())
+    }
+
+    /// Returns the name of the server's compare-and-delete command, if it has one.
+    pub fn compare_delete(&self) -> Option<&'static str> {
+        let mut names = ["DELIFEQ", "DELEX"].into_iter();
+        names.find(|name| self.knows(name))
+    }
+
     /// What the server has logged so far.
     pub fn log(&self) -> String {
         read_log(self.dir.path())

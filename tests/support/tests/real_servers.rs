@@ -16,10 +16,10 @@ const SOON: Duration = Duration::from_secs(10);
 
 #[test]
 fn every_kind_starts_quickly_and_serves_tcp_and_unix() {
-    for (kind, version) in [
-        (ServerKind::Valkey, "9."),
-        (ServerKind::Redis62, "6.2"),
-        (ServerKind::Redis82, "8.2"),
+    for (kind, majors) in [
+        (ServerKind::Valkey9, 9..u32::MAX),
+        (ServerKind::Redis62, 6..7),
+        (ServerKind::Redis82, 7..u32::MAX),
     ] {
         let began = Instant::now();
         let server = Server::start(kind);
@@ -27,11 +27,16 @@ fn every_kind_starts_quickly_and_serves_tcp_and_unix() {
         println!("{kind:?} started in {took:?}");
         assert!(took < SOON, "{kind:?} took {took:?}");
 
+        let version = server.version();
+        let major = version
+            .split('.')
+            .next()
+            .and_then(|major| major.parse().ok());
         assert!(
-            server.version().starts_with(version),
-            "{kind:?} is {}",
-            server.version()
+            major.is_some_and(|major: u32| majors.contains(&major)),
+            "{kind:?} is {version}"
         );
+        assert!(server.knows("SET") && !server.knows("NO-SUCH-COMMAND"));
         assert!(server.command(&["SET", "key", "value"]).is_ok());
         let mut tcp = RespConnection::tcp(server.addr()).expect("listens on TCP");
         assert_eq!(

@@ -66,9 +66,13 @@ impl Rig {
         let kinds = ServerKind::ALL.into_iter();
         let is_new = abilities.plain && abilities.tells_owner || abilities.lengthens;
         let kinds = kinds.filter(|kind| !is_new || *kind != ServerKind::Redis62);
-        let kinds = kinds.filter(|kind| !abilities.together || *kind == ServerKind::Valkey);
-        let servers =
-            kinds.map(|kind| Box::new(Real::start(kind, abilities, PREFIX)) as Box<dyn Target>);
+        let start = |kind| Real::start(kind, abilities, PREFIX);
+        let mut servers: Vec<Real> = kinds.filter_map(start).collect();
+        if servers.is_empty() {
+            servers.push(start(ServerKind::Valkey9).expect("Valkey 9 has every command"));
+        }
+        let servers = servers.into_iter();
+        let servers = servers.map(|server| Box::new(server) as Box<dyn Target>);
         let seats = [memory].into_iter().chain(servers).map(|target| Seat {
             target,
             scores: BTreeMap::new(),

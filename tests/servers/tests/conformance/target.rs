@@ -6,7 +6,8 @@ use quorlock::Fault;
 use quorlock::testing::config::wake_channel;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Abilities, ClientId, Command, Line, Raw, Reply, Request, Speech, encode, parse, waiter_number,
+    Abilities, ClientId, Command, CompareDelete, Line, Raw, Reply, Request, Speech, encode, parse,
+    waiter_number,
 };
 use quorlock_test_support::{Reply as Resp, RespConnection, Server, ServerKind};
 
@@ -90,20 +91,31 @@ pub(crate) struct Real {
 }
 
 impl Real {
-    pub(crate) fn start(kind: ServerKind, abilities: Abilities, prefix: &str) -> Self {
+    /// Starts a server that uses its own compare-and-delete command. Returns `None` if the server lacks a command that
+    /// `abilities` needs.
+    pub(crate) fn start(kind: ServerKind, mut abilities: Abilities, prefix: &str) -> Option<Self> {
         let server = Server::start(kind);
+        if abilities.together && !server.knows("MSETEX") {
+            return None;
+        }
+        if abilities.compare_delete.is_some() {
+            abilities.compare_delete = Some(match server.compare_delete()? {
+                "DELEX" => CompareDelete::DelEx,
+                _ => CompareDelete::DelIfEq,
+            });
+        }
         let connection = server.connect().expect("it has just started");
         let mut ear = server.connect().expect("it has just started");
         for client in LISTENING {
             ear.command(&["SUBSCRIBE", &wake_channel(prefix, client)])
                 .expect("subscribes");
         }
-        Real {
+        Some(Real {
             server,
             connection,
             ear,
             abilities,
-        }
+        })
     }
 
     fn ask(&mut self, words: &[Vec<u8>]) -> Resp {

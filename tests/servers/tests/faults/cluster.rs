@@ -535,7 +535,7 @@ fn servers_that_have_no_name_are_found_by_their_address() {
 
 #[test]
 fn a_cluster_has_as_many_databases_as_it_is_given() {
-    let cluster = Cluster::start_with(ServerKind::Valkey, 1, 0, "cluster-databases 4");
+    let cluster = Cluster::start_with(ServerKind::Valkey9, 1, 0, "cluster-databases 4");
     let client = |db: u32| {
         let client = patient().connect([cluster.url(&format!("/{db}"))]);
         blocking::Client::from(client.expect("valid"))

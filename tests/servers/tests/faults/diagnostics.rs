@@ -35,7 +35,8 @@ fn a_good_set_of_servers_has_nothing_to_warn_of() {
             "{kind:?}: {:?}",
             health.warnings
         );
-        let family = if kind == ServerKind::Valkey {
+        let info = servers[0].command(&["INFO", "server"]).text();
+        let family = if info.expect("a text").contains("valkey_version:") {
             "valkey"
         } else {
             "redis"

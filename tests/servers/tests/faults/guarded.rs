@@ -75,7 +75,7 @@ fn servers_see_only_guarded_commands_and_no_token_twice() {
                             );
                             claimed.insert((token, command.source.clone()));
                         }
-                        ("DELIFEQ", _) | ("EVAL" | "EVALSHA", Some("6")) => {
+                        ("DELIFEQ" | "DELEX", _) | ("EVAL" | "EVALSHA", Some("6")) => {
                             released.insert(token);
                         }
                         ("EVAL" | "EVALSHA", _) => {}

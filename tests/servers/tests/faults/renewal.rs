@@ -48,7 +48,7 @@ async fn no_renewal_of_a_lease_is_sent_after_its_release() {
             };
             match command.name().as_str() {
                 "SET" => drop(free.remove(key)),
-                "DEL" | "DELIFEQ" => drop(free.insert(key.clone())),
+                "DEL" | "DELIFEQ" | "DELEX" => drop(free.insert(key.clone())),
                 "PEXPIRE" => {
                     assert!(!free.contains(key), "after its release: {command:?}");
                     renewals += 1;

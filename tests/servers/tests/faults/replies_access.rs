@@ -11,7 +11,7 @@ use crate::rig::{LONG, blocking, in_use, is_unavailable, nothing_held, patient, 
 use crate::weakness::documented_rule;
 
 const LEAST: &str = "on >pw ~app:* resetchannels -@all +set +get +del +pexpire +eval +evalsha";
-const LEAST_PLAIN: &str = "on >pw ~app:* resetchannels -@all +set +delifeq";
+const LEAST_PLAIN: &str = "on >pw ~app:* resetchannels -@all +set";
 
 fn as_user(servers: &Servers, fencing: Fencing) -> blocking::Client {
     let urls: Vec<String> = servers
@@ -126,10 +126,12 @@ fn without_the_right_to_count_there_are_locks_and_no_tokens() {
 
 #[test]
 fn two_commands_serve_where_the_server_compares_and_deletes() {
-    let servers = Servers::start(
-        3,
-        ServerOptions::new(ServerKind::Valkey).user("locker", LEAST_PLAIN),
-    );
+    let (kind, delete) = match Servers::start(1, ServerKind::Valkey)[0].compare_delete() {
+        Some(delete) => (ServerKind::Valkey, delete),
+        None => (ServerKind::Valkey9, "DELIFEQ"),
+    };
+    let rules = format!("{LEAST_PLAIN} +{delete}");
+    let servers = Servers::start(3, ServerOptions::new(kind).user("locker", &rules));
     let (ours, theirs) = (
         as_user(&servers, Fencing::Auto),
         as_user(&servers, Fencing::Auto),
@@ -162,7 +164,7 @@ fn two_commands_serve_where_the_server_compares_and_deletes() {
         });
         match command.name().as_str() {
             "SET" => assert!(guarded, "SET with no condition"),
-            "DELIFEQ" | "HELLO" | "CLIENT" => {}
+            "DELIFEQ" | "DELEX" | "HELLO" | "CLIENT" => {}
             other => panic!("{other} is not needed"),
         }
     }

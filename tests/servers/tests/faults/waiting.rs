@@ -155,7 +155,7 @@ fn a_notified_waiter_does_not_wait_for_its_next_poll() {
 fn the_first_waiter_is_called_though_nobody_expected_it() {
     // The waiter's entry in the queue expires 600 ms after its last poll.
     repeat_if_paused("notification", || {
-        let servers = five();
+        let servers = Servers::start(5, ServerKind::Valkey9);
         let holder = blocking(&servers.urls());
         holder.health().expect("open");
         let guard = holder.mutex("a").acquire(()).expect("free");
@@ -194,7 +194,7 @@ fn the_first_waiter_is_called_though_nobody_expected_it() {
 /// The first time it only looks; from then on it is known that others want the semaphore.
 #[test]
 fn who_gives_a_slot_back_that_others_want_calls_them_at_once() {
-    let servers = Servers::start(1, ServerKind::Valkey);
+    let servers = Servers::start(1, ServerKind::Valkey9);
     let clients = [0, 1].map(|_| blocking(&servers.urls()).semaphore("s", 1));
     let monitor = servers[0].monitor();
     let mut guard = clients[0].acquire(()).expect("free");

@@ -14,6 +14,14 @@ const KINDS: [ServerKind; 2] = [ServerKind::Redis82, ServerKind::Redis62];
 const DONE: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Done));
 const MISSING: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Missing));
 
+/// Returns options for a server without `DELEX`, which Redis has since 8.4.
+fn without_compare_delete(kind: ServerKind) -> ServerOptions {
+    match Server::start(kind).compare_delete() {
+        Some(name) => ServerOptions::new(kind).config(format!("rename-command {name} \"\"")),
+        None => ServerOptions::new(kind),
+    }
+}
+
 async fn connected(url: &str) -> Driven {
     let options = NodeOptions {
         plain_claims: true,
@@ -48,7 +56,7 @@ async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fa
 #[tokio::test]
 async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
     for kind in KINDS {
-        let server = Server::start(kind);
+        let server = without_compare_delete(kind).start().expect("starts");
         let node = connected(&server.url()).await;
         let [a, b, c, other] = [(); 4].map(|()| token());
         for (name, owner) in [("a", &a), ("b", &b), ("c", &c), ("taken", &other)] {
@@ -87,7 +95,7 @@ async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
 #[tokio::test]
 async fn many_are_all_released_also_where_the_server_loses_the_script() {
     for kind in KINDS {
-        let server = Server::start(kind);
+        let server = without_compare_delete(kind).start().expect("starts");
         let node = connected(&server.url()).await;
         for _ in 0..2 {
             let mut releases = Vec::new();
@@ -107,7 +115,7 @@ async fn many_are_all_released_also_where_the_server_loses_the_script() {
 async fn a_key_that_the_user_may_not_touch_fails_its_own_release_alone() {
     for kind in KINDS {
         let rules = "on >hunter2hunter2 ~app:own:* ~app:quorlock:* ~app:any allchannels +@all";
-        let server = Server::start_with(&ServerOptions::new(kind).user("lock", rules));
+        let server = Server::start_with(&without_compare_delete(kind).user("lock", rules));
         let server = server.expect("starts");
         let node = connected(&server.url_as("lock", "hunter2hunter2")).await;
         let owner = token();

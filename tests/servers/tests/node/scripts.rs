@@ -489,9 +489,9 @@ async fn claims_go_in_plain_commands() {
             ServerKind::Redis62 => &["SET", "GET"][..],
             _ => &["SET"],
         };
-        let delete = match kind {
-            ServerKind::Valkey => ["DELIFEQ"; 2],
-            _ => ["EVAL", "EVALSHA"],
+        let delete = match server.compare_delete() {
+            Some(name) => [name; 2],
+            None => ["EVAL", "EVALSHA"],
         };
         let counted = [set, &["ZADD"]].concat();
         let expected = [&counted, &counted, set, &delete, set, &["EXISTS"]].concat();
