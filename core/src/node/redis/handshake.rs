@@ -10,6 +10,7 @@ use crate::node::redis::faults::replaced;
 use crate::node::redis::guard::{first_mark, said, standing_of};
 use crate::node::redis::own_key;
 use crate::node::redis::owner::Plan;
+use crate::node::redis::peer::{Evidence, Peer};
 use crate::node::redis::routing;
 use crate::node::redis::run::{OwnEnd, ServerRun};
 use crate::protocol::{
@@ -40,7 +41,7 @@ pub(super) struct Handshake {
     pub(super) abilities: Abilities,
     /// From the login, whose answer every user gets; `INFO` knows more but may be refused.
     pub(super) facts: Facts,
-    /// This connection as the server knows it, if it may be asked.
+    /// This connection as the server knows it, if the next connection can recognize it.
     pub(super) peer: Option<Peer>,
     /// The server's clock, if it may be asked.
     clock: Option<ServerClock>,
@@ -59,9 +60,6 @@ struct ServerClock {
     micros: u64,
 }
 
-/// A number that no server gives to a connection.
-const NOBODY: &str = "9223372036854775807";
-
 /// Servers keep sorted sets of up to 128 short names in one piece, where each change is a search and a move. One
 /// name of more than 64 bytes makes the set of fencing counters one that is quick to change from the start.
 const WIDE: &str =
@@ -70,21 +68,13 @@ const WIDE: &str =
 /// The digest of no script: a server that may be asked for one by digest says that it has none.
 const NO_SCRIPT: &str = "0000000000000000000000000000000000000000";
 
-/// A connection as its server knows it. The number alone is not enough to end one by: a restarted
-/// server counts from one again.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Peer {
-    id: u64,
-    address: String,
-}
-
 /// Asks all that must be known before the first command. Nothing in it is a secret, so that a
 /// server that echoes words in an error gives none away.
 pub(super) async fn shake_hands(
     connection: &mut Connection,
     plan: &Plan,
     login: &Raw,
-    previous: Option<Peer>,
+    mut previous: Option<Peer>,
     own_end: &OwnEnd,
 ) -> Result<HandshakeOutcome, Fault> {
     let (facts, tag) = (hello(login)?, plan.settings.tag());
@@ -138,6 +128,7 @@ pub(super) async fn shake_hands(
     } else {
         questions.push(Speech::plain(&["INFO", "server"]));
     }
+    questions.extend(Evidence::commands(previous.as_ref(), channel));
     // Last, with a question that was answered before: some servers take nothing else on a subscribed connection.
     questions.push(Speech::plain(&["SUBSCRIBE", channel]));
     questions.push(Speech::plain(&["EXISTS", &key]));
@@ -150,7 +141,7 @@ pub(super) async fn shake_hands(
     let probed = probed(&next());
     let hides_shards = tag.is_none() && is_refused(&next());
     let knows_digests = matches!(next(), Raw::Error(code, _) if code == "NOSCRIPT");
-    let peer = peer(&next());
+    let peer = Peer::read(&next(), login, plan.settings.connect_timeout);
     let compare_delete = match (may_run(next()), may_run(next())) {
         (true, _) => Some(CompareDelete::DelIfEq),
         (false, true) => Some(CompareDelete::DelEx),
@@ -197,6 +188,7 @@ pub(super) async fn shake_hands(
     plan.last_run.send_replace(run.unique_id(info.as_ref()));
     run.tag = tag;
     run.is_one_of_several = tag.is_some() && facts.mode.as_deref() != Some("cluster");
+    let evidence = Evidence::read(previous.as_ref(), &mut next);
     let subscribed = !matches!(next(), Raw::Error(..));
     let is_shut = subscribed && looks && !may_run(next());
     let may_listen = abilities.queue && abilities.publish && subscribed;
@@ -205,16 +197,8 @@ pub(super) async fn shake_hands(
 
     // What the old connection still holds must not run behind what this one says. Claims in plain
     // words see no tombstone, so they go only where that is sure.
-    let end_old = match &previous {
-        // Whatever the numbers are: a restarted server begins anew, and a proxy numbers as it likes. Number and
-        // address together are nobody else's, and a server does not end the connection that asks for it.
-        Some(old) => {
-            let id = old.id.to_string();
-            Speech::plain(&["CLIENT", "KILL", "ID", &id, "ADDR", &old.address])
-        }
-        // Nobody has this number; whether connections may be ended is the question.
-        None => Speech::plain(&["CLIENT", "KILL", "ID", NOBODY]),
-    };
+    let peer = peer.and_then(|peer| peer.identified(&evidence, own_end, abilities.wake));
+    let end_old = evidence.kill_command(&mut previous);
     let mark = first_mark(plan, &run, &abilities);
     let fence = fence_key(&plan.settings.key_prefix);
     let mut questions = Vec::new();
@@ -438,22 +422,6 @@ fn probed(answer: &Raw) -> Result<Abilities, Fault> {
     }
 }
 
-/// This connection's number and address from `CLIENT INFO`.
-fn peer(answer: &Raw) -> Option<Peer> {
-    let Raw::Bytes(bytes) = answer else {
-        return None;
-    };
-    let text = std::str::from_utf8(bytes).ok()?;
-    let field = |name: &str| {
-        text.split_ascii_whitespace()
-            .find_map(|word| word.strip_prefix(name))
-    };
-    Some(Peer {
-        id: field("id=")?.parse().ok()?,
-        address: field("addr=")?.to_owned(),
-    })
-}
-
 /// The handshake leaves nothing behind, whatever became of it.
 fn never_ran(fault: Fault) -> Fault {
     Fault {
@@ -465,7 +433,7 @@ fn never_ran(fault: Fault) -> Fault {
 fn nonsense() -> Fault {
     Fault::refused(
         FaultClass::Protocol,
-        "the server's greeting is not that of a server",
+        "invalid reply to HELLO 3 or the handshake. The server and any proxy must support HELLO and RESP3",
     )
 }
 
@@ -542,16 +510,5 @@ mod tests {
         assert_eq!(facts.server.as_deref(), Some("valkey"));
         assert_eq!(facts.version.as_deref(), Some("9.1[2J"));
         assert_eq!(facts.role.as_deref(), Some("slave"));
-        let told = peer(&bytes(
-            "id=12 addr=10.0.0.1:5 laddr=10.0.0.2:6379 fd=8 name= age=0",
-        ));
-        assert_eq!(
-            told,
-            Some(Peer {
-                id: 12,
-                address: "10.0.0.1:5".into()
-            })
-        );
-        assert_eq!(peer(&bytes("id=x addr=1")), None);
     }
 }

@@ -17,6 +17,7 @@ mod identity;
 mod late_renewals;
 mod owner;
 mod pace;
+mod peer;
 mod pem;
 mod pipe;
 mod promises;

@@ -61,7 +61,7 @@ impl Sign {
     /// What the answers call the run.
     fn read(self, answers: &[&Raw]) -> Option<Arc<str>> {
         let word = match (self, answers) {
-            (Sign::RunId, [server]) => unique(field(server, "run_id")?)?.to_owned(),
+            (Sign::RunId, [server]) => run_id(server)?.to_owned(),
             (Sign::ReplicationId, [replication]) => {
                 unique(field(replication, "master_replid")?)?.to_owned()
             }
@@ -77,6 +77,11 @@ impl Sign {
         };
         Some(format!("{}{word}", self.prefix()).into())
     }
+}
+
+/// Returns the `run_id` in a reply to `INFO server`, unless the service hides it.
+pub(super) fn run_id(info: &Raw) -> Option<&str> {
+    unique(field(info, "run_id")?)
 }
 
 /// Nothing where a service hides a number behind zeros.

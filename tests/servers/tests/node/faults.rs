@@ -316,7 +316,8 @@ async fn the_old_connection_is_ended_whatever_its_number_was() {
         |_| 7,
     ];
     for numbers in numberings {
-        let server = LyingServerOptions::table(&[]).numbers(numbers).start();
+        let info = ("INFO", Action::send("$8\r\nrun_id:a\r\n"));
+        let server = LyingServerOptions::table(&[info]).numbers(numbers).start();
         let node = Driven::to(&server.url());
         let (first, _) = node.up().await;
         // What no command may be answered ends the connection.

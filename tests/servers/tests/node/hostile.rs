@@ -20,8 +20,8 @@ fn liar(reply: Action) -> LyingServer {
         });
         match command[0].to_ascii_uppercase().as_slice() {
             b"EVAL" if is_probe => Action::send(ABLE),
-            // Whether shards hide behind the address: the one script with keys of two slots.
-            b"EVAL" if command[2] == b"2" => Action::send(":0\r\n"),
+            // Whether shards hide behind the address: the only scripts with two keys.
+            b"EVAL" | b"EVALSHA" if command[2] == b"2" => Action::send(":0\r\n"),
             b"EVALSHA" if command[1].iter().all(|digit| *digit == b'0') => {
                 Action::send("-NOSCRIPT No matching script\r\n")
             }

@@ -5,6 +5,7 @@ mod faults;
 mod harness;
 mod hostile;
 mod joint;
+mod kill;
 mod order;
 mod reach;
 mod rights;

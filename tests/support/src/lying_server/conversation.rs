@@ -36,7 +36,9 @@ impl LyingServerOptions {
         }
         match phase {
             Phase::Connect | Phase::Hello => {
-                let proper = || Action::Send(self.hello.reply(command, connection));
+                // `HELLO` and `CLIENT INFO` report the same id.
+                let index = self.numbers.map_or(connection, |of| of(connection) - 1);
+                let proper = || Action::Send(self.hello.reply(command, index));
                 self.hello_instead.clone().unwrap_or_else(proper)
             }
             Phase::Setup if is_about(command, b"ID") => {
