@@ -1705,7 +1705,7 @@ export interface NodeHealth {
 }
 /** One thing worth a look. */
 export interface HealthWarning {
-    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare';
+    readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl';
     readonly message: string;
 }
 /** What one client did since it was made. */

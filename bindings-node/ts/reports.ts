@@ -170,6 +170,8 @@ export interface HealthWarning {
     | 'too_slow'
     | 'even_nodes'
     | 'no_spare'
+    | 'unreadable_ca'
+    | 'sentinel_acl'
   readonly message: string
 }
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 #: What pip and npm fetch for one platform.
-PACKAGE_MB_MAX = 2.0
+PACKAGE_MB_MAX = 4.0
 #: The main package for npm, most of which is the engine as WebAssembly.
 MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
 MAIN_PACKAGE_MB_MAX = 0.75

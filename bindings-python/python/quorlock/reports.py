@@ -197,7 +197,7 @@ class HealthWarning:
     """``same_server``, ``not_primary``, ``mode``, ``evicts``, ``guarded``, ``unguarded``,
     ``run_unknown``, ``active_replicas``, ``few_rights``, ``no_channels``, ``no_persistence``,
     ``weak_vote``, ``few_replicas``, ``unreachable``, ``refuses_writes``, ``too_slow``,
-    ``even_nodes`` or ``no_spare``."""
+    ``even_nodes``, ``no_spare``, ``unreadable_ca`` or ``sentinel_acl``."""
     message: str
     """What is wrong, and what to do."""
 

@@ -154,6 +154,7 @@ impl ClientBuilder {
     #[doc(hidden)]
     pub fn language(mut self, language: impl Into<String>) -> Self {
         self.settings.language = language.into();
+        self.settings.sources.machine.is_node_js = self.settings.language == "node";
         self
     }
 
@@ -232,7 +233,8 @@ impl ClientBuilder {
         })
     }
 
-    /// Certificates to trust for `rediss://`, in PEM, beside the built-in roots.
+    /// Adds CA certificates to trust for `rediss://`, in PEM. The bundled roots, the system's store, `SSL_CERT_FILE`
+    /// and `SSL_CERT_DIR` are trusted too.
     pub fn tls_ca_pem(mut self, pem: impl Into<String>) -> Self {
         self.settings.tls.ca_pem = Some(pem.into());
         self

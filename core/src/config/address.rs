@@ -15,6 +15,10 @@ pub struct NodeAddress {
     pub db: u32,
     /// How many replicas must have a grant before it counts; 0 asks none.
     pub min_replicas: u8,
+    /// The name to send as SNI and to expect in the certificate of every server. Default: the host.
+    pub tls_server_name: Option<String>,
+    /// The name to expect of the sentinels. Default: `tls_server_name`.
+    pub sentinel_tls_server_name: Option<String>,
 }
 
 /// The kind of place a node is at.
@@ -91,7 +95,21 @@ impl NodeAddress {
             sentinel_login: Login::default(),
             db: 0,
             min_replicas: 0,
+            tls_server_name: None,
+            sentinel_tls_server_name: None,
         }
+    }
+
+    /// Returns the TLS server name for a connection to `at`.
+    pub fn tls_name<'a>(&'a self, at: &'a Endpoint) -> &'a str {
+        let is_sentinel =
+            matches!(&self.target, Target::Sentinel { sentinels, .. } if sentinels.contains(at));
+        let of_sentinel = self
+            .sentinel_tls_server_name
+            .as_ref()
+            .filter(|_| is_sentinel);
+        let name = of_sentinel.or(self.tls_server_name.as_ref());
+        name.unwrap_or(&at.host)
     }
 
     /// True where several servers have this one vote, of which one can take another's place.

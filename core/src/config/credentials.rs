@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::config::Login;
+use crate::config::MachineCas;
 
 /// What a server is logged in to with, as the function of
 /// [`ClientBuilder::credentials`](crate::ClientBuilder::credentials) gives it. `Debug` shows nothing of it.
@@ -167,6 +168,8 @@ pub struct Sources {
     pub files: Vec<SourceFile>,
     /// What is asked for credentials.
     pub credentials: Option<Provider>,
+    /// The CAs that the machine trusts, which are read once.
+    pub machine: MachineCas,
 }
 
 impl Sources {

@@ -5,6 +5,7 @@ mod credentials;
 mod fencing;
 mod guarding;
 mod list_step;
+mod machine_cas;
 mod moment;
 mod multi_keys;
 mod name;
@@ -28,6 +29,7 @@ pub use credentials::{
 pub use fencing::{Fencing, FencingToken};
 pub use guarding::RestartGuard;
 pub use list_step::next_nodes;
+pub use machine_cas::{LoadedCas, MachineCas};
 pub use moment::{Clock, Entropy, Moment};
 pub use multi_keys::PERMITS_MAX;
 pub(crate) use name::fnv_1a;

@@ -199,7 +199,12 @@ fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
     if !matches!(kind, Kind::Sentinel) && options.sentinel_login != Login::default() {
         return Err("has a login for sentinels, and is not redis+sentinel://".to_owned());
     }
+    if !matches!(kind, Kind::Sentinel) && options.sentinel_tls_server_name.is_some() {
+        return Err("has sentinel_tls_server_name, which requires rediss+sentinel://".to_owned());
+    }
     Ok(NodeAddress {
+        tls_server_name: options.tls_server_name,
+        sentinel_tls_server_name: options.sentinel_tls_server_name,
         login: login(parts.login, options.login)?,
         sentinel_login: options.sentinel_login,
         db: db.unwrap_or(0),

@@ -1,5 +1,7 @@
 //! What follows the `?` of a node's URL: our own options, and those that other clients read there.
 
+use rustls_pki_types::ServerName;
+
 use crate::config::address::Login;
 
 /// What the options say.
@@ -9,6 +11,8 @@ pub(super) struct Options {
     pub(super) sentinel_login: Login,
     pub(super) db: Option<u32>,
     pub(super) min_replicas: Option<u8>,
+    pub(super) tls_server_name: Option<String>,
+    pub(super) sentinel_tls_server_name: Option<String>,
 }
 
 /// What an option is about, whichever client it was written for.
@@ -19,6 +23,8 @@ enum Subject {
     Password,
     SentinelUser,
     SentinelPassword,
+    ServerName,
+    SentinelServerName,
     /// Whether TLS is spoken, which the scheme says here.
     Tls,
     /// Whether a server's certificate is checked.
@@ -65,8 +71,8 @@ const CHECK: &str = "only the client can be told not to check certificates (tls_
 const LIMITS: &str = "time limits are given to the client (node_timeout, connect_timeout)";
 const PREFIX: &str = "what keys begin with is given to the client (key_prefix)";
 const PRIMARY: &str = "the primary's name is the path of redis+sentinel://host,host/name";
-const UNKNOWN: &str = "takes no options but db, user, password and min_replicas; set others on the client, and write \
-                       an & in a password as %26";
+const UNKNOWN: &str = "takes no options but db, user, password, min_replicas and tls_server_name; set others on the \
+                       client, and write an & in a password as %26";
 const USE_TLS: &str =
     "has an option about TLS, and its scheme is one without: begin with rediss://";
 
@@ -83,6 +89,8 @@ fn subject(name: &str) -> Option<Subject> {
         "password" => Subject::Password,
         "sentineluser" | "sentinelusername" => Subject::SentinelUser,
         "sentinelpassword" => Subject::SentinelPassword,
+        "tlsservername" | "sslservername" | "servername" => Subject::ServerName,
+        "sentineltlsservername" => Subject::SentinelServerName,
         "ssl" | "tls" => Subject::Tls,
         "sslcertreqs" | "sslcheckhostname" | "rejectunauthorized" => Subject::Check,
         "family" => Subject::Nothing(&["0", "4", "6"]),
@@ -124,6 +132,13 @@ impl Options {
                 }
                 Subject::SentinelPassword => {
                     put(&mut options.sentinel_login.password, value, "passwords")?;
+                }
+                Subject::ServerName | Subject::SentinelServerName if !is_tls => {
+                    return Err(USE_TLS.to_owned());
+                }
+                Subject::ServerName => put_server_name(&mut options.tls_server_name, value)?,
+                Subject::SentinelServerName => {
+                    put_server_name(&mut options.sentinel_tls_server_name, value)?;
                 }
                 Subject::Tls if is_on == is_tls => {}
                 Subject::Tls if is_on => return Err(USE_TLS.to_owned()),
@@ -173,6 +188,14 @@ pub(super) fn put<T: PartialEq>(place: &mut Option<T>, value: T, what: &str) -> 
             Ok(())
         }
     }
+}
+
+fn put_server_name(place: &mut Option<String>, name: String) -> Result<(), String> {
+    if ServerName::try_from(name.as_str()).is_err() {
+        let why = "has an invalid TLS server name: use a host name or IP address, without a port or wildcard";
+        return Err(why.to_owned());
+    }
+    put(place, name, "TLS server names")
 }
 
 fn number<T: std::str::FromStr>(value: &str, what: &str) -> Result<T, String> {

@@ -37,6 +37,8 @@ pub struct Abilities {
     pub compare_delete: Option<CompareDelete>,
     /// The server is one of a cluster: what is used together must be in one slot.
     pub sharded: bool,
+    /// The server's sentinels do not let the client see a failover in progress.
+    pub hides_failovers: bool,
 }
 
 impl Abilities {
@@ -79,6 +81,7 @@ impl Abilities {
             reads_many: self.reads_many && other.reads_many,
             compare_delete: self.compare_delete.and(other.compare_delete),
             sharded: self.sharded,
+            hides_failovers: self.hides_failovers || other.hides_failovers,
         }
     }
 }

@@ -39,6 +39,7 @@ const ABLE: Abilities = Abilities {
     lengthens: false,
     compare_delete: None,
     sharded: false,
+    hides_failovers: false,
 };
 
 #[test]

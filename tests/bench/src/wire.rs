@@ -153,6 +153,7 @@ fn abilities() -> Abilities {
         reads_many: true,
         compare_delete: valkey.then_some(CompareDelete::DelIfEq),
         sharded: false,
+        hides_failovers: false,
     }
 }
 

@@ -162,6 +162,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
                     apart: false,
                     compare_delete: None,
                     sharded: false,
+                    hides_failovers: false,
                 };
                 let delay = net.wire_delay();
                 let wire = net.wires.len();

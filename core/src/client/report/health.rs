@@ -126,6 +126,12 @@ pub enum Warning {
     EvenNodes(usize),
     /// With one or two nodes, no node may fail.
     NoSpare(usize),
+    /// `SSL_CERT_FILE`, `SSL_CERT_DIR` or `NODE_EXTRA_CA_CERTS` names a file that cannot be used. Holds the node and
+    /// the reason.
+    UnreadableCa(String, String),
+    /// The node's sentinels deny `SENTINEL MASTER` and the restart guard is off, so a lock that is acquired during a
+    /// planned failover can get two holders.
+    SentinelAcl(String),
 }
 
 impl Warning {
@@ -150,6 +156,8 @@ impl Warning {
         Warning::TooSlow(..) => "too_slow",
         Warning::EvenNodes(_) => "even_nodes",
         Warning::NoSpare(_) => "no_spare",
+        Warning::UnreadableCa(..) => "unreadable_ca",
+        Warning::SentinelAcl(_) => "sentinel_acl",
     }
 }
 
@@ -163,8 +171,8 @@ impl Warning {
             Warning::Evicts(..) => 4,
             Warning::Unguarded(_) | Warning::RunUnknown(_) => 5,
             Warning::NoPersistence(_) => 6,
-            Warning::WeakVote(_) => 7,
-            Warning::NoChannels(..) => 8,
+            Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
+            Warning::NoChannels(..) | Warning::UnreadableCa(..) => 8,
             Warning::EvenNodes(_) | Warning::NoSpare(_) => 9,
             _ => 0,
         }
@@ -180,6 +188,14 @@ impl fmt::Display for Warning {
                     "{b} is the same server or cluster as {a} and would vote twice: no lock is given out"
                 )
             }
+            Warning::UnreadableCa(node, why) => {
+                write!(f, "some CA certificates are not used for {node}: {why}")
+            }
+            Warning::SentinelAcl(node) => write!(
+                f,
+                "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
+                 holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
+            ),
             Warning::NotPrimary(node) => write!(f, "{node} is a replica and takes no writes"),
             Warning::Mode(node, mode) => write!(f, "{node} runs in {mode} mode, not standalone"),
             Warning::Evicts(node, policy) => {

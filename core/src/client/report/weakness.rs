@@ -38,6 +38,13 @@ pub(super) fn of_rights(
         let channels = format!("&{}*", wake_channel(&settings.key_prefix, ""));
         found.push(Warning::NoChannels(node.to_owned(), channels));
     }
+    if can.hides_failovers && standing.and_then(Standing::marker).is_none() {
+        found.push(Warning::SentinelAcl(node.to_owned()));
+    }
+    let problems = settings.sources.machine.problems();
+    if let Some(why) = problems.filter(|_| node.starts_with("rediss")) {
+        found.push(Warning::UnreadableCa(node.to_owned(), why));
+    }
     found
 }
 

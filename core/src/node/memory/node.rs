@@ -25,6 +25,7 @@ pub(super) const ABILITIES: Abilities = Abilities {
     reads_many: true,
     compare_delete: Some(CompareDelete::DelIfEq),
     sharded: false,
+    hides_failovers: false,
 };
 
 /// A [`MemoryServer`] as one client's node. Every command is run and answered before `submit`

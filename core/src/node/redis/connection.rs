@@ -91,8 +91,8 @@ impl Connection {
             let (user, password) = login.words();
             hello.extend(["AUTH", user, password]);
         }
-        let mut answers = self.exchange(&[Speech::plain(&hello)]).await?;
-        match answers.pop() {
+        let answers = self.exchange(&[Speech::plain(&hello)]).await;
+        match answers.map_err(hello_failed)?.pop() {
             Some(Raw::Error(code, text)) => {
                 let too_old = code == "ERR" && text.starts_with("unknown command");
                 let is_login = matches!(&*code, "WRONGPASS" | "NOAUTH");
@@ -102,7 +102,7 @@ impl Connection {
                     let why = "the server asks for a password, and none was given";
                     Fault::refused(FaultClass::Permission, why)
                 } else {
-                    classify(&code, &text)
+                    hello_failed(classify(&code, &text))
                 };
                 Err(fault)
             }
@@ -295,6 +295,28 @@ fn short(bytes: &[u8]) -> Option<(Raw, usize)> {
         [b'_', b'\r', b'\n', ..] => Some((Raw::Nil, 3)),
         [b'+', b'O', b'K', b'\r', b'\n', ..] => Some((Raw::Okay, 5)),
         _ => None,
+    }
+}
+
+/// Adds a likely cause to an error that does not explain why `HELLO` failed.
+fn hello_failed(fault: Fault) -> Fault {
+    let detail = match fault.class {
+        FaultClass::Disconnected => {
+            "the server closed the connection without a reply to HELLO 3. If this is a proxy, \
+                                     its backend is down or it does not support HELLO and RESP3"
+                .to_owned()
+        }
+        FaultClass::Unknown | FaultClass::Unsupported if !fault.detail.contains("RESP3") => {
+            format!(
+                "{}, in reply to HELLO 3. The server and any proxy must support HELLO and RESP3",
+                fault.detail
+            )
+        }
+        _ => return fault,
+    };
+    Fault {
+        detail: detail.into(),
+        ..fault
     }
 }
 

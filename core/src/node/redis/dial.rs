@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::{Endpoint, Login, Target};
 use crate::error::{Fault, FaultClass};
+use crate::node::redis::connect_failure::{connect_timed_out, of_primary, slow_lookup};
 use crate::node::redis::connection::{Connection, Stream};
 use crate::node::redis::ear::Ear;
 use crate::node::redis::handshake::{Grouping, Handshake, HandshakeOutcome, shake_hands};
@@ -50,7 +51,7 @@ pub(super) async fn dial(plan: &Arc<Plan>, previous: Option<Peer>) -> Result<Rea
     let identity = plan.identity(&plan.address).await?;
     let (stream, own_end, primary) = reach_node(plan, &identity).await?;
     let is_first = previous.is_none();
-    let late = "no end of the login in time";
+    let late = "timed out waiting for the replies to HELLO 3 and the handshake";
     let logged_in = login(plan, stream, previous, &own_end, &identity, primary);
     let session = within(plan.settings.connect_timeout, late, logged_in).await;
     match (session, &plan.address.target) {
@@ -98,7 +99,8 @@ async fn reach_node(
         Target::Tcp { at, .. } => reach(plan, at, tls).await?,
         Target::Sentinel { .. } => {
             let primary = find_primary(plan, tls).await?;
-            let (stream, own_end) = reach(plan, &primary.at, tls).await?;
+            let reached = reach(plan, &primary.at, tls).await;
+            let (stream, own_end) = reached.map_err(|fault| of_primary(&primary.at, fault))?;
             return Ok((stream, own_end, Some(primary)));
         }
         Target::Unix { path } => {
@@ -126,13 +128,14 @@ pub(super) async fn reach(
     tls: Option<&Tls>,
 ) -> Result<(Box<dyn Stream>, OwnEnd), Fault> {
     let bound = plan.settings.connect_timeout;
-    let stream = within(bound, "no connection in time", tcp(plan, at)).await?;
+    let stream = tcp(plan, at).await?;
     let own_end = OwnEnd::Tcp(stream.local_addr().ok());
     let Some(tls) = tls else {
         return Ok((Box::new(stream), own_end));
     };
+    let name = plan.address.tls_name(at);
     let late = "no end of the TLS handshake in time";
-    let mut handshake = pin!(within(bound, late, tls.handshake(&at.host, stream)));
+    let mut handshake = pin!(within(bound, late, tls.handshake(name, stream)));
     // A server without TLS may wait for the end of what it takes for a command.
     let secured = match timeout(bound / 4, &mut handshake).await {
         Ok(secured) => secured,
@@ -146,7 +149,14 @@ pub(super) async fn reach(
         Err(fault) if fault.detail == TlsFailure::NoTls.words() => {
             Err(without_tls(plan, at).await.unwrap_or(fault))
         }
-        Err(fault) => Err(fault),
+        Err(mut fault) => {
+            if fault.detail == TlsFailure::Unknown.words()
+                && let Some(problems) = plan.settings.sources.machine.problems()
+            {
+                fault.detail = format!("{} ({problems})", fault.detail).into();
+            }
+            Err(fault)
+        }
     }
 }
 
@@ -188,7 +198,9 @@ pub(super) async fn within<T>(
 pub(super) async fn tcp(plan: &Plan, at: &Endpoint) -> Result<TcpStream, Fault> {
     let deadline = Instant::now() + plan.settings.connect_timeout;
     let unknown = |detail| Fault::refused(FaultClass::Unreachable, detail);
-    let addresses = plan.resolver.addresses(at).await.map_err(unknown)?;
+    let addresses = timeout_at(deadline, plan.resolver.addresses(at)).await;
+    let addresses = addresses.map_err(|_| slow_lookup())?.map_err(unknown)?;
+    let was_slow = Instant::now() + plan.settings.connect_timeout / 2 > deadline;
     let mut last = unknown("the host's name has no address");
     for (index, address) in addresses.iter().enumerate() {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -200,7 +212,8 @@ pub(super) async fn tcp(plan: &Plan, at: &Endpoint) -> Result<TcpStream, Fault> 
                 last = unknown("the host's name is not known");
             }
             Ok(Err(error)) => last = unreachable(&error),
-            Err(_) => last = Fault::refused(FaultClass::Timeout, "no connection in time"),
+            Err(_) if was_slow => last = slow_lookup(),
+            Err(_) => last = connect_timed_out(at),
         }
     }
     Err(last)
@@ -264,13 +277,17 @@ async fn login(
         ..fault
     })?;
     Ok(match outcome {
-        HandshakeOutcome::Server(handshake) => Reached::Server(Box::new(Session {
-            connection,
-            handshake: *handshake,
-            ear: None,
-            until: identity.until,
-            primary,
-        })),
+        HandshakeOutcome::Server(mut handshake) => {
+            handshake.abilities.hides_failovers =
+                primary.as_ref().is_some_and(Primary::hides_failovers);
+            Reached::Server(Box::new(Session {
+                connection,
+                handshake: *handshake,
+                ear: None,
+                until: identity.until,
+                primary,
+            }))
+        }
         HandshakeOutcome::Group(grouping) => Reached::Group(grouping),
     })
 }

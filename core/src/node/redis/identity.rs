@@ -15,7 +15,7 @@ use crate::error::{Error, Fault, FaultClass, Result};
 use crate::node::aside;
 use crate::node::redis::RedisSettings;
 use crate::node::redis::owner::Plan;
-use crate::node::redis::tls::{Tls, check_tls};
+use crate::node::redis::tls::{Tls, check_tls, preload};
 
 /// So long may whoever is asked for credentials take: a service that gives tokens can be slow to wake.
 const ASKED_MAX: Duration = Duration::from_secs(10);
@@ -60,7 +60,11 @@ impl Identity {
         let tls = address.target.is_tls().then(|| {
             let mut hosts = address.target.hosts();
             hosts.extend(settings.shard.iter().flat_map(|shard| shard.hosts.to_vec()));
-            Tls::new(tls, &hosts)
+            // An explicit name is the only one that a certificate is checked against.
+            if address.tls_server_name.is_some() || address.sentinel_tls_server_name.is_some() {
+                hosts.clear();
+            }
+            Tls::new(tls, &settings.sources.machine, &hosts)
         });
         let tls = tls.transpose()?;
         Ok(Identity {
@@ -179,6 +183,9 @@ pub fn check_identity(
         }
     }
     check_urls(sources, nodes)?;
+    if tls.verify && nodes.iter().any(|node| node.target.is_tls()) {
+        preload(&sources.machine);
+    }
     for file in &mut sources.files {
         file.open()?;
     }

@@ -7,6 +7,7 @@
 mod backoff;
 mod batch;
 mod cluster;
+mod connect_failure;
 mod connection;
 mod dial;
 mod ear;
@@ -15,6 +16,8 @@ mod guard;
 mod handshake;
 mod identity;
 mod late_renewals;
+#[cfg(not(target_family = "wasm"))]
+mod machine_cas;
 mod owner;
 mod pace;
 mod peer;
@@ -90,6 +93,8 @@ pub struct Shard {
     /// The hosts that the cluster's URL names. A server may be named by address elsewhere, and its certificate be for
     /// one of these.
     hosts: Arc<[String]>,
+    /// True if the server's address comes from the cluster and is not in the URL.
+    is_announced: bool,
 }
 
 impl RedisSettings {

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::NodeAddress;
-use crate::error::{Fault, FaultClass};
+use crate::error::Fault;
 use crate::node::Link;
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::cluster::ClusterNode;
@@ -195,7 +195,7 @@ impl Owner {
                     return match dialled {
                         Ok(Connected::Session(session)) => self.session_began(session),
                         Ok(group) => group,
-                        Err(fault) => Connected::Failed(fault),
+                        Err(fault) => Connected::Failed(self.plan.name_cluster_member(fault)),
                     };
                 }
                 () = sleep_until(limit.unwrap_or_else(Instant::now)), if limit.is_some() => {
@@ -254,7 +254,7 @@ impl Owner {
         let late = || match &*self.link.borrow() {
             // What kept the last connection from being made says more than that this one takes long.
             Link::Down(fault) => fault.clone(),
-            _ => Fault::refused(FaultClass::Timeout, "no connection in time"),
+            _ => self.plan.still_connecting(),
         };
         let mut send_queue = self.send_queue.lock();
         for submission in std::mem::take(&mut send_queue.queue) {

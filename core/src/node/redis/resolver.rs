@@ -34,6 +34,12 @@ impl Resolver {
             .await
     }
 
+    /// Returns true while a lookup has not returned.
+    pub(super) fn is_busy(&self) -> bool {
+        let lookups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        !lookups.is_empty()
+    }
+
     async fn answer(
         &self,
         of: &Endpoint,
@@ -58,9 +64,13 @@ async fn ask_the_system(of: Endpoint, stack_bytes: usize) -> Addresses {
 }
 
 fn why(error: &io::Error) -> &'static str {
+    // The texts of EAI_AGAIN in glibc and musl. The standard library does not expose the code.
+    let text = error.to_string();
+    let is_temporary = text.contains("Temporary failure") || text.contains("Try again");
     // The resolver's own errors carry no number of the system's.
     match error.raw_os_error() {
         Some(_) => "the system could not look up the host's name",
+        None if is_temporary => "the DNS lookup of the host name failed: no name server replied",
         None => "the host's name is not known",
     }
 }
@@ -74,6 +84,10 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
+    use crate::config::{Entropy, NodeAddress};
+    use crate::node::redis::RedisSettings;
+    use crate::node::redis::dial::tcp;
+    use crate::node::redis::owner::Plan;
 
     #[tokio::test(start_paused = true)]
     async fn a_resolver_that_hangs_is_asked_once_and_heard_late() {
@@ -102,6 +116,41 @@ mod tests {
         assert_eq!(ask("a").await, Ok(vec![address]));
         assert_eq!(asked.load(Ordering::Relaxed), 2, "afresh");
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_lookup_is_named_in_errors() {
+        let settings = RedisSettings {
+            connect_timeout: Duration::from_secs(1),
+            stall_after: Duration::from_secs(1),
+            tls: Default::default(),
+            sources: Default::default(),
+            wake_channel: String::new(),
+            key_prefix: String::new(),
+            plain_claims: false,
+            guard: None,
+            shard: None,
+            entropy: Arc::new(Zeros),
+        };
+        let address = NodeAddress::parse("node", "redis://localhost").expect("valid");
+        let (at, wake) = (address.itself(), tokio::sync::mpsc::unbounded_channel().0);
+        let plan = Plan::new(address, settings, wake, Default::default());
+        assert!(!plan.still_connecting().detail.contains("DNS"));
+        let hangs = plan.resolver.answer(&at, std::future::pending());
+        assert!(timeout(Duration::ZERO, hangs).await.is_err());
+        let fault = tcp(&plan, &at).await.expect_err("no address");
+        for fault in [fault, plan.still_connecting()] {
+            assert!(fault.detail.contains("DNS lookup"), "{fault}");
+        }
+    }
+
+    struct Zeros;
+
+    impl Entropy for Zeros {
+        fn fill(&self, bytes: &mut [u8]) {
+            bytes.fill(0);
+        }
+    }
+
     #[tokio::test]
     async fn names_and_addresses_are_found_and_a_lack_of_threads_is_told() {
         let at = |host: &str| Endpoint {

@@ -62,7 +62,7 @@ pub(super) async fn with_tls(plan: &Plan, at: &Endpoint, fault: Fault) -> Fault 
             verify: false,
             ..TlsSettings::default()
         };
-        let tls = Tls::new(&settings, &[]);
+        let tls = Tls::new(&settings, &plan.settings.sources.machine, &[]);
         tls.ok()?
             .is_spoken(&at.host, tcp(plan, at).await.ok()?)
             .await

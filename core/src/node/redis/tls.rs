@@ -20,8 +20,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::config::TlsSettings;
+use crate::config::{LoadedCas, MachineCas, TlsSettings};
 use crate::error::{Error, Fault, FaultClass, Result};
+use crate::node::redis::machine_cas::machine_cas;
 use crate::node::redis::pem;
 use crate::node::redis::tls_failure::TlsFailure;
 
@@ -32,23 +33,39 @@ pub(super) fn check_tls(settings: &TlsSettings) -> Result<()> {
     Ok(())
 }
 
+/// Reads the machine's CAs now, so that the engine's thread does not block on it later.
+pub(super) fn preload(machine: &MachineCas) {
+    machine_cas(machine);
+}
+
 /// Opens TLS sessions to one node.
 #[derive(Clone)]
 pub(super) struct Tls(TlsConnector);
 
 impl Tls {
-    /// Trusts the usual authorities and those of the settings, or everybody where nothing is verified. A certificate
+    /// Trusts the bundled CAs, the machine's and those of the settings, or any if nothing is verified. A certificate
     /// for one of `hosts`, which the node's URL names, is as good as one for the server that is asked: the services of
     /// a group name their servers by address, and have one certificate for the name that they are rented by.
-    pub(super) fn new(settings: &TlsSettings, hosts: &[String]) -> Result<Tls, Fault> {
+    pub(super) fn new(
+        settings: &TlsSettings,
+        machine: &MachineCas,
+        hosts: &[String],
+    ) -> Result<Tls, Fault> {
         let provider = Arc::new(ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|_| fault("TLS 1.2 and 1.3 cannot be used"))?;
         let unfit = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
-        let roots = roots(settings).map_err(unfit)?;
+        let mut roots = roots(settings).map_err(unfit)?;
         let identity = identity(settings, &provider).map_err(unfit)?;
         let builder = if settings.verify {
+            let machine = machine_cas(machine);
+            // System stores contain old certificates that cannot be parsed.
+            let borrowed = machine
+                .certificates
+                .iter()
+                .map(|der| CertificateDer::from(&der[..]));
+            roots.add_parsable_certificates(borrowed);
             let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
             let usual = usual
                 .build()
@@ -62,6 +79,7 @@ impl Tls {
                 usual,
                 names: names.collect(),
                 given: given.transpose().map_err(unfit)?.unwrap_or_default(),
+                machine,
             };
             builder
                 .dangerous()
@@ -187,6 +205,9 @@ fn describe(error: &io::Error) -> Fault {
             }
             // A wrong signature is that of a stranger with a trusted authority's name.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsFailure::Unknown,
+            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+                TlsFailure::NoAltName
+            }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 TlsFailure::OtherName
             }
@@ -244,6 +265,8 @@ struct AcceptNamed {
     /// What the user gave to be trusted. A server may show just that: one that signed its certificate itself, which
     /// then often says that it is an authority's.
     given: Vec<CertificateDer<'static>>,
+    /// A server may show one of these certificates as its own, too.
+    machine: Arc<LoadedCas>,
 }
 
 impl AcceptNamed {
@@ -253,7 +276,8 @@ impl AcceptNamed {
             error,
             rustls::Error::InvalidCertificate(CertificateError::Other(why)) if why.to_string() == AUTHORITY
         );
-        is_authority && self.given.iter().any(|given| given == certificate)
+        let mut trusted = self.given.iter().chain(&self.machine.certificates);
+        is_authority && trusted.any(|given| given == certificate)
     }
 }
 
@@ -425,7 +449,7 @@ mod tests {
             };
             let error = check_tls(&settings).expect_err(message);
             assert_eq!(error.to_string(), message);
-            assert!(Tls::new(&settings, &[]).is_err());
+            assert!(Tls::new(&settings, &MachineCas::default(), &[]).is_err());
         }
         assert!(check_tls(&TlsSettings::default()).is_ok());
     }

@@ -16,6 +16,8 @@ pub enum TlsFailure {
     Unknown,
     /// It is for another name.
     OtherName,
+    /// It has no subjectAltName extension.
+    NoAltName,
     /// It was revoked.
     Revoked,
     /// It is an authority's, which the server shows as its own.
@@ -49,7 +51,14 @@ impl TlsFailure {
             TlsFailure::Unknown => {
                 "the server's certificate is signed by nobody we trust: give its authority as tls_ca_pem"
             }
-            TlsFailure::OtherName => "the server's certificate is for another name",
+            TlsFailure::OtherName => {
+                "the server's certificate is for another name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME \
+                 to the URL"
+            }
+            TlsFailure::NoAltName => {
+                "the server's certificate has no subjectAltName, and its common name (CN) is not used. Issue a \
+                 certificate with the host name or IP address as subjectAltName"
+            }
             TlsFailure::Revoked => "the server's certificate was revoked",
             TlsFailure::Authority => {
                 "the server's certificate is that of an authority: give the same as tls_ca_pem, or sign one for the \

@@ -34,6 +34,7 @@ pub(crate) const ABLE: Abilities = Abilities {
     reads_many: false,
     compare_delete: None,
     sharded: false,
+    hides_failovers: false,
 };
 
 /// The store and the servers, in the same state as long as they agree.

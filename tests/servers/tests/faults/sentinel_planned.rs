@@ -111,6 +111,12 @@ fn restart_guard_prevents_overlap_if_sentinels_allow_only_the_address_query() {
         let builder = patient().restart_guard(RestartGuard::On);
         connect(builder.ttl(Duration::from_secs(3)), &group.url(RESTRICTED))
     };
+    let warns = |client: &blocking::Client| {
+        let warnings = client.health().expect("a report").warnings;
+        warnings.iter().any(|one| one.name() == "sentinel_acl")
+    };
+    assert!(warns(&connect(patient(), &group.url(RESTRICTED))));
+    assert!(!warns(&connect(patient(), &group.url(""))));
     let old = guarded();
     let first = old.mutex("a").acquire(within(10_000)).expect("free");
     start_failover(&group);

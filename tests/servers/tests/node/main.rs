@@ -1,6 +1,7 @@
 //! The Redis/Valkey node against real servers, faulty networks and servers that lie.
 
 mod batch;
+mod causes;
 mod faults;
 mod harness;
 mod hostile;
@@ -10,4 +11,5 @@ mod order;
 mod reach;
 mod rights;
 mod scripts;
+mod server_name;
 mod tls;

@@ -24,22 +24,22 @@ use tokio_rustls::TlsAcceptor;
 use crate::harness::{Driven, NodeOptions, acquire, token};
 
 /// An authority of a test.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Authority {
+    pub(crate) fn new() -> Authority {
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("valid");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
         Authority(CertifiedIssuer::self_signed(params, key).expect("signed"))
     }
 
-    fn pem(&self) -> String {
+    pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }
 
     /// What a server with a certificate for `name` until `year` accepts connections by.
-    fn acceptor(&self, name: &str, year: i32) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self, name: &str, year: i32) -> TlsAcceptor {
         self.acceptor_for(name, year, WebPkiClientVerifier::no_client_auth())
     }
 
@@ -55,6 +55,19 @@ impl Authority {
         params.not_after = date_time_ymd(year, 1, 1);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.0).expect("signed");
+        accepting(clients, certificate.der().clone(), &key)
+    }
+
+    /// Returns an acceptor whose certificate has `name` as its common name and no subjectAltName.
+    pub(crate) fn acceptor_without_alt_name(&self, name: &str) -> TlsAcceptor {
+        let mut params = CertificateParams::new(Vec::<String>::new()).expect("valid");
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, name);
+        params.is_ca = IsCa::ExplicitNoCa;
+        let key = KeyPair::generate().expect("a key");
+        let certificate = params.signed_by(&key, &self.0).expect("signed");
+        let clients = WebPkiClientVerifier::no_client_auth();
         accepting(clients, certificate.der().clone(), &key)
     }
 
@@ -89,7 +102,7 @@ fn identity(authority: &Authority) -> (String, String) {
 }
 
 /// Stands before a server and speaks TLS; gives its URL.
-async fn terminator(acceptor: TlsAcceptor, upstream: SocketAddr) -> String {
+pub(crate) async fn terminator(acceptor: TlsAcceptor, upstream: SocketAddr) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("rediss://{}", listener.local_addr().expect("bound"));
     tokio::spawn(async move {
@@ -110,7 +123,7 @@ async fn terminator(acceptor: TlsAcceptor, upstream: SocketAddr) -> String {
     url
 }
 
-fn trusting(pem: Option<String>) -> NodeOptions {
+pub(crate) fn trusting(pem: Option<String>) -> NodeOptions {
     NodeOptions {
         tls: TlsSettings {
             ca_pem: pem,
@@ -142,7 +155,7 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         (
             &other,
             trusting(Some(authority.pem())),
-            "the server's certificate is for another name",
+            "the server's certificate is for another name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME to the URL",
         ),
         (
             &good,
@@ -258,7 +271,7 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
             file("tls_cert_file", &cert),
             file("tls_key_file", &key),
         ],
-        credentials: None,
+        ..Sources::default()
     };
     let options = NodeOptions {
         sources,

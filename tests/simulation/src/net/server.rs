@@ -236,6 +236,7 @@ const ABLE: Abilities = Abilities {
     reads_many: false,
     compare_delete: None,
     sharded: false,
+    hides_failovers: false,
 };
 
 /// Runs a command by script, with everybody on their channels.

@@ -209,6 +209,8 @@ impl Shards {
             shard: Some(Shard {
                 tag: Arc::clone(&tag),
                 hosts: plan.address.target.hosts().into(),
+                is_announced: self.grouping == Grouping::Cluster
+                    && !plan.address.target.seeds().contains(&at),
             }),
             ..plan.settings.clone()
         };

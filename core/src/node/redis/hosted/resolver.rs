@@ -6,6 +6,11 @@ use crate::config::Endpoint;
 pub(super) struct Resolver;
 
 impl Resolver {
+    /// Returns false: the host runtime looks up names while it connects.
+    pub(super) fn is_busy(&self) -> bool {
+        false
+    }
+
     /// The name itself.
     pub(super) async fn addresses(&self, of: &Endpoint) -> Result<Vec<Endpoint>, &'static str> {
         Ok(vec![of.clone()])

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{TlsSettings, pem_of};
+use crate::config::{MachineCas, TlsSettings, pem_of};
 use crate::error::{Error, Fault, FaultClass, Result};
 use crate::node::redis::pem;
 use crate::node::redis::tcp::TcpStream;
@@ -27,6 +27,9 @@ pub(super) fn check_tls(settings: &TlsSettings) -> Result<()> {
     }
 }
 
+/// Does nothing: the host runtime reads the machine's CAs.
+pub(super) fn preload(_: &MachineCas) {}
+
 fn terms(settings: &TlsSettings, names: &[String]) -> TlsTerms {
     let text = |pem: &Option<String>| pem.as_deref().map(pem_of);
     TlsTerms {
@@ -46,7 +49,11 @@ pub(super) struct Tls(Arc<TlsTerms>);
 impl Tls {
     /// Trusts whom the host trusts and the authorities of the settings, or everybody where nothing is verified. A
     /// certificate for one of `hosts` is as good as one for the server that is asked.
-    pub(super) fn new(settings: &TlsSettings, hosts: &[String]) -> Result<Tls, Fault> {
+    pub(super) fn new(
+        settings: &TlsSettings,
+        _: &MachineCas,
+        hosts: &[String],
+    ) -> Result<Tls, Fault> {
         let unfit = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
         check_tls(settings).map_err(unfit)?;
         Ok(Tls(Arc::new(terms(settings, hosts))))

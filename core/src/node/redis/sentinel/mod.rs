@@ -42,6 +42,12 @@ impl Sentinels {
         }
     }
 
+    /// Returns the primary, or the failover that suspends it. Returns `None` unless a majority names a primary.
+    pub(super) fn primary(&self) -> Option<Result<Primary, Fault>> {
+        let view = self.view.borrow();
+        view.majority().map(|_| view.primary(Instant::now()))
+    }
+
     /// Returns an error if votes from `primary` must no longer count.
     pub(super) fn check(&self, primary: &Primary) -> Result<(), Fault> {
         self.view.borrow().check(primary, Instant::now())

@@ -19,6 +19,13 @@ pub(in crate::node::redis) struct Primary {
     epoch: Option<u64>,
 }
 
+impl Primary {
+    /// Returns true if the sentinels deny the command that shows a failover in progress.
+    pub(in crate::node::redis) fn hides_failovers(&self) -> bool {
+        self.epoch.is_none()
+    }
+}
+
 /// What is known from one sentinel.
 #[derive(Default)]
 pub(super) struct Sentinel {

@@ -42,7 +42,6 @@ pub(super) struct Watcher<'a> {
     backoff: Backoff,
     /// Set when an event arrives, cleared when a poll starts.
     was_notified: Arc<AtomicBool>,
-    has_warned: bool,
 }
 
 impl<'a> Watcher<'a> {
@@ -54,7 +53,6 @@ impl<'a> Watcher<'a> {
             name,
             backoff: Backoff::new(Arc::clone(&plan.settings.entropy)),
             was_notified: Arc::default(),
-            has_warned: false,
         }
     }
 
@@ -101,7 +99,6 @@ impl<'a> Watcher<'a> {
             let progress = replies.pop().as_ref().and_then(Progress::read);
             if progress.is_none() && questions.len() > 1 {
                 questions.remove(0);
-                self.warn();
             }
             let (now, mut next) = (Instant::now(), asked + POLL_FAST);
             let is_overtaken = self.was_notified.load(Ordering::Relaxed);
@@ -167,16 +164,6 @@ impl<'a> Watcher<'a> {
         self.update(|sentinel| sentinel.fresh_until = None);
         let replies = within(self.plan.settings.connect_timeout, NO_REPLY, exchange).await?;
         Ok((replies, false))
-    }
-
-    fn warn(&mut self) {
-        if !std::mem::replace(&mut self.has_warned, true) && self.plan.settings.guard.is_none() {
-            tracing::warn!(
-                target: "quorlock::node", node = %self.plan.shown, sentinel = %self.at,
-                "the sentinel rejects SENTINEL MASTER, so a lock acquired during a failover can get two holders. \
-                 Allow +sentinel|master for the sentinel user, or set restart_guard to on"
-            );
-        }
     }
 }
 

@@ -1,0 +1,67 @@
+//! The URL options `tls_server_name` and `sentinel_tls_server_name`.
+
+use quorlock::FaultClass;
+use quorlock::testing::config::NodeAddress;
+use quorlock_test_support::{Server, ServerKind, ServerOptions};
+
+use crate::harness::Driven;
+use crate::tls::{Authority, terminator, trusting};
+
+#[tokio::test]
+async fn certificate_is_checked_against_the_server_name_instead_of_the_host() {
+    let (server, authority) = (Server::start(ServerKind::Valkey), Authority::new());
+    let connect = |url: &str| Driven::with(url, trusting(Some(authority.pem())));
+    let tunnel = terminator(authority.acceptor("cache.test", 2100), server.addr()).await;
+    let fault = connect(&tunnel).down(FaultClass::Tls).await;
+    assert!(fault.detail.contains("tls_server_name"), "{fault}");
+    let option = "?tls_server_name=cache.test";
+    connect(&format!("{tunnel}{option}")).up().await;
+    let other = terminator(authority.acceptor("127.0.0.1", 2100), server.addr()).await;
+    let node = connect(&format!("{other}{option}"));
+    let fault = node.down(FaultClass::Tls).await;
+    assert!(fault.detail.contains("another name"), "{fault}");
+}
+
+#[tokio::test]
+async fn sentinels_use_the_server_name_unless_they_have_a_separate_one() {
+    let (primary, authority) = (Server::start(ServerKind::Valkey), Authority::new());
+    let front = terminator(authority.acceptor("cache.test", 2100), primary.addr()).await;
+    let port = front.rsplit(':').next().expect("a port");
+    let sentinel = ServerOptions::new(ServerKind::Valkey)
+        .sentinel("other", &primary, 1)
+        .config(format!("sentinel monitor main 127.0.0.1 {port} 1"));
+    let sentinel = sentinel.start().expect("starts");
+    for (name, option) in [
+        ("cache.test", ""),
+        ("sentinel.test", "&sentinel_tls_server_name=sentinel.test"),
+    ] {
+        let url = terminator(authority.acceptor(name, 2100), sentinel.addr()).await;
+        let url = url.replace("rediss:", "rediss+sentinel:");
+        let url = format!("{url}/main?tls_server_name=cache.test{option}");
+        let node = Driven::with(&url, trusting(Some(authority.pem())));
+        node.up().await;
+    }
+}
+
+#[test]
+fn cluster_members_inherit_the_server_name() {
+    let cluster = NodeAddress::parse("node", "rediss+cluster://a,b?tls_server_name=c.test");
+    let cluster = cluster.expect("valid");
+    let at = &cluster.target.seeds()[1];
+    assert_eq!(cluster.server(at.clone()).tls_name(at), "c.test");
+}
+
+#[test]
+fn invalid_server_names_are_rejected() {
+    for (url, why) in [
+        ("redis://h?tls_server_name=a", "rediss://"),
+        ("rediss://h?tls_server_name=", "invalid TLS server name"),
+        ("rediss://h?tls_server_name=a:1", "invalid TLS server name"),
+        ("rediss://h?tls_server_name=*.a", "invalid TLS server name"),
+        ("rediss://h?tls_server_name=a&servername=b", "names two"),
+        ("rediss://h?sentinel_tls_server_name=a", "rediss+sentinel"),
+    ] {
+        let error = NodeAddress::parse("node", url).expect_err(url);
+        assert!(error.to_string().contains(why), "{url}: {error}");
+    }
+}
