@@ -23,6 +23,7 @@ import asyncio
 import contextlib
 import functools
 import math
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -33,7 +34,7 @@ from redis.exceptions import RedisError
 
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
-from quorlock.errors import InvalidArgumentError, invalid
+from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.integrations._jobs import (
     FIELD,
     Delivery,
@@ -57,7 +58,7 @@ from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine
     from datetime import datetime
 
     from arq.connections import ArqRedis
@@ -247,8 +248,7 @@ def locked_job(
             """The lock of a job: that of its newest ticket, or of the key that its arguments make."""
             if first is None and lock is not None:
                 return await lock_now_async(lock(*call), policy, await _delivery(ctx))
-            newer = await ctx["redis"].get(_kept_under(ctx, first))
-            ticket = _text(newer or first or "")
+            ticket = await _newest_ticket(ctx, first or "")
             tried = policy.after(ctx["job_try"] - 1)
             return await take_async(client, ticket, tried, await _delivery(ctx))
 
@@ -267,6 +267,17 @@ def locked_job(
             if first is not None and lock is not None:
                 own = functools.partial(lock, (ctx, *args), kwargs)
                 await _check_ticket(client, first, own)
+            try:
+                return await run_locked(ctx, first, args, kwargs)
+            except asyncio.CancelledError as error:
+                # A timeout or an abort can arrive before the ticket is adopted, or after the lock was
+                # detached for a retry. No guard releases the lock in those cases.
+                if first is not None and not _run_of(ctx).comes_again(error):
+                    with contextlib.suppress(QuorlockError, RedisError):
+                        await abandon_async(client, await _newest_ticket(ctx, first))
+                raise
+
+        async def run_locked(ctx: dict[str, Any], first: str | None, args: Any, kwargs: Any) -> Any:
             while True:
                 try:
                     guard = await taken(ctx, first, ((ctx, *args), kwargs))
@@ -280,13 +291,13 @@ def locked_job(
                         raise Retry(defer=delay) from None
                 await asyncio.sleep(delay)
             async with guard:
-                with under(guard, job):
+                with under(guard, ctx["job_id"]):
                     try:
                         return await function(ctx, *args, **kwargs)
                     except (Retry, RetryJob, asyncio.CancelledError) as error:
                         if first is not None and _run_of(ctx).comes_again(error):
                             defer = (getattr(error, "defer_score", None) or 0) / 1000
-                            await _keep(ctx, guard, first, min(defer + delay, longest))
+                            await _finish(_keep(ctx, guard, first, min(defer + delay, longest)))
                         raise
 
         return under_lock
@@ -303,12 +314,35 @@ async def _check_ticket(client: AsyncClient, ticket: str, own: Callable[[], Asyn
         raise
 
 
-def _kept_under(ctx: dict[str, Any], first: str | None) -> str:
+def _kept_under(ctx: dict[str, Any], first: str) -> str:
     """Where the newest ticket of a job is: arq tries it again with the same arguments.
 
     It is named by the first one as well, because a later job may have the same id.
     """
     return f"arq:{FIELD}:{ctx['job_id']}:{first}"
+
+
+async def _newest_ticket(ctx: dict[str, Any], first: str) -> str:
+    """Returns the ticket that an earlier attempt stored, or else the job's first ticket."""
+    return _text(await _cancellable(ctx["redis"].get(_kept_under(ctx, first))) or first)
+
+
+async def _cancellable(command: Awaitable[Any]) -> Any:
+    """Awaits a redis-py command in a separate task.
+
+    Before Python 3.12, redis-py can swallow a cancellation. The job would then run past its timeout.
+    """
+    return await asyncio.shield(command)
+
+
+async def _finish(step: Coroutine[Any, Any, None]) -> None:
+    """Runs ``step`` to completion. A cancellation that arrives meanwhile is raised afterwards."""
+    task = asyncio.ensure_future(step)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        await task
+        raise
 
 
 async def _keep(ctx: dict[str, Any], guard: AsyncGuard, first: str, retry_ttl: float) -> None:
@@ -330,7 +364,7 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
     """When arq gives a job to another worker if this one dies: after the longest time limit of all."""
     # What stands in for the pool in a test need not have it.
     pttl = getattr(ctx["redis"], "pttl", None)
-    left_ms: int = await pttl(in_progress_key_prefix + ctx["job_id"]) if pttl else 0
+    left_ms: int = await _cancellable(pttl(in_progress_key_prefix + ctx["job_id"])) if pttl else 0
     seconds = max(left_ms, 0) / 1000
     return Delivery(seconds, seconds)
 
@@ -338,13 +372,12 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
 class _Run:
     """How a worker runs a job, which arq does not tell the job itself."""
 
-    def __init__(self, job_id: str, known: dict[str, Any]) -> None:
+    def __init__(self, job_id: str, known: dict[str, Any], task: asyncio.Task[Any] | None) -> None:
         self._job_id = job_id
+        self._task = task
         self._worker: Worker | None = known.get("self")
         self._tries_max: float = known.get("max_tries", math.inf)
         self._try: int = known.get("job_try", 0)
-        seconds = known.get("timeout_s")
-        self._until_ms = math.inf if seconds is None else known.get("start_ms", 0) + seconds * 1000
 
     @property
     def retries(self) -> bool:
@@ -355,10 +388,30 @@ class _Run:
         """True where arq tries the job again: it asked for that, or a shutdown cut it short."""
         if not self.retries or self._try >= self._tries_max:
             return False
-        if not isinstance(error, asyncio.CancelledError) or self._worker is None:
+        if not isinstance(error, asyncio.CancelledError) or self._worker is None or self._task is None:
             return True
-        # Else it was aborted or took too long, which ends it for good.
-        return self._job_id not in self._worker.aborting_tasks and time.time() * 1000 < self._until_ms
+        # arq does not retry a job that was aborted or that timed out.
+        is_aborted = self._job_id in self._worker.aborting_tasks
+        return not is_aborted and not _has_timed_out(self._task, self._worker)
+
+
+def _has_timed_out(task: asyncio.Task[Any], worker: Worker) -> bool:
+    """Returns True if `asyncio.wait_for`, which arq calls in ``task``, has cancelled the job.
+
+    A timeout and a shutdown raise the same error in the job. Clocks cannot distinguish them, because
+    arq records a rounded wall-clock time while the timeout runs on the event loop's clock.
+    """
+    if sys.version_info >= (3, 12):
+        # A timeout cancels only this task. A shutdown also cancels the worker's main task.
+        is_stopping = worker.main_task is not None and worker.main_task.cancelling() > 0
+        return task.cancelling() > 0 and not is_stopping
+    # Here `wait_for` awaits a future, which a timeout resolves and a shutdown cancels.
+    awaited: Any = task.get_coro()
+    while (frame := getattr(awaited, "cr_frame", None)) is not None:
+        if frame.f_code.co_name == "wait_for" and (waiter := frame.f_locals.get("waiter")):
+            return bool(waiter.done() and not waiter.cancelled())
+        awaited = awaited.cr_await
+    return False
 
 
 def _run_of(ctx: dict[str, Any]) -> _Run:
@@ -368,5 +421,5 @@ def _run_of(ctx: dict[str, Any]) -> _Run:
         if frame is not None and frame.f_code is Worker.run_job.__code__:
             known = frame.f_locals
             if known.get("job_id") == ctx["job_id"]:
-                return _Run(ctx["job_id"], known)
-    return _Run(ctx["job_id"], {})
+                return _Run(ctx["job_id"], known, task)
+    return _Run(ctx["job_id"], {}, None)
