@@ -13,6 +13,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING
 
 import pytest
+from pauses import PAUSE, repeat_if_paused
 from quorlock import (
     AsyncClient,
     Client,
@@ -64,25 +65,28 @@ def test_one_holder_at_a_time_on_real_servers(five: Servers, name: str) -> None:
 
 
 def test_waiters_are_woken_in_order(client: Client) -> None:
-    def woken() -> list[int]:
+    def one_round() -> None:
         order: list[int] = []
         guard = client.mutex("line").acquire()
+        started = threading.Semaphore(0)
 
         def wait(number: int) -> None:
+            started.release()
             with client.mutex("line"):
                 order.append(number)
 
         threads = [threading.Thread(target=wait, args=(number,)) for number in range(6)]
         for thread in threads:
             thread.start()
-            time.sleep(0.1)
+            started.acquire()
+            # The client's local queue cannot be observed. Only a pause delays a thread for this long.
+            time.sleep(1.5 * PAUSE)
         guard.release()
         for thread in threads:
             thread.join()
-        return order
+        assert order == [0, 1, 2, 3, 4, 5]
 
-    # Nothing shows when a thread has joined the line, and a busy machine may let the next one pass it.
-    assert any(woken() == [0, 1, 2, 3, 4, 5] for _ in range(3))
+    repeat_if_paused("order of six threads", one_round)
 
 
 def test_one_mutex_object_serves_many_threads(client: Client) -> None:

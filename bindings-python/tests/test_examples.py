@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import warnings
 from pathlib import Path
 
 import pytest
+from pauses import repeat_if_paused
 from servers import Servers
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "python"
@@ -54,15 +54,11 @@ def test_over_an_embedded_node(example: str) -> None:
     run(example, [])
 
 
-@pytest.mark.filterwarnings("always:.* is tried again after")
 @pytest.mark.parametrize("example", ENDS)
 def test_over_five_servers(example: str) -> None:
-    # Examples keep the default node timeout, which servers on a busy machine can miss.
-    for _ in range(2):
+    def on_new_servers() -> None:
         with Servers(5) as five:
-            try:
-                return run(example, five.urls)
-            except AssertionError as error:
-                warnings.warn(f"{example} is tried again after: {error}", stacklevel=1)
-    with Servers(5) as five:
-        return run(example, five.urls)
+            run(example, five.urls)
+
+    # A pause of the machine can expire a short lease.
+    repeat_if_paused(example, on_new_servers)

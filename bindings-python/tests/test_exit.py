@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from pauses import in_time, repeat_if_delayed
 from quorlock import Client
 from scripts import run
 
@@ -126,22 +126,22 @@ def test_ends(end: str, five: Servers, name: str) -> None:
         assert ("Traceback" in err) == (expected == 1)
 
 
-def gives_back(script: str, five: Servers, name: str) -> bool:
-    """True where the lock is gone long before its ttl of five seconds.
+def check_release_at_exit(script: str, five: Servers, name: str) -> None:
+    """Checks that the lock is released long before its TTL of five seconds."""
 
-    In one of several tries: the end waits a tenth of a second, which a busy machine can take away.
-    """
-    for turn in range(5):
-        code, _, err = run(script, ",".join(five.urls), f"{name}:{turn}")
-        assert (code, err) == (0, "")
-        with contextlib.suppress(AssertionError):
-            five.wait_gone(f"{name}:{turn}", within=2)
-            return True
-    return False
+    def one_round() -> None:
+        key = f"{name}:{time.monotonic()}"
+        code, _, err = run(script, ",".join(five.urls), key)
+        if (code, err) != (0, ""):
+            pytest.fail(f"exit code {code}: {err}")
+        five.wait_gone(key, within=2)
+
+    # The interpreter waits 100 ms for the release, which needs far less than half of that.
+    repeat_if_delayed("release at exit", one_round, delay=0.05, window=0.1)
 
 
 def test_locks_are_given_back_at_the_end(five: Servers, name: str) -> None:
-    assert gives_back(BEFORE + HOLDING, five, name)
+    check_release_at_exit(BEFORE + HOLDING, five, name)
 
 
 def test_locks_are_given_back_on_sigterm_as_the_readme_says(five: Servers, name: str) -> None:
@@ -150,7 +150,7 @@ def test_locks_are_given_back_on_sigterm_as_the_readme_says(five: Servers, name:
     assert found
     end = "os.kill(os.getpid(), signal.SIGTERM)\ntime.sleep(60)"
     script = f"import signal\n{found[1]}\n{BEFORE}{HOLDING}{end}"
-    assert gives_back(script, five, name)
+    check_release_at_exit(script, five, name)
 
 
 def test_a_lock_of_a_daemon_thread_is_left_to_its_ttl(five: Servers, name: str) -> None:
@@ -170,13 +170,14 @@ held.wait()
 
 def test_the_end_takes_no_longer_than_its_bound(name: str) -> None:
     script = BEFORE + HOLDING + "atexit.register(lambda: print(time.monotonic()))"
-    extras = []
-    for _ in range(5):
+
+    def exit_time() -> float:
         code, out, err = run(script, "memory://", name)
         assert (code, err) == (0, "")
-        extras.append(time.monotonic() - float(out))
-    # The bound is 0.3 s; the interpreter's own end and a loaded machine add to it.
-    assert min(extras) < 0.5
+        return time.monotonic() - float(out)
+
+    # The bound is 0.3 s. The rest is for the interpreter's own shutdown.
+    in_time(0.5, "exit", exit_time)
 
 
 BLOCKS = {

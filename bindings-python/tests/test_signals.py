@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ctypes
 import signal
+import statistics
 import sys
 import threading
 import time
 from typing import TYPE_CHECKING
 
+from pauses import in_time
 from quorlock import Client, Event, Guard
 from scripts import begin, ended
 
@@ -34,23 +36,25 @@ def test_ctrl_c_ends_a_wait_and_cleans_up(five: Servers, name: str) -> None:
     client = Client(five.urls, node_timeout=1)
     guard = client.mutex(name).acquire(ttl=60)
     process = begin(WAITER, ",".join(five.urls), name)
-    assert process.stdin is not None
-    assert process.stdout is not None
-    assert process.stdout.readline() == "ready\n"
-    took = []
-    for _ in range(20):
-        process.stdin.write("wait\n")
-        process.stdin.flush()
+    stdin, stdout = process.stdin, process.stdout
+    assert stdin is not None
+    assert stdout is not None
+    assert stdout.readline() == "ready\n"
+
+    def interrupt() -> float:
+        stdin.write("wait\n")
+        stdin.flush()
         until(lambda: waiters(client, name) == 1)
         begun = time.monotonic()
         process.send_signal(signal.SIGINT)
-        assert process.stdout.readline() == "interrupted\n"
-        took.append(time.monotonic() - begun)
+        assert stdout.readline() == "interrupted\n"
+        took = time.monotonic() - begun
         until(lambda: waiters(client, name) == 0)
+        return took
+
+    in_time(0.1, "median interrupt", lambda: statistics.median(interrupt() for _ in range(19)))
     code, _, err = ended(process)
     assert (code, err) == (0, "")
-    # A busy machine only adds to it.
-    assert sorted(took)[len(took) // 4] < 0.1
     guard.release()
     five.wait_gone(name)
 
