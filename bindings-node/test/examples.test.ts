@@ -7,6 +7,8 @@ import { promisify } from 'node:util'
 
 import { startServers } from 'quorlock-test-servers'
 
+import { repeatIfPaused } from './pauses.js'
+
 const EXAMPLES = resolve(__dirname, '../../../examples')
 const run = promisify(execFile)
 
@@ -79,18 +81,14 @@ async function says(file: string, lines: readonly RegExp[], nodes?: string): Pro
 for (const [file, lines] of Object.entries(SAYS)) {
   test(`${file} says what it should, on an embedded node and on three servers`, async (t) => {
     await says(file, lines)
-    // Examples keep the default node timeout, which servers on a busy machine can miss.
-    for (let tries = 1; ; tries++) {
+    // A pause of the machine can expire a short lease.
+    await repeatIfPaused(t, async () => {
       const servers = await startServers(3)
       try {
         await says(file, lines, servers.map((server) => server.url).join(','))
-        return
-      } catch (error) {
-        if (tries === 3) throw error
-        t.diagnostic(`tried again after: ${String(error)}`)
       } finally {
         await Promise.all(servers.map((server) => server.stop()))
       }
-    }
+    })
   })
 }
