@@ -118,6 +118,8 @@ planted_bugs! {
     AdoptFirstOfMulti,
     /// Answers of a node that is not voting count.
     NotVotingAnswersCount,
+    /// A guarded node confirms a renewal although it does not have the key.
+    GuardedNodeRenewsMissingKey,
     /// When a node votes again goes by a client's wall clock.
     VotesByClientClock,
     /// A marker is trusted whatever run of the server shows it.

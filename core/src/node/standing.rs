@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::config::{Entropy, Ttl, random_hex};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::{Command, Mark, MarkWord, Marker, MarkerState, Reply};
+use crate::protocol::{Command, LeaseWord, Mark, MarkWord, Marker, MarkerState, Reply};
 
 /// What is wrong where a run of a server is back that another had replaced.
 pub(crate) const TAKES_TURNS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
@@ -69,10 +69,41 @@ impl Standing {
 
     /// Why `command` must not be sent: its answer would not count. Nothing where it may be.
     pub fn refusal(&self, command: &Command) -> Option<Fault> {
-        if !command.votes() {
+        if !command.votes() || self.renews_while_guarded(command) {
             return None;
         }
         self.fault()
+    }
+
+    /// Returns true if the node may not vote but may run `command`: a renewal that creates no keys, after a restart or a
+    /// failover.
+    pub fn renews_while_guarded(&self, command: &Command) -> bool {
+        let was_restarted = |marker: &Arc<Marker>| {
+            matches!(marker.state, MarkerState::Lost | MarkerState::NotVoting)
+                && !marker.takes_turns
+        };
+        matches!(command, Command::Extend { fill_in: None, .. })
+            && self.marker().is_some_and(was_restarted)
+    }
+
+    /// Marks the renewals of a guarded node as such. A missing key proves nothing there, so it counts as no answer.
+    /// Returns the guard's fault if no key was renewed.
+    fn guarded_renewals(&self, mut words: Vec<LeaseWord>) -> Result<Reply, Fault> {
+        for word in &mut words {
+            *word = match word {
+                LeaseWord::Renewed | LeaseWord::Uncounted | LeaseWord::Longer => {
+                    LeaseWord::RenewedWhileGuarded
+                }
+                _ => LeaseWord::Unheard,
+            };
+        }
+        match self.fault() {
+            Some(fault) if !words.contains(&LeaseWord::RenewedWhileGuarded) => Err(Fault {
+                may_have_run: true,
+                ..fault
+            }),
+            _ => Ok(Reply::Extended(words)),
+        }
     }
 
     /// An answer as it counts, given what the node turned out to be meanwhile.
@@ -85,6 +116,7 @@ impl Standing {
                 may_have_run: true,
                 ..fault
             }),
+            (None, Ok(Reply::Extended(words))) if !self.votes() => self.guarded_renewals(words),
             (_, result) => result,
         }
     }
@@ -204,7 +236,8 @@ impl MarkerTerms {
         entropy: &dyn Entropy,
     ) -> Option<Mark> {
         let marker = standing.marker()?;
-        if marker.state != MarkerState::Open || !command.votes() {
+        let may_count = marker.state == MarkerState::Open || standing.renews_while_guarded(command);
+        if !may_count || !command.votes() {
             return None;
         }
         let ttl = command.ttl_max().map_or(self.ttl, |ttl| ttl.max(self.ttl));
@@ -246,7 +279,7 @@ impl Watch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Keys, OwnerToken};
+    use crate::config::{Keys, OwnerToken, TicketId};
     use crate::protocol::Renewal;
 
     fn marked(state: MarkerState) -> Standing {
@@ -275,9 +308,10 @@ mod tests {
             (marked(MarkerState::NotVoting), Some(FaultClass::Guarded)),
             (Standing::Unread(unread), Some(FaultClass::Operator)),
         ];
+        // The renewal before a detach creates missing keys.
         let extend = Command::Extend {
             leases: Vec::new(),
-            fill_in: None,
+            fill_in: Some(TicketId::once()),
         };
         for (standing, class) in cases {
             assert_eq!(standing.votes(), class.is_none(), "{standing:?}");
@@ -300,6 +334,26 @@ mod tests {
             .expect("no vote")
             .detail;
         assert!(told.contains("2 s"), "{told}");
+    }
+
+    #[test]
+    fn guarded_node_confirms_only_keys_that_it_has() {
+        use LeaseWord::{Missing, Other, Renewed, RenewedWhileGuarded, Unheard};
+        let extend = Command::Extend {
+            leases: Vec::new(),
+            fill_in: None,
+        };
+        for state in [MarkerState::Lost, MarkerState::NotVoting] {
+            let counted = |words| marked(state).counted(&extend, Ok(Reply::Extended(words)));
+            assert_eq!(
+                counted(vec![Renewed, Missing, Other]),
+                Ok(Reply::Extended(vec![RenewedWhileGuarded, Unheard, Unheard]))
+            );
+            assert!(counted(vec![Missing]).is_err_and(|fault| fault.class == FaultClass::Guarded));
+        }
+        for state in [MarkerState::New, MarkerState::Blank] {
+            assert!(marked(state).refusal(&extend).is_some());
+        }
     }
 
     struct Zeros;
@@ -385,6 +439,9 @@ mod tests {
         let late = began + Duration::from_secs(9);
         let entropy = &Zeros;
         let mark = terms.look_ahead(&mut watch, &guarded, &extend(60), late, entropy);
-        assert_eq!(mark, None, "nothing is sent there that counts");
+        assert!(
+            mark.is_some(),
+            "a guarded node must learn the TTL of a renewal"
+        );
     }
 }

@@ -125,6 +125,9 @@ pub enum LeaseWord {
     Uncounted,
     /// Its key lives on, for longer than it was to: the server's clock may have been set back.
     Longer,
+    /// Its key lives on, on a node that the restart guard keeps from voting. This counts only if the node also confirmed
+    /// the current deadline: see [`crate::quorum::Backing`].
+    RenewedWhileGuarded,
     /// There is no key.
     Missing,
     /// Another owns it.
@@ -142,7 +145,7 @@ impl LeaseWord {
             LeaseWord::Renewed => 0,
             LeaseWord::Uncounted => 1,
             LeaseWord::Longer => 2,
-            LeaseWord::FilledIn => 3,
+            LeaseWord::RenewedWhileGuarded | LeaseWord::FilledIn => 3,
             LeaseWord::Unheard => 4,
             LeaseWord::Missing => 5,
             LeaseWord::Other => 6,

@@ -20,6 +20,8 @@ pub struct Won {
     pub held: Held,
     /// Until when, unless renewed.
     pub deadline: Moment,
+    /// The nodes whose grants were counted, one bit for each.
+    pub granted_by: u32,
     /// True where it came through the queue: others may want it as well.
     pub queued: bool,
     /// True where it may still stand in the queue, which a grant by the home would have ended.
@@ -168,12 +170,14 @@ impl<'a> Ballot<'a> {
         }
         self.held.void = self.round.void();
         let sent = std::mem::take(&mut self.held.sent);
+        let granted = (0..self.nodes.size()).filter(|&node| self.tally.vote(node) == Vote::For);
         Ok(Won {
             held: Held {
                 sent,
                 ..self.held.clone()
             },
             deadline: self.end,
+            granted_by: granted.fold(0, |all, node| all | 1 << node),
             queued: false,
             in_queue: false,
             past_home: false,

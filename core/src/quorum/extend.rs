@@ -11,7 +11,7 @@ use crate::config::{Moment, PlantedBug, TicketId};
 use crate::node::Answered;
 use crate::protocol::{Claim, Command, LeaseWord, Renewal, Reply, Request, Spent};
 use crate::quorum::worker::WorkerRenewals;
-use crate::quorum::{Connections, Held, Nodes, Round, Sent, Votes};
+use crate::quorum::{Backing, Connections, Held, Nodes, Round, Sent, Votes};
 
 /// What the nodes said about each lease of a batch.
 pub struct Extended {
@@ -29,6 +29,8 @@ pub struct Heard {
     pub missing: Vec<(usize, usize, LeaseWord)>,
     /// Per lease the nodes that renewed it and have its token, one bit for each.
     pub confirmed: Vec<u32>,
+    /// Per lease the nodes whose confirmation counts, including guarded nodes, one bit for each.
+    pub renewed_by: Vec<u32>,
     /// Per lease: true if a node reported that the key expires later than requested.
     pub outlives_ttl: Vec<bool>,
     /// The connections that it went over.
@@ -42,6 +44,8 @@ pub struct Extension<'a> {
     sent: Moment,
     leases: usize,
     wait_for_all: bool,
+    /// Per lease, in the order asked. A guarded node does not count for a lease without an entry.
+    backings: Vec<Backing>,
     heard: Heard,
     workers: Option<Box<WorkerRenewals<'a>>>,
 }
@@ -64,6 +68,7 @@ impl<'a> Extension<'a> {
         let heard = Heard {
             missing: Vec::new(),
             confirmed: vec![0; count],
+            renewed_by: vec![0; count],
             outlives_ttl: vec![false; count],
             over: Connections::of(nodes),
         };
@@ -94,9 +99,18 @@ impl<'a> Extension<'a> {
             sent,
             leases: count,
             wait_for_all,
+            backings: Vec::new(),
             heard,
             workers,
         }
+    }
+
+    /// Lets guarded nodes confirm the leases that they back. `backings` has one entry per lease, in the order asked.
+    pub fn set_backings(&mut self, backings: Vec<Backing>) {
+        if let Some(workers) = &mut self.workers {
+            workers.set_backings(&backings);
+        }
+        self.backings = backings;
     }
 
     /// Counts the answers until every lease's fate is known, or the time is up.
@@ -111,13 +125,17 @@ impl<'a> Extension<'a> {
             quorum,
             renewed: 0,
             gone: 0,
+            renewed_by: 0,
         };
         let mut votes = vec![blank; self.leases];
         while let Some(answered) = self.round.next().await {
             let words = self.words(answered);
             for (votes, word) in votes.iter_mut().zip(words) {
                 match word {
-                    LeaseWord::Renewed | LeaseWord::Uncounted | LeaseWord::Longer => {
+                    LeaseWord::Renewed
+                    | LeaseWord::Uncounted
+                    | LeaseWord::Longer
+                    | LeaseWord::RenewedWhileGuarded => {
                         votes.renewed += 1;
                     }
                     LeaseWord::Other if self.nodes.planted.has(PlantedBug::OwnerNotAsked) => {
@@ -134,6 +152,9 @@ impl<'a> Extension<'a> {
             if !self.wait_for_all && votes.iter().all(settled) {
                 break;
             }
+        }
+        for (votes, nodes) in votes.iter_mut().zip(&self.heard.renewed_by) {
+            votes.renewed_by = *nodes;
         }
         if let Some(workers) = &mut self.workers {
             Box::pin(workers.limit(&mut votes)).await;
@@ -161,9 +182,24 @@ impl<'a> Extension<'a> {
 
     /// What a node said about each lease, if it did.
     fn words(&mut self, answered: Answered) -> Vec<LeaseWord> {
-        let Ok(Reply::Extended(words)) = answered.result else {
+        let Ok(Reply::Extended(mut words)) = answered.result else {
             return Vec::new();
         };
+        let (node, now) = (answered.node, self.nodes.now());
+        for ((lease, word), renewed_by) in
+            words.iter_mut().enumerate().zip(&mut self.heard.renewed_by)
+        {
+            let backing = self.backings.get(lease);
+            let is_backed = backing.is_some_and(|backing| backing.includes(node, now));
+            match word {
+                LeaseWord::RenewedWhileGuarded if !is_backed => *word = LeaseWord::Unheard,
+                LeaseWord::Renewed
+                | LeaseWord::Uncounted
+                | LeaseWord::Longer
+                | LeaseWord::RenewedWhileGuarded => *renewed_by |= 1 << node,
+                _ => {}
+            }
+        }
         let missing =
             |(_, word): &(usize, &LeaseWord)| matches!(word, LeaseWord::Missing | LeaseWord::Other);
         let leases = words.iter().enumerate().filter(missing);

@@ -186,6 +186,8 @@ pub struct Votes {
     pub renewed: usize,
     /// Nodes where the key is gone or another's.
     pub gone: usize,
+    /// The nodes that confirmed, one bit for each.
+    pub renewed_by: u32,
 }
 
 #[cfg(test)]
@@ -204,6 +206,7 @@ mod tests {
             quorum: 3,
             renewed,
             gone,
+            renewed_by: 0,
         }
     }
 

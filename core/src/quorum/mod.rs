@@ -3,6 +3,7 @@
 
 mod admission;
 mod adopt;
+mod backing;
 mod backlog;
 mod ballot;
 mod busy;
@@ -28,6 +29,7 @@ mod warden;
 mod worker;
 
 pub use adopt::{NotAdopted, Rejection, adopt};
+pub use backing::Backing;
 pub use ballot::{Why, Won};
 pub use busy::{Busy, Work};
 pub use claim::{Approach, Bid, NotWon, Told, claim};

@@ -13,8 +13,8 @@ use crate::protocol::{Claim, Command, RefusalKind, Renewal, Reply, Request};
 use crate::quorum::extend::Heard;
 use crate::quorum::refusals::Refusals;
 use crate::quorum::{
-    Extension, Held, Nodes, NotAdopted, Rejection, Round, Tally, Verdict, Vote, Votes, Why,
-    undo_claim,
+    Backing, Extension, Held, Nodes, NotAdopted, Rejection, Round, Tally, Verdict, Vote, Votes,
+    Why, undo_claim,
 };
 
 impl Held {
@@ -141,11 +141,18 @@ impl<'a> WorkerRenewals<'a> {
         Some(Box::new(WorkerRenewals { leases, extension }))
     }
 
+    /// Gives each worker lock the backing of its lease. `backings` has one entry per lease of the batch.
+    pub(super) fn set_backings(&mut self, backings: &[Backing]) {
+        let own = self.leases.iter().map(|&lease| backings[lease]);
+        self.extension.set_backings(own.collect());
+    }
+
     /// Lowers the votes of each lease to those of its worker lock.
     pub(super) async fn limit(&mut self, votes: &mut [Votes]) {
         let extended = self.extension.finish().await;
         for (&lease, worker) in self.leases.iter().zip(extended.votes) {
             votes[lease].renewed = votes[lease].renewed.min(worker.renewed);
+            votes[lease].renewed_by &= worker.renewed_by;
             votes[lease].gone = votes[lease].gone.max(worker.gone);
         }
     }
@@ -156,6 +163,7 @@ impl<'a> WorkerRenewals<'a> {
         let workers = self.extension.rest(left).await;
         for (worker, &lease) in self.leases.iter().enumerate() {
             heard.confirmed[lease] &= workers.confirmed[worker];
+            heard.renewed_by[lease] &= workers.renewed_by[worker];
             heard.outlives_ttl[lease] |= workers.outlives_ttl[worker];
         }
         for (worker, node, word) in workers.missing {

@@ -56,6 +56,22 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         },
         ShortenedTooLate => Scenario::retiming(),
         LateRenewalShortens | RenewalSequenceIgnored => Scenario::late_renewals(),
+        // Two nodes lose the key together, and their guards end together.
+        GuardedNodeRenewsMissingKey => Scenario {
+            nodes: (3, 3),
+            resources: (1, 1),
+            semaphore: 0,
+            shared: 0,
+            hand_over: 0,
+            short_ttl: 0,
+            extend: 0,
+            try_share: 0,
+            data_losses: (2, 4),
+            twin_losses: 1000,
+            tails: (0, 0),
+            replacements: (0, 0),
+            ..Scenario::guarded_renewals()
+        },
         NoDrift => Scenario::drifting(),
         FenceFromGrantsOnly => Scenario::forgetful(),
         ClientClockForExpiry

@@ -253,6 +253,8 @@ impl Plan {
             nameless: Rng::stream(seed, 12).chance(scenario.nameless),
             restart_guard: if unguarded {
                 RestartGuard::Off
+            } else if scenario.forgets() {
+                RestartGuard::On
             } else {
                 RestartGuard::Auto
             },

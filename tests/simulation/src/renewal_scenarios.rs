@@ -22,4 +22,32 @@ impl Scenario {
             ..Scenario::retiming()
         }
     }
+
+    /// Long holds of every lock type, with tickets and changing TTLs, while servers restart or fail over with data of
+    /// any age. Stale keys reappear, and guarded nodes confirm renewals.
+    pub fn guarded_renewals() -> Self {
+        Scenario {
+            nodes: (2, 3),
+            clients: (3, 4),
+            users: (3, 4),
+            steps: (4, 8),
+            resources: (1, 2),
+            multi: 150,
+            semaphore: 150,
+            shared: 300,
+            hand_over: 150,
+            ttl_ms: (150, 400),
+            hold_ms: (200, 1500),
+            wait_ms: (500, 2000),
+            renew: 900,
+            extend: 600,
+            retime: 500,
+            patient: 700,
+            saves: (20, 60),
+            tails: (1, 4),
+            replacements: (1, 4),
+            data_losses: (0, 2),
+            ..Scenario::restarting()
+        }
+    }
 }

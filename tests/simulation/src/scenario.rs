@@ -849,6 +849,7 @@ impl Scenario {
             ("stalled-jobs", Scenario::stalled_jobs()),
             ("restarting", Scenario::restarting()),
             ("failing-over", Scenario::failing_over()),
+            ("guarded-renewals", Scenario::guarded_renewals()),
             ("remembering", Scenario::remembering()),
             ("upgrading", Scenario::upgrading()),
             ("returning", Scenario::returning()),

@@ -163,7 +163,8 @@ async fn renew(
                 lease.live_for(asked);
             }
             let (leases, unsure) = (vec![renewal], turn.unsure);
-            let extension = Extension::start(&nodes, leases, unsure, fill_in.clone(), timeout);
+            let mut extension = Extension::start(&nodes, leases, unsure, fill_in.clone(), timeout);
+            extension.set_backings(vec![turn.backing]);
             break (turn.by_hand(), extension);
         }
     };

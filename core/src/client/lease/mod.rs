@@ -54,6 +54,8 @@ struct State {
     fence: Option<FencingToken>,
     /// Where it is known to be, and the lease's keys.
     confirmed: Confirmed,
+    /// The nodes of its list that confirmed the current deadline, one bit for each: see [`crate::quorum::Backing`].
+    backed_by: u32,
     /// How many renewals have begun.
     turns: u64,
     cohort: Cohort,
@@ -137,6 +139,12 @@ impl Lease {
         };
         let due = next_renewal.min(won.deadline).min(now + terms.hold_max);
         let number = context.leases.number();
+        // After a relock, another majority than the one that granted the lock may have registered the worker lock.
+        let registers_later = won.held.adopted().is_none() && won.held.worker_lock().is_some();
+        let backed_by = match registers_later && won.nodes.quorum() < won.nodes.size() {
+            true => 0,
+            false => won.granted_by,
+        };
         let lease = Arc::new(Lease {
             number,
             context: Arc::clone(context),
@@ -147,6 +155,7 @@ impl Lease {
                 mode: won.held.stance.map(HeldMode::new),
                 fence: won.held.fence,
                 confirmed: Confirmed::default(),
+                backed_by,
                 turns: 0,
                 cohort: Cohort::new(now, won.queued),
                 held_since: now,

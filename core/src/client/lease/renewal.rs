@@ -22,7 +22,7 @@ use crate::config::{FencingToken, Moment, PlantedBug, Stance, TicketId, Ttl, dea
 use crate::error::NodeOutcome;
 use crate::protocol::{LeaseWord, Renewal};
 use crate::quorum::{
-    Confirmed, Extension, Held, Loss, Nodes, Renewed, Roster, Standing, Votes, Won, refill,
+    Backing, Confirmed, Extension, Held, Loss, Nodes, Renewed, Roster, Standing, Votes, Won, refill,
 };
 
 /// Keys in one command; more would hold the server's one thread for too long at a time.
@@ -214,20 +214,23 @@ async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
         if renewals.is_empty() {
             return Vec::new();
         }
-        let extension = Extension::start(&nodes, renewals, unsure, fill_in, timeout);
+        let backings = turns.iter().map(|(_, turn)| turn.backing).collect();
+        let mut extension = Extension::start(&nodes, renewals, unsure, fill_in, timeout);
+        extension.set_backings(backings);
         (turns, extension)
     };
     let extended = extension.finish().await;
     let (mut leases, mut spare) = (Vec::new(), Duration::MAX);
     for ((id, turn), votes) in turns.into_iter().zip(extended.votes) {
         spare = spare.min(renewal_floor(turn.lease.ttl()));
-        leases.push((id, Arc::clone(&turn.lease), turn.fence, turn.number));
-        turn.end(extended.sent, votes, &extended.outcomes);
+        let (lease, fence, number) = (Arc::clone(&turn.lease), turn.fence, turn.number);
+        let is_renewed = turn.end(extended.sent, votes, &extended.outcomes) == Renewed::Yes;
+        leases.push((id, lease, fence, number, is_renewed));
     }
     // The next renewal is not appointed before that, and must not wait for a node that hangs.
     let heard = extension.rest(spare).await;
     let mut next = Vec::new();
-    for (index, (id, lease, fence, number)) in leases.into_iter().enumerate() {
+    for (index, (id, lease, fence, number, is_renewed)) in leases.into_iter().enumerate() {
         let mut state = locked(&lease.state);
         // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
         state.renews_exactly |= heard.outlives_ttl[index];
@@ -235,6 +238,10 @@ async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
         if state.turns == number {
             let over = Arc::clone(&heard.over);
             state.confirmed = Confirmed::new(fence, heard.confirmed[index], over);
+            // Nodes that answered after the majority back the new deadline too.
+            if is_renewed && state.backed_by != 0 {
+                state.backed_by |= heard.renewed_by[index];
+            }
         }
         drop(state);
         let missing = heard.missing.iter().filter(|(of, ..)| *of == index);
@@ -312,11 +319,16 @@ impl Lease {
         state.renewing = Some(ttl);
         let unsure = mem::take(&mut state.confirmed).unsure(nodes, state.fence);
         let renewal = self.renewal(&mut state, ttl);
+        let backing = match state.footing.is_on(nodes) {
+            true => Backing::new(state.backed_by, state.lease.deadline()),
+            false => Backing::default(),
+        };
         let turn = RenewalTurn {
             lease: Arc::clone(self),
             nodes: Arc::clone(nodes),
             fence: state.fence,
             unsure,
+            backing,
             number: state.turns,
             by: By::Background,
         };
@@ -426,6 +438,9 @@ impl Lease {
                     left = Some(self.follow(&mut state, &turn.nodes));
                     state.lease.end_by(deadline(sent, ttl));
                 }
+                // If an earlier renewal set a later deadline, these nodes have not confirmed that deadline.
+                let is_covered = state.lease.deadline() <= deadline(sent, ttl);
+                state.backed_by = if is_covered { votes.renewed_by } else { 0 };
                 state.next_renewal = match self.is_to_follow(&state) {
                     true => now,
                     false => sent + ttl.as_duration() / 3,
@@ -489,13 +504,22 @@ impl Lease {
     pub(crate) fn upgrade(&self, won: &Won, to: Stance) -> bool {
         let mut state = locked(&self.state);
         let now = self.context.nodes.now();
-        if self.expire(&mut state) || !state.lease.win_again(won.deadline, now) {
+        // An upgrade does not renew the ticket's worker lock.
+        let (until, backed_by) = match self.held.worker_lock() {
+            Some(_) => (
+                won.deadline.min(state.lease.deadline()),
+                won.granted_by & state.backed_by,
+            ),
+            None => (won.deadline, won.granted_by),
+        };
+        if self.expire(&mut state) || !state.lease.win_again(until, now) {
             return false;
         }
         if let Some(mode) = &mut state.mode {
             mode.has_upgraded(to);
         }
         state.fence = won.held.fence;
+        state.backed_by = backed_by;
         self.publish_deadline(&state);
         true
     }
@@ -551,6 +575,8 @@ pub(crate) struct RenewalTurn {
     fence: Option<FencingToken>,
     /// Those that may not have it, or not the keys, one bit for each.
     pub(super) unsure: u32,
+    /// The nodes that may confirm this renewal even if they are guarded.
+    pub(super) backing: Backing,
     number: u64,
     by: By,
 }

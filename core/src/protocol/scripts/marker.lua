@@ -79,7 +79,8 @@ elseif word == 'admit' then
 end
 local left = 0
 if state ~= 'o' then
-  ttl = math.max(ttl, tonumber(ARGV[4]))
+  -- A guarded node confirms renewals, so it must still remember their TTL after it votes again.
+  ttl, told = math.max(ttl, tonumber(ARGV[4])), math.max(told, ttl_now)
   left = math.max(seen + ttl - now, 0)
   if left == 0 and (state == 'b' or state == 'g') then state, with = 'o', '-' end
 end

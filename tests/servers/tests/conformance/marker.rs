@@ -308,14 +308,14 @@ fn a_ttl_that_nobody_uses_any_more_is_forgotten_after_two_generations() {
             (600_000, 600_000),
         ),
         ("o a - 600000 5 0 - told:0,20000", (600_000, 30_000)),
-        // Nothing is forgotten while the server itself waits, and what it waits for is not its own to tell.
+        // A guarded server forgets nothing. It records the client's own TTL for renewals, but not the TTL of others.
         (
             "g a - 600000 9999999999999 0 - told:0,20000",
-            (600_000, 20_000),
+            (600_000, 30_000),
         ),
         (
             "g a - 60000 9999999999999 0 - told:0,20000",
-            (90_000, 20_000),
+            (90_000, 30_000),
         ),
         ("g a - 60000 0 0 - told:0,20000", (30_000, 30_000)),
     ];

@@ -17,6 +17,7 @@ mod forgetting;
 mod fork;
 mod grouped;
 mod guarded;
+mod guarded_renewal;
 mod handoff;
 mod hostile;
 mod jobs;

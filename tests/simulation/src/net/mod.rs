@@ -365,6 +365,7 @@ impl Net {
             wire.is_outdated |= is_other && marker.state == MarkerState::Open;
             wire.stand(Standing::Marked(Arc::new(Marker::clone(marker))));
         }
+        let result = wire.counted(request, result, self.bug);
         wire.answer(at, request, result, &mut self.told);
         wire.is_outdated |= is_outdated;
         if wire.unanswered.is_empty() && wire.is_closed {

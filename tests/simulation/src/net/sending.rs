@@ -92,6 +92,7 @@ impl Net {
             .note(now, "send", &numbers, || format!("{command:?}"));
         let unanswered = Unanswered {
             answer: submission.answer,
+            command: Arc::clone(&command),
             sent: now,
             ran: None,
             said: BTreeMap::new(),

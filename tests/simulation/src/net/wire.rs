@@ -1,9 +1,13 @@
 //! One client's connection to one server, as that client knows it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use quorlock::testing::config::PlantedBug;
 use quorlock::testing::node::{Answer, Link, Standing, Submission, Watch};
-use quorlock::testing::protocol::{Abilities, Claim, Command, Raw, Reply, parse, proposals_max};
+use quorlock::testing::protocol::{
+    Abilities, Claim, Command, LeaseWord, Raw, Reply, Request, parse, proposals_max,
+};
 use quorlock::{Fault, FaultClass};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -18,6 +22,7 @@ pub(crate) type Told = Vec<(Answer, Result<Reply, Fault>)>;
 /// A command that was sent.
 pub(crate) struct Unanswered {
     pub(crate) answer: Answer,
+    pub(crate) command: Arc<Request>,
     pub(crate) sent: u64,
     /// The copy of it that ran first: others give no answer.
     pub(crate) ran: Option<u8>,
@@ -216,6 +221,26 @@ impl Wire {
         let quiet_since = |first: &Unanswered| first.sent.max(self.last_reply);
         let first = self.unanswered.values().next();
         first.is_some_and(|first| now >= quiet_since(first) + after)
+    }
+
+    /// Applies the restart guard to the reply to a renewal, as the real node does.
+    pub(crate) fn counted(
+        &self,
+        request: u64,
+        mut result: Result<Reply, Fault>,
+        bug: Option<PlantedBug>,
+    ) -> Result<Reply, Fault> {
+        let (Some(sent), Ok(Reply::Extended(words))) = (self.unanswered.get(&request), &mut result)
+        else {
+            return result;
+        };
+        if self.standing.votes() || bug == Some(PlantedBug::NotVotingAnswersCount) {
+            return result;
+        }
+        if bug == Some(PlantedBug::GuardedNodeRenewsMissingKey) {
+            words.fill(LeaseWord::Renewed);
+        }
+        self.standing.counted(&sent.command, result)
     }
 
     /// Answers a command that was sent.
