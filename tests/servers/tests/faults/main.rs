@@ -38,6 +38,7 @@ mod replicas;
 mod replies;
 mod replies_access;
 mod restart;
+mod restored_backup;
 mod rig;
 mod secrets;
 mod sentinel;
