@@ -130,7 +130,8 @@ fn twenty_take_turns() -> usize {
 /// The release follows right after the waiter's first poll, so the next poll is almost 200 ms away.
 #[test]
 fn a_notified_waiter_does_not_wait_for_its_next_poll() {
-    let servers = Servers::start(3, ServerKind::Valkey);
+    // With more servers, the waiter would also check the other servers after about 50 ms.
+    let servers = Servers::start(1, ServerKind::Valkey);
     let (holder, waiter) = (blocking(&servers.urls()), blocking(&servers.urls()));
     let hand_over = || {
         let guard = holder.mutex("a").acquire(()).expect("free");
