@@ -89,20 +89,19 @@ export class LeaseLostError extends QuorlockError {
   }
 }
 
+/** The ticket state that the engine reported with an error. */
+const TICKET_STATES = new WeakMap<QuorlockError, string>()
+
 /** The caller does not hold what it wants to change: released, handed over, or a used ticket. */
 export class NotHeldError extends QuorlockError {
   /**
    * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
-   * `adopted`: somebody holds the lock now. `expired`: its lease has run out or was released, so the
-   * lock can be acquired afresh. `null` where no ticket was refused.
+   * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
+   * lock must be acquired again. `null` where no ticket was refused.
    */
   get ticketState(): 'spent' | 'adopted' | 'expired' | null {
-    if (this.operation !== 'adopt') return null
-    const count = (status: NodeOutcome['status']): number =>
-      this.outcomes.filter((outcome) => outcome.status === status).length
-    // Any node that remembers a used ticket tells the truth; of the others, the majority does.
-    if (count('spent') > 0) return 'spent'
-    return count('held_by_another') > count('missing') ? 'adopted' : 'expired'
+    const state = TICKET_STATES.get(this)
+    return state === 'spent' || state === 'adopted' || state === 'expired' ? state : null
   }
 }
 
@@ -165,7 +164,9 @@ export function errorOf(
   const kind = CLASSES[failure.code] ?? InternalError
   const code = failure.code === 'QUORLOCK_CANCELLED' ? 'ABORT_ERR' : failure.code
   const details = { ...failure, ...more, code: code as ErrorCode } as ErrorDetails
-  return new kind(failure.message, details)
+  const error = new kind(failure.message, details)
+  if (failure.ticketState) TICKET_STATES.set(error, failure.ticketState)
+  return error
 }
 
 /** A wrong argument, refused before the engine is asked; `typed` is its name where it was given by an older one. */

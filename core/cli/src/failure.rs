@@ -3,7 +3,7 @@
 use std::io;
 
 use clap::error::{ContextKind, ContextValue};
-use quorlock::{Error, ErrorKind};
+use quorlock::{Error, ErrorKind, TicketState};
 
 use crate::exit;
 use crate::output;
@@ -82,7 +82,9 @@ impl From<Error> for Failure {
             ErrorKind::InvalidArgument | ErrorKind::Config => exit::USAGE,
             ErrorKind::QuorumUnavailable => exit::NO_QUORUM,
             ErrorKind::Contended | ErrorKind::Timeout => exit::NOT_ACQUIRED,
-            ErrorKind::NotHeld if has_run_out(&error) => exit::TICKET_EXPIRED,
+            ErrorKind::NotHeld if error.ticket_state() == Some(TicketState::Expired) => {
+                exit::TICKET_EXPIRED
+            }
             ErrorKind::NotHeld => exit::TICKET_REFUSED,
             ErrorKind::LeaseLost => exit::LOST,
             _ => exit::INTERNAL,
@@ -93,16 +95,6 @@ impl From<Error> for Failure {
             None => Failure::new(code, renamed.text()),
         }
     }
-}
-
-/// True where a ticket is refused because its lease has run out, and not because of another adopter. Any node
-/// that remembers a used ticket tells the truth; of the others, the majority does.
-fn has_run_out(error: &Error) -> bool {
-    let count = |status: &str| {
-        let nodes = error.outcomes().iter();
-        nodes.filter(|node| node.status.name() == status).count()
-    };
-    count("spent") == 0 && count("missing") >= count("held_by_another")
 }
 
 /// The flag that sets a field of the library.

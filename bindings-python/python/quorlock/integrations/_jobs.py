@@ -429,10 +429,9 @@ def _late(error: NotHeldError) -> NotHeldError:
 
 def _relocks(error: NotHeldError, policy: Policy) -> bool:
     """True where a refused ticket's lock is to be taken afresh; else the job is refused or fails."""
-    said = [outcome.status for outcome in error.outcomes]
-    if "spent" in said:
+    if error.ticket_state == "spent":
         raise Refused(again=False) from error
-    if said.count("held_by_another") > said.count("missing"):
+    if error.ticket_state == "adopted":
         _refuse(error, policy)
     if policy.expired == "skip":
         raise Refused(again=False) from error

@@ -103,6 +103,8 @@ void put_last_error(buffer *out) {
     put_string(out, error.resource);
     put(out, ",\"operation\":");
     put_string(out, error.operation);
+    put(out, ",\"ticket_state\":");
+    put_string(out, error.ticket_state);
     put(out, ",\"attempts\":%" PRIu32 ",\"message\":", error.attempts);
     put_string(out, error.message);
     put(out, ",\"outcomes\":[");

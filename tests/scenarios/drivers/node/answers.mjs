@@ -5,6 +5,7 @@ export const errorOf = (error) => ({
   field: error.field,
   resource: error.resource,
   operation: error.operation,
+  ticket_state: error.ticketState ?? null,
   attempts: error.attempts,
   message: error.message,
   outcomes: error.outcomes.map(({ node, status, fault }) => ({ node, status, fault })),

@@ -164,7 +164,7 @@ def error(raised: BaseException) -> Json:
         return _error("DRIVER", message)
     found = _error(type(raised).code, str(raised))
     found["outcomes"] = [_outcome(outcome) for outcome in raised.outcomes]
-    for name in ("field", "resource", "operation", "attempts"):
+    for name in ("field", "resource", "operation", "ticket_state", "attempts"):
         found[name] = getattr(raised, name)
     return found
 
@@ -180,6 +180,7 @@ def _error(code: str, message: str) -> dict[str, Json]:
         "field": None,
         "resource": None,
         "operation": None,
+        "ticket_state": None,
         "attempts": 0,
         "message": message,
         "outcomes": [],

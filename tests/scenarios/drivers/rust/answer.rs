@@ -38,6 +38,7 @@ impl From<Error> for Failure {
             "field": error.field(),
             "resource": error.resource(),
             "operation": error.operation(),
+            "ticket_state": error.ticket_state().map(quorlock::TicketState::name),
             "attempts": error.attempts(),
             "message": error.to_string(),
             "outcomes": outcomes.collect::<Vec<_>>(),
