@@ -144,6 +144,18 @@ async fn a_worker_stays_exclusive_after_a_downgrade_and_beyond_its_first_ttl() {
 }
 
 #[tokio::test]
+async fn an_upgrade_does_not_extend_a_worker_beyond_its_worker_lock() {
+    let client = client("upgrade");
+    let ticket = ticket(&client, "upgradeable").await;
+    let options = AcquireOptions::new().ttl(MINUTE).renew(false);
+    let worker = client.adopt_with(&ticket, options).await.expect("unused");
+    sleep(Duration::from_millis(200)).await;
+    let before = worker.remaining();
+    worker.upgrade(()).await.expect("no readers");
+    assert!(worker.remaining() <= before);
+}
+
+#[tokio::test]
 async fn every_ticket_of_a_chain_has_one_worker() {
     let (first, second) = (client("chain"), client("chain"));
     for kind in KINDS {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::client::engine::Engine;
 use crate::client::lease::Lease;
@@ -14,7 +14,7 @@ use crate::config::{Keys, PlantedBug, Stance, Terms, Ticket};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
 use crate::quorum::{Defeat, NotAdopted, Rejection, Why, adopt as try_once, register_worker};
 
-/// How long several adopters of one ticket go on splitting the votes at most.
+/// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
 const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Takes over the lock that `ticket` stands for; with `relock`, takes it afresh where the ticket has run out.
@@ -26,8 +26,10 @@ pub(crate) async fn adopt(
 ) -> Result<Guard> {
     let nodes = &engine.nodes;
     let started = nodes.clock.now();
-    let wait_ends = Instant::now() + terms.wait;
-    let mut limit = wait_ends.min(Instant::now() + ADOPT_WAIT_MAX);
+    let limit = match relock {
+        true => Instant::now() + terms.wait,
+        false => Instant::now() + terms.wait.min(ADOPT_WAIT_MAX),
+    };
     let connected_by = Instant::now() + nodes.settings.connect_timeout;
     nodes.list().connected(connected_by).await;
     let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
@@ -74,7 +76,6 @@ pub(crate) async fn adopt(
             return Err(sign(closed, attempts, refused.outcomes));
         }
         if relock && matches!(refused.why, Rejection::Expired | Rejection::Overtaken) {
-            limit = wait_ends;
             let guard = Box::pin(reacquire(&engine, &keys, &ticket, terms, limit)).await?;
             match Box::pin(become_worker(&engine, &guard)).await {
                 Ok(()) => return Ok(guard),
@@ -93,7 +94,7 @@ pub(crate) async fn adopt(
         }
         // The roll-back is on its way ahead of the next try; jitter lets one adopter come through.
         let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
-        sleep(most / 4 + nodes.jitter(most)).await;
+        sleep_until(limit.min(Instant::now() + most / 4 + nodes.jitter(most))).await;
         if !nodes.planted.has(PlantedBug::AdoptWithOneToken) {
             token = nodes.fresh_token();
         }
