@@ -100,6 +100,8 @@ planted_bugs! {
     WorkerLockNotRenewed,
     /// One node that does not know of a job that is done is enough to do it.
     OnceAsksOneNode,
+    /// The first majority that answers decides whether a job is done, including nodes that did not grant the lock.
+    OnceAsksAnyMajority,
     /// A refusal whose holder is unknown counts as a grant.
     FaultCountsAsGrant,
     /// Each node picks slots of a semaphore by itself: a counting semaphore per node.

@@ -35,6 +35,8 @@ pub async fn recall(
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     let asked_at = nodes.clock.now();
     let mut round = Round::new(nodes, timeout);
+    let asks_any_majority = nodes.planted.has(PlantedBug::OnceAsksAnyMajority);
+    let owner = owner.filter(|_| !asks_any_majority);
     let command = Arc::<Request>::from(Command::Recall {
         keys: keys.clone(),
         owner: owner.cloned(),
@@ -66,6 +68,9 @@ pub async fn recall(
             Ok(_) => answers.set(node, Vote::Faulted),
             Err(fault) if fault.class.is_permanent() => answers.set(node, Vote::Permanent),
             Err(_) => answers.set(node, Vote::Faulted),
+        }
+        if asks_any_majority && answers.verdict() == Verdict::Won {
+            break;
         }
         if nodes.planted.has(PlantedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
             return Ok(left_ms.is_some());

@@ -87,6 +87,7 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         RelockLooksTooEarly => Scenario::relocking(),
         WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
         RelockAsksAnyMajority => Scenario::relocking_permits(),
+        OnceAsksAnyMajority => Scenario::stalled_jobs(),
         OnceAsksOneNode => Scenario::halved_jobs(),
         TicketTakenTwice => Scenario::late_hand_over(),
         AdoptWithOneToken => Scenario::hostile_hand_over(),

@@ -48,23 +48,32 @@ impl Scenario {
         }
     }
 
-    /// Several clients wait for the same job over connections that are slow and often break, so that a release reaches
-    /// its nodes at very different times.
+    /// Several clients wait for the same jobs while each is cut off from some nodes and messages are delayed, so that
+    /// consecutive holders use different majorities.
     pub fn stalled_jobs() -> Self {
         Scenario {
             nodes: (3, 3),
             clients: (4, 6),
-            resources: (4, 6),
-            users: (10, 16),
+            resources: (5, 7),
+            users: (12, 16),
+            steps: (2, 3),
             once: 1000,
             forget: 0,
             cancel: 0,
             overstay: 0,
+            renew: 0,
+            extend: 0,
+            hostile: 1000,
             patient: 1000,
-            ttl_ms: (600, 1200),
+            unguarded: 1000,
+            ttl_ms: (800, 1200),
             hold_ms: (20, 120),
-            delay_micros: (100, 150_000),
-            drop_per_myriad: (500, 1200),
+            delay_micros: (100, 2000),
+            cuts: (15, 30),
+            hangs: (0, 0),
+            crashes: (0, 0),
+            freezes: (0, 0),
+            trouble_percent: (30, 100),
             ..Scenario::halved_jobs()
         }
     }
