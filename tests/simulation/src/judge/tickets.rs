@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use quorlock::testing::config::{OwnerToken, quorum};
+use quorlock::testing::config::{Keys, OwnerToken, quorum};
 use quorlock::testing::protocol::{Command, LeaseWord, ReleaseWord, Reply};
 use quorlock::{Fault, Guard};
 
@@ -115,6 +115,12 @@ impl Judge {
     }
 }
 
+/// Returns true for a worker lock. It belongs to the ticket that its owner adopted, so the owner still releases it after
+/// handing over the lock with a new ticket.
+fn is_worker_lock(keys: &Keys) -> bool {
+    keys.lock().ends_with(":worker")
+}
+
 /// Owners that handed over: what servers still do for them.
 pub(crate) struct OldOwners {
     nodes: usize,
@@ -165,12 +171,14 @@ impl OldOwners {
                 if !self.replaced.is_empty() =>
             {
                 for (lease, word) in leases.iter().zip(words) {
-                    if *word == LeaseWord::Renewed {
+                    if *word == LeaseWord::Renewed && !is_worker_lock(&lease.keys) {
                         self.obeyed(node, &lease.token);
                     }
                 }
             }
-            (Command::Release(release), Ok(Reply::Released(ReleaseWord::Done))) => {
+            (Command::Release(release), Ok(Reply::Released(ReleaseWord::Done)))
+                if !is_worker_lock(&release.keys) =>
+            {
                 self.obeyed(node, &release.token);
             }
             _ => {}
