@@ -37,8 +37,8 @@ pub struct ClientOptions {
     pub hold_ms_max: u64,
     /// How often a lease may be renewed: 100,000 times by default.
     pub renewals_max: u64,
-    /// How long one node may take to answer: the smaller of 50 ms and a tenth of the ttl by
-    /// default.
+    /// Strict limit for the response of one node. By default a call waits for a node that the majority
+    /// needs for half of the ttl, and for 5 s at most.
     pub node_timeout_ms: u64,
     /// How long each phase of making a connection may take: 1 s by default.
     pub connect_timeout_ms: u64,

@@ -65,7 +65,10 @@ export interface ClientOptions {
   readonly holdMaxMs?: number | undefined
   /** How often a lease may be renewed: 100,000 times by default. */
   readonly renewalsMax?: number | undefined
-  /** How long one node may take to answer: the smaller of 50 ms and a tenth of the ttl by default. */
+  /**
+   * Strict limit for the response of one node. By default a call waits for a node that the majority
+   * needs for half of the ttl, and for 5 s at most.
+   */
   readonly nodeTimeoutMs?: number | undefined
   /** How long making a connection may take, each phase: 1 s by default. */
   readonly connectTimeoutMs?: number | undefined

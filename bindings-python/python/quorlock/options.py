@@ -54,7 +54,8 @@ class ClientOptions(TypedDict, total=False):
     renewals_max: int | None
     """How often a lease may be renewed: 100,000 times by default."""
     node_timeout: Span | None
-    """How long one node may take to answer: the smaller of 50 ms and ttl / 10 by default."""
+    """Strict limit for the response of one node. By default a call waits for a node that the majority
+    needs for half of the ttl, and for 5 s at most."""
     connect_timeout: Span | None
     """How long making a connection may take, each phase: 1 s by default."""
     key_prefix: str | None

@@ -36,7 +36,7 @@ pub(crate) struct Nodes {
         default_value = ""
     )]
     key_prefix: String,
-    /// How long one node may take to answer [default: a tenth of the ttl, 50ms at most]
+    /// How long to wait for a node that the majority needs [default: half of the ttl, 5s at most]
     #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", hide_env_values = true, value_parser = span::parse)]
     node_timeout: Option<Duration>,
     /// How long making a connection may take, each phase [default: 1s]

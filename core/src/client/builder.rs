@@ -89,8 +89,8 @@ impl ClientBuilder {
         self
     }
 
-    /// How long one node may take to answer: the smaller of 50 ms and a tenth of the ttl by
-    /// default. Raise it where nodes are far away.
+    /// Sets a strict limit for the response of one node. By default a call waits for a node that the majority needs
+    /// for half of the ttl, and for 5 s at most. Set this option to fail sooner when nodes hang.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.settings.node_timeout = Some(timeout);
         self

@@ -11,6 +11,12 @@ pub const WAITERS_MAX: usize = 10_000;
 /// The longest time a caller may ask to wait.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
+/// The longest default node timeout, so that a long ttl does not block callers for minutes.
+const NODE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// Longer than a fork, a slow command or a round trip between continents.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
+const MINORITY_TIMEOUT_MAX: Duration = Duration::from_millis(50);
+
 /// How long one campaign of a candidate lasts, at least and at most.
 const CAMPAIGN_MIN: Duration = Duration::from_millis(100);
 const CAMPAIGN_MAX: Duration = Duration::from_secs(10);
@@ -31,7 +37,7 @@ pub struct Settings {
     pub hold_max: Duration,
     /// How often a lease may be renewed.
     pub renewals_max: u32,
-    /// How long one node may take to answer; `None` means min(50 ms, ttl / 10).
+    /// A strict limit for the response of one node. For `None`, see [`Settings::node_timeout`].
     pub node_timeout: Option<Duration>,
     /// How long making a connection may take, handshakes included.
     pub connect_timeout: Duration,
@@ -143,11 +149,31 @@ impl Settings {
         u64::try_from(self.ticket_retention.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// How long one node may take to answer a command about a lease of `ttl`.
+    /// Returns how long a call on a lease of `ttl` waits for a node that the majority needs. By default that is as long
+    /// as half of the ttl remains, up to 5 s.
     pub fn node_timeout(&self, ttl: Ttl) -> Duration {
-        let default =
-            (ttl.as_duration() / 10).clamp(Duration::from_millis(2), Duration::from_millis(50));
+        let default = (ttl.as_duration() / 2).min(NODE_TIMEOUT_MAX);
         self.node_timeout.unwrap_or(default).min(ttl.as_duration())
+    }
+
+    /// Returns how long a node may be silent before calls that can do without it stop relying on it: waiters use
+    /// another queue node, a split vote is given up, and the connection accepts no new acquire.
+    pub fn stall_timeout(&self, ttl: Ttl) -> Duration {
+        self.default_at_most(ttl, STALL_TIMEOUT)
+    }
+
+    /// Returns how long a call that wants a response from every node waits after the majority has responded.
+    pub fn minority_timeout(&self, ttl: Ttl) -> Duration {
+        let limit = (ttl.as_duration() / 10).clamp(Duration::from_millis(2), MINORITY_TIMEOUT_MAX);
+        self.default_at_most(ttl, limit)
+    }
+
+    /// An explicit node timeout replaces all three defaults.
+    fn default_at_most(&self, ttl: Ttl, limit: Duration) -> Duration {
+        match self.node_timeout {
+            Some(_) => self.node_timeout(ttl),
+            None => self.node_timeout(ttl).min(limit),
+        }
     }
 }
 

@@ -86,7 +86,9 @@ impl<'a> Ballot<'a> {
         };
         Ballot {
             nodes,
-            round: Round::watching(nodes, timeout, keys),
+            // A split vote holds keys that block other clients, so it does not wait long for the deciding node.
+            round: Round::watching(nodes, timeout, keys)
+                .with_grace(nodes.settings.stall_timeout(terms.ttl)),
             tally: Tally::new(nodes.size(), nodes.quorum()),
             held: Held {
                 keys: keys.clone(),

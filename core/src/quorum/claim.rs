@@ -42,6 +42,18 @@ pub enum Approach {
     PastHome(usize, Place),
 }
 
+impl Approach {
+    /// Returns the node in whose queue the caller waits.
+    pub fn home(&self) -> Option<usize> {
+        match self {
+            Approach::AllAtOnce => None,
+            Approach::ThroughHome(home, _)
+            | Approach::Called(home, _)
+            | Approach::PastHome(home, _) => Some(*home),
+        }
+    }
+}
+
 /// A lock not won; everything that was sent is being undone.
 #[derive(Debug)]
 pub struct NotWon {
@@ -171,12 +183,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn home(&self) -> Option<usize> {
-        match &self.approach {
-            Approach::AllAtOnce => None,
-            Approach::ThroughHome(home, _)
-            | Approach::Called(home, _)
-            | Approach::PastHome(home, _) => Some(*home),
-        }
+        self.approach.home()
     }
 
     /// True while the home has not answered, or is not there to answer.
@@ -215,8 +222,14 @@ impl<'a> Attempt<'a> {
             let ahead = self.ballot.held.say(ahead).into();
             self.ballot.round.ask(home, &ahead);
         }
-        if !matches!(self.approach, Approach::ThroughHome(..)) {
-            self.ask_all_but(home);
+        match self.approach {
+            Approach::ThroughHome(home, _) if self.ballot.nodes.is_needed(home) => {}
+            Approach::ThroughHome(..) => {
+                let settings = &self.ballot.nodes.settings;
+                let timeout = settings.stall_timeout(self.ballot.held.ttl);
+                self.ballot.round.shorten(timeout);
+            }
+            _ => self.ask_all_but(home),
         }
     }
 

@@ -61,7 +61,7 @@ impl Crowd {
 /// Whether anybody stands in the queue for `keys`; `None` where the node that keeps it does not tell.
 pub async fn others_wait(nodes: &Nodes, keys: &Keys) -> Option<bool> {
     let home = nodes.home(keys, |_| false)?;
-    let mut round = Round::new(nodes, nodes.settings.node_timeout(nodes.settings.ttl));
+    let mut round = Round::new(nodes, nodes.settings.stall_timeout(nodes.settings.ttl));
     round.ask(home, &Command::Look { keys: keys.clone() }.into());
     match round.next().await?.result {
         Ok(Reply::Looked(found)) => Some(found),

@@ -43,7 +43,8 @@ pub struct Extension<'a> {
     round: Round<'a>,
     sent: Moment,
     leases: usize,
-    wait_for_all: bool,
+    /// Set before a hand-over, which also waits this long for the nodes that the majority does not need.
+    wait_for_all: Option<Duration>,
     /// Per lease, in the order asked. A guarded node does not count for a lease without an entry.
     backings: Vec<Backing>,
     heard: Heard,
@@ -72,7 +73,8 @@ impl<'a> Extension<'a> {
             outlives_ttl: vec![false; count],
             over: Connections::of(nodes),
         };
-        let wait_for_all = fill_in.is_some();
+        let handed_over = leases.first().filter(|_| fill_in.is_some());
+        let wait_for_all = handed_over.map(|lease| nodes.settings.minority_timeout(lease.ttl));
         let mut ask = |nodes: Vec<usize>, leases| {
             let fill_in = fill_in.clone();
             let request = Arc::<Request>::from(Command::Extend { leases, fill_in });
@@ -149,8 +151,11 @@ impl<'a> Extension<'a> {
             let settled = |votes: &Votes| {
                 votes.renewed >= votes.quorum || votes.gone > votes.nodes - votes.quorum
             };
-            if !self.wait_for_all && votes.iter().all(settled) {
-                break;
+            if votes.iter().all(settled) {
+                match self.wait_for_all {
+                    Some(grace) => self.round.shorten(grace),
+                    None => break,
+                }
             }
         }
         for (votes, nodes) in votes.iter_mut().zip(&self.heard.renewed_by) {
@@ -244,7 +249,7 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
     });
     let request = Arc::<Request>::from(held.say(Command::Acquire(claim)));
     let registration = held.worker_lock().and_then(|_| held.registration());
-    let timeout = nodes.settings.node_timeout(held.ttl);
+    let timeout = nodes.settings.minority_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout).voided_by(&held.void);
     for &node in missing {
         if let Some(adoption) = &adoption {

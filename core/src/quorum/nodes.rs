@@ -135,6 +135,12 @@ impl Nodes {
         self.all.iter().filter(|node| node.votes()).count() >= self.quorum()
     }
 
+    /// Returns true if the other nodes that are connected and vote are no majority.
+    pub fn is_needed(&self, index: usize) -> bool {
+        let others = (0..self.size()).filter(|&node| node != index && self.all[node].votes());
+        others.count() < self.quorum()
+    }
+
     /// True where a majority is connected and votes, and no node that is there is about to.
     pub fn is_connected(&self) -> bool {
         let votes = self.all.iter().filter(|node| node.votes()).count();

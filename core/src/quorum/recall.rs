@@ -24,8 +24,8 @@ pub struct NotKnown {
 /// Returns true if the job of `keys` is done. Without an `owner`, false may already be out of date. With an `owner`,
 /// false means that no earlier holder completed the job: it requires a majority of nodes on which `owner` has the lock.
 ///
-/// Waits for every node, one node timeout at most: the more nodes are heard, the fewer have to have
-/// kept their data.
+/// Waits one node timeout for the majority, and briefly for the other nodes after that: the more nodes respond, the fewer
+/// must have kept their data.
 pub async fn recall(
     nodes: &Arc<Nodes>,
     keys: &Keys,
@@ -34,6 +34,7 @@ pub async fn recall(
     let _voting = nodes.voting.begin();
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     let asked_at = nodes.clock.now();
+    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
     let mut round = Round::new(nodes, timeout);
     let asks_any_majority = nodes.planted.has(PlantedBug::OnceAsksAnyMajority);
     let owner = owner.filter(|_| !asks_any_majority);
@@ -75,13 +76,12 @@ pub async fn recall(
         if nodes.planted.has(PlantedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
             return Ok(left_ms.is_some());
         }
+        if counted(&answers, left_ms) >= nodes.quorum() {
+            round.shorten(grace);
+        }
     }
     answers.close(|_| false);
-    let counted = match left_ms {
-        Some(_) => answers.count(Vote::For) + answers.count(Vote::Against),
-        None => answers.count(Vote::For),
-    };
-    if counted < nodes.quorum() {
+    if counted(&answers, left_ms) < nodes.quorum() {
         return Err(NotKnown {
             permanent: answers.defeat() == Defeat::Permanent,
             outcomes: round.outcomes(),
@@ -92,7 +92,7 @@ pub async fn recall(
     };
     // As long as it was going to last, and by no more than clocks run apart: a mark that clients
     // keep copying must not outlive its retention. One about to end is not passed on.
-    let spent = nodes.clock.now().since(asked_at) + timeout;
+    let spent = nodes.clock.now().since(asked_at) + grace;
     let left = Duration::from_millis(left_ms).saturating_sub(spent);
     // Somebody else may have written it, for ever.
     let left = left.min(RETENTION_MAX);
@@ -123,4 +123,12 @@ pub async fn recall(
         }
     }
     Ok(true)
+}
+
+/// Returns how many responses count. A node without the owner's key counts only if another node has the mark.
+fn counted(answers: &Tally, left_ms: Option<u64>) -> usize {
+    match left_ms {
+        Some(_) => answers.count(Vote::For) + answers.count(Vote::Against),
+        None => answers.count(Vote::For),
+    }
 }

@@ -20,6 +20,8 @@ pub struct Round<'a> {
     by: Instant,
     /// However many steps it takes, it ends here.
     latest: Instant,
+    /// How long it continues once a majority has responded; see [`Round::with_grace`].
+    grace: Option<Duration>,
     timer: Pin<Box<Sleep>>,
     void: Void,
     answers: Arc<Answers>,
@@ -181,7 +183,12 @@ impl<'a> Round<'a> {
         Round {
             nodes,
             by,
-            latest: now + timeout * 2,
+            // The default timeout is a share of the validity, so it covers all steps together.
+            latest: match nodes.settings.node_timeout {
+                Some(_) => by + timeout,
+                None => by,
+            },
+            grace: None,
             timer: Box::pin(sleep_until(by)),
             void: Void::default(),
             answers: Arc::new(answers),
@@ -193,6 +200,12 @@ impl<'a> Round<'a> {
     /// The same, given up when `void` is.
     pub fn voided_by(mut self, void: &Void) -> Self {
         self.void = void.clone();
+        self
+    }
+
+    /// Ends the step that asks all nodes at most `grace` after a majority of the nodes has responded without a fault.
+    pub fn with_grace(mut self, grace: Duration) -> Self {
+        self.grace = Some(grace);
         self
     }
 
@@ -255,9 +268,33 @@ impl<'a> Round<'a> {
             .collect()
     }
 
-    /// Gives the round more time: a second step has begun. In all, it never takes longer than twice
-    /// its timeout.
+    /// Ends the current step after `timeout` at the latest.
+    pub fn shorten(&mut self, timeout: Duration) {
+        let by = Instant::now() + timeout;
+        if by < self.by {
+            self.by = by;
+            self.timer.as_mut().reset(by);
+        }
+    }
+
+    /// Starts the grace period if a majority has responded.
+    fn start_grace(&mut self) {
+        let Some(grace) = self.grace else { return };
+        let responded = self.asked.iter().filter(|asked| {
+            let faulted = matches!(asked.last, None | Some((NodeStatus::Faulted(_), _)));
+            asked.open == 0 && !faulted
+        });
+        if responded.count() >= self.nodes.quorum() {
+            self.grace = None;
+            self.shorten(grace);
+        }
+    }
+
+    /// Allows more time for a second step. The whole round never takes longer than twice an explicit node timeout, or
+    /// longer than the default one.
     pub fn prolong(&mut self, timeout: Duration) {
+        // Responses to the first step must not shorten the second.
+        self.start_grace();
         self.by = self.by.max(Instant::now() + timeout).min(self.latest);
         self.timer.as_mut().reset(self.by);
     }
@@ -275,6 +312,7 @@ impl<'a> Round<'a> {
         if self.open == 0 && pause.is_none_or(|pause| pause >= self.by) {
             return Next::Over;
         }
+        self.start_grace();
         let answered = tokio::select! {
             biased;
             answered = self.answers.mailbox.next(), if self.open > 0 => answered,
@@ -296,6 +334,7 @@ impl<'a> Round<'a> {
     /// One outcome per configured node.
     pub fn outcomes(&self) -> Vec<NodeOutcome> {
         let now = self.nodes.clock.now();
+        let is_strict = self.nodes.settings.node_timeout.is_some();
         let of = |(node, asked): (usize, &Asked)| {
             let (status, elapsed) = match (&asked.last, asked.sent) {
                 (Some((status, elapsed)), _) if asked.open == 0 => (status.clone(), *elapsed),
@@ -304,7 +343,7 @@ impl<'a> Round<'a> {
                     (NodeStatus::Unheard, now.since(sent))
                 }
                 (_, Some(sent)) => (
-                    NodeStatus::Faulted(silence(&self.nodes.all[node].link().borrow())),
+                    NodeStatus::Faulted(silence(&self.nodes.all[node].link().borrow(), is_strict)),
                     now.since(sent),
                 ),
                 _ => (NodeStatus::NotAsked, Duration::ZERO),
@@ -316,12 +355,13 @@ impl<'a> Round<'a> {
 }
 
 /// Why a node has not answered in time, by the way to it.
-fn silence(link: &Link) -> Fault {
+fn silence(link: &Link, is_strict: bool) -> Fault {
     let timeout = |why| Fault::unresolved(FaultClass::Timeout, why);
     match link {
-        Link::Up { .. } => {
+        Link::Up { .. } if is_strict => {
             timeout("no answer in time; nodes that are far need a longer node_timeout")
         }
+        Link::Up { .. } => timeout("no answer in time"),
         Link::Connecting => timeout("no connection yet"),
         // Another is being made, and this is what became of the last.
         Link::Down(fault) => Fault {

@@ -55,7 +55,10 @@ pub async fn register_worker(nodes: &Arc<Nodes>, held: &Held) -> Result<(), NotA
         return Ok(());
     };
     let timeout = nodes.settings.node_timeout(held.ttl);
-    let mut round = Round::new(nodes, timeout).voided_by(&held.void);
+    let grace = nodes.settings.stall_timeout(held.ttl);
+    let mut round = Round::new(nodes, timeout)
+        .voided_by(&held.void)
+        .with_grace(grace);
     for node in 0..nodes.size() {
         round.ask(node, &command);
     }

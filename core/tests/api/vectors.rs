@@ -188,15 +188,11 @@ fn options() {
     assert_eq!(built(&|b| b.renewals_max(u32::MAX)), None);
     rows.push(renewals.unbounded(json!(1), json!(u32::MAX)));
     assert!(defaults.node_timeout.is_none());
-    for (ttl_ms, timeout_ms) in [(10, 2), (100, 10), (500, 50), (10_000, 50)] {
+    for (ttl_ms, timeout_ms) in [(10, 5), (500, 250), (10_000, 5000), (60_000, 5000)] {
         let ttl = Ttl::from_millis(ttl_ms).expect("in bounds");
         assert_eq!(defaults.node_timeout(ttl), ms(timeout_ms));
     }
-    let timeout = client(
-        "node_timeout_ms",
-        "ms",
-        json!("min(50, ttl_ms / 10), at least 2"),
-    );
+    let timeout = client("node_timeout_ms", "ms", json!("min(5000, ttl_ms / 2)"));
     timeout.row(1, Some(10_000), |v| built(&|b| b.node_timeout(ms(v))));
     rows.push(timeout.unbounded(json!(1), json!("ttl_ms")));
     rows.extend([

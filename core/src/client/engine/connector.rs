@@ -64,7 +64,7 @@ impl Connector {
         }
         let redis = RedisSettings {
             connect_timeout: settings.connect_timeout,
-            stall_after: settings.node_timeout(settings.ttl),
+            stall_after: settings.stall_timeout(settings.ttl),
             tls: settings.tls.clone(),
             sources: settings.sources.clone(),
             wake_channel: wake_channel(&settings.key_prefix, &self.id.0),

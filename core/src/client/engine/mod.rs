@@ -163,7 +163,7 @@ impl Engine {
         let minority = nodes.size() - nodes.quorum();
         loop {
             nodes.idle_but_for(minority).await;
-            let patience = nodes.settings.node_timeout(nodes.settings.ttl);
+            let patience = nodes.settings.minority_timeout(nodes.settings.ttl);
             let is_clean = timeout(patience, nodes.idle_but_for(0)).await.is_ok();
             if is_clean || nodes.busy.is_idle() && nodes.unclean().len() <= minority {
                 return;

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::lease::Lease;
 use crate::client::runtime::locked;
 use crate::config::{Ticket, TicketId, Ttl};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::Renewal;
-use crate::quorum::{Extension, Held, Renewed, Standing, release_worker_lock, start_release};
+use crate::quorum::{
+    Extension, Held, Renewed, SlowNodeRetry, Standing, release_worker_lock, start_release,
+};
 
 /// What other guards of a lease would lose it to, without a word.
 const CHANGE: &str = "it is handed over";
@@ -142,9 +144,31 @@ async fn renew(
     fill_in: Option<TicketId>,
     operation: &'static str,
 ) -> Result<()> {
-    let timeout = lease.context.nodes.settings.node_timeout(lease.ttl());
+    let settings = &lease.context.nodes.settings;
+    let mut retry = SlowNodeRetry::start(settings, lease.ttl());
+    let mut by = Instant::now() + settings.node_timeout(lease.ttl());
+    loop {
+        let error = match renew_once(lease, ttl, fill_in.clone(), by, operation).await {
+            Err(error) if error.kind() == ErrorKind::QuorumUnavailable => error,
+            result => return result,
+        };
+        match retry.next_pause(&lease.nodes(), error.outcomes()) {
+            Some(pause) => sleep(pause).await,
+            None => return Err(error),
+        }
+        by = retry.deadline();
+    }
+}
+
+/// Runs one round of [`renew`]. Waits until `by` for a background renewal that is in progress.
+async fn renew_once(
+    lease: &Arc<Lease>,
+    ttl: Option<Ttl>,
+    fill_in: Option<TicketId>,
+    by: Instant,
+    operation: &'static str,
+) -> Result<()> {
     let mut nodes;
-    let by = Instant::now() + timeout;
     let sets_again = fill_in.is_some();
     let (turn, mut extension) = loop {
         // The background renewal is more patient than a caller.
@@ -162,6 +186,10 @@ async fn renew(
             if ttl.is_some() && !sets_again {
                 lease.live_for(asked);
             }
+            let timeout = match nodes.settings.node_timeout {
+                Some(_) => nodes.settings.node_timeout(lease.ttl()),
+                None => by.saturating_duration_since(Instant::now()),
+            };
             let (leases, unsure) = (vec![renewal], turn.unsure);
             let mut extension = Extension::start(&nodes, leases, unsure, fill_in.clone(), timeout);
             extension.set_backings(vec![turn.backing]);

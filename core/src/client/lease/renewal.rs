@@ -529,8 +529,8 @@ impl Lease {
         locked(&self.state).mode.as_mut()?.downgrade()
     }
 
-    /// How long a background renewal waits for answers: until the next may begin. A late answer is as
-    /// good as a timely one while the validity lasts, and nobody waits for it.
+    /// Returns how long a background renewal waits for responses: at least until the next renewal may begin, even with
+    /// a short node timeout. A late response counts while the lease is valid, and no caller waits for it.
     fn patience(&self) -> Duration {
         let ttl = self.ttl();
         let node_timeout = self.context.nodes.settings.node_timeout(ttl);

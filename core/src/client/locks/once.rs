@@ -14,7 +14,7 @@ use crate::client::waiting::guard::ASK_EVERY;
 use crate::client::waiting::guard::Guard;
 use crate::config::{AcquireOptions, Keys, PlantedBug, Terms, retention_ms};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::quorum::{NotKnown, recall};
+use crate::quorum::{NotKnown, outlast_slow_nodes, recall};
 
 /// A job that is to be done once, whoever comes to do it: within the retention no other process that
 /// uses the same nodes and name begins it again.
@@ -197,7 +197,11 @@ async fn is_done(
     loop {
         engine.calls.usable()?;
         let (list, voting) = engine.nodes.list_for_vote();
-        let recalled = recall(&list, keys, owner).await;
+        let round = || recall(&list, keys, owner);
+        let recalled = outlast_slow_nodes(&list, list.settings.ttl, round, |error| {
+            Some(&error.outcomes)
+        })
+        .await;
         drop(voting);
         let NotKnown {
             permanent,

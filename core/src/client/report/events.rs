@@ -53,7 +53,7 @@ pub enum EventKind {
     Warned,
     /// A node cannot be reached, or not be used: it has no part in locks until [`EventKind::NodeBack`].
     NodeLost,
-    /// A node answers later than `node_timeout`, again and again, so that its votes do not count.
+    /// A node repeatedly responds later than `node_timeout`, or later than 250 ms if that option is not set.
     NodeSlow,
     /// A node that was lost or slow votes again, and in time.
     NodeBack,

@@ -284,7 +284,10 @@ impl fmt::Display for Warning {
 pub(crate) async fn check(nodes: &Arc<Nodes>, known: &Known) -> Health {
     let addresses = &nodes.addresses;
     let bound = nodes.settings.node_timeout(nodes.settings.ttl);
-    let patience = nodes.settings.connect_timeout.max(bound);
+    let patience = nodes
+        .settings
+        .connect_timeout
+        .max(nodes.settings.stall_timeout(nodes.settings.ttl));
     nodes.connected(Instant::now() + patience).await;
     let (facts, outcomes) = ask(nodes, known, patience, bound).await;
     let standings: Vec<_> = nodes.all.iter().map(|node| node.standing()).collect();

@@ -87,13 +87,14 @@ pub struct SharerView {
     pub remaining: Duration,
 }
 
-/// Asks every node and waits for all of them, one node timeout at most.
+/// Asks every node. Waits one node timeout for the majority, and briefly for the other nodes after that.
 pub(crate) async fn inspect(nodes: &Arc<Nodes>, keys: &Keys) -> Inspection {
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     nodes
         .connected(tokio::time::Instant::now() + nodes.settings.connect_timeout)
         .await;
-    let mut round = Round::new(nodes, timeout);
+    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
+    let mut round = Round::new(nodes, timeout).with_grace(grace);
     let command = Arc::<Request>::from(Command::Inspect { keys: keys.clone() });
     for node in 0..nodes.size() {
         round.ask(node, &command);
@@ -164,7 +165,8 @@ fn held_slots(keys: &Keys, views: &[Option<&View>], quorum: usize) -> Vec<HeldSl
 
 /// What the nodes show of the read/write lock of the name, where they can.
 async fn sharers(nodes: &Arc<Nodes>, keys: &Keys, timeout: Duration) -> Vec<Option<Sharers>> {
-    let mut round = Round::new(nodes, timeout);
+    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
+    let mut round = Round::new(nodes, timeout).with_grace(grace);
     let command = Arc::<Request>::from(Command::Sharers { keys: keys.clone() });
     for node in 0..nodes.size() {
         round.ask(node, &command);

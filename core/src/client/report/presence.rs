@@ -65,7 +65,11 @@ pub(crate) async fn watch(
                             lasted,
                         ),
                     };
-                    let cause = format!("{node} {what}; {}", outlook(&views, nodes.quorum()));
+                    let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
+                    let cause = format!(
+                        "{node} {what}; {}",
+                        outlook(&views, nodes.quorum(), timeout)
+                    );
                     events.node_told(kind, node, cause, span);
                 }
             }
@@ -90,14 +94,21 @@ pub(crate) async fn watch(
 fn late(taken: Duration, nodes: &Nodes) -> String {
     let bound = nodes.settings.node_timeout(nodes.settings.ttl);
     let (taken, bound) = (taken.as_millis(), bound.as_millis());
+    if taken <= bound {
+        return format!("is slow: it answers in {taken} ms, which delays every call that needs it");
+    }
     format!(
         "is slow: it answers in {taken} ms, and node_timeout is {bound} ms, so its votes do not count"
     )
 }
 
 /// What it means for locks where the nodes are seen so, of which a lock needs `quorum`.
-fn outlook(views: &[View], quorum: usize) -> String {
-    let voting = views.iter().filter(|view| view.may_vote()).count();
+fn outlook(views: &[View], quorum: usize, node_timeout: Duration) -> String {
+    let votes = |view: &&View| match view {
+        View::Late(taken) => *taken <= node_timeout,
+        view => view.may_vote(),
+    };
+    let voting = views.iter().filter(votes).count();
     let rest = match voting.checked_sub(quorum) {
         None => "no lock can be had".to_owned(),
         Some(0) => "no other may fail".to_owned(),
@@ -118,7 +129,7 @@ enum View {
     Guarded,
     /// It cannot be reached, or cannot be used, or not for all locks.
     Away(String),
-    /// Its votes come too late: its answers take so long.
+    /// Its responses take this long, which is more than the stall timeout.
     Late(Duration),
     /// The client is closed.
     Closed,
@@ -233,7 +244,7 @@ mod tests {
             let views: Vec<View> = (0..size)
                 .map(|node| if node < voting { View::Votes } else { away() })
                 .collect();
-            outlook(&views, size / 2 + 1)
+            outlook(&views, size / 2 + 1, Duration::ZERO)
         };
         let cases = [
             (
@@ -276,7 +287,7 @@ mod tests {
             View::Guarded,
             View::Late(CALM_MIN),
         ];
-        assert!(outlook(&unlike, 3).starts_with("2 of 4 nodes"));
+        assert!(outlook(&unlike, 3, Duration::ZERO).starts_with("2 of 4 nodes"));
     }
 
     /// What is told of a node that is seen so, one view after the other, each at its time in milliseconds.

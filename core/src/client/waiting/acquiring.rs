@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::engine::Engine;
 use crate::client::lease::Lease;
@@ -19,7 +19,7 @@ use crate::client::waiting::waiter::Waiter;
 use crate::config::{Keys, Mode, Moment, Stance, Terms, TicketId};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::protocol::Spent;
-use crate::quorum::{Approach, Bid, Defeat, Nodes, NotWon, Why, Won, Work, claim};
+use crate::quorum::{Approach, Bid, Defeat, Nodes, NotWon, SlowNodeRetry, Why, Won, Work, claim};
 
 /// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
 const SLOTS_TRIED: usize = 4;
@@ -291,7 +291,50 @@ impl Acquisition {
         }
     }
 
+    /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
     pub(super) async fn attempt(&mut self, approach: Approach) -> Result<Won, NotWon> {
+        let retry = SlowNodeRetry::start(&self.nodes.settings, self.terms.ttl);
+        match self.attempt_once(approach.clone()).await {
+            Err(not_won) if self.lacked_responses(&approach, &not_won) => {
+                Box::pin(self.retry_for_slow_nodes(approach, not_won, retry)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Returns true if an attempt failed because nodes that it cannot do without did not respond.
+    fn lacked_responses(&self, approach: &Approach, not_won: &NotWon) -> bool {
+        match not_won.why {
+            Why::Defeat(Defeat::Unavailable) => true,
+            Why::HomeFaulted => approach
+                .home()
+                .is_some_and(|home| self.nodes.is_needed(home)),
+            _ => false,
+        }
+    }
+
+    async fn retry_for_slow_nodes(
+        &mut self,
+        approach: Approach,
+        mut last: NotWon,
+        mut retry: SlowNodeRetry,
+    ) -> Result<Won, NotWon> {
+        while let Some(pause) = retry.next_pause(&self.nodes, &last.outcomes) {
+            return_to_engine();
+            sleep(pause).await;
+            if self.engine.calls.usable().is_err() {
+                break;
+            }
+            match timeout_at(retry.deadline(), self.attempt_once(approach.clone())).await {
+                Ok(Err(not_won)) if self.lacked_responses(&approach, &not_won) => last = not_won,
+                Ok(result) => return result,
+                Err(_) => break,
+            }
+        }
+        Err(last)
+    }
+
+    async fn attempt_once(&mut self, approach: Approach) -> Result<Won, NotWon> {
         self.attempts += 1;
         if let Some(lease) = &self.had {
             return Box::pin(try_upgrade(lease, &self.nodes, &self.terms, approach)).await;

@@ -12,7 +12,9 @@ use crate::client::waiting::acquiring::{LockRequest, REFUSED, acquire};
 use crate::client::waiting::guard::Guard;
 use crate::config::{Keys, PlantedBug, Stance, Terms, Ticket};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
-use crate::quorum::{Defeat, NotAdopted, Rejection, Why, adopt as try_once, register_worker};
+use crate::quorum::{
+    Defeat, NotAdopted, Rejection, Why, adopt as try_once, outlast_slow_nodes, register_worker,
+};
 
 /// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
 const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -46,7 +48,16 @@ pub(crate) async fn adopt(
     loop {
         attempts += 1;
         let (list, voting) = nodes.list_for_vote();
-        let tried = try_once(&list, &keys, &ticket, &terms, token.clone()).await;
+        let mut first_token = Some(token.clone());
+        let round = || {
+            let token = first_token.take().unwrap_or_else(|| nodes.fresh_token());
+            try_once(&list, &keys, &ticket, &terms, token)
+        };
+        let tried = outlast_slow_nodes(&list, terms.ttl, round, |error| match error.why {
+            Rejection::NotWon(Why::Defeat(Defeat::Unavailable)) => Some(&error.outcomes),
+            _ => None,
+        })
+        .await;
         drop(voting);
         let mut refused = match tried {
             Ok(won) => {

@@ -131,8 +131,8 @@ async fn waiters_cancelled_at_random_leave_the_queue() {
 async fn late_replies_of_a_majority_fail_and_leave_nothing() {
     let servers = five();
     let proxies = proxies(&servers);
-    // Its own node timeout: 50 ms.
-    let client = Client::connect(urls(&proxies)).expect("valid");
+    let builder = Client::builder().node_timeout(Duration::from_millis(50));
+    let client = builder.connect(urls(&proxies)).expect("valid");
     client
         .mutex("a")
         .acquire(())

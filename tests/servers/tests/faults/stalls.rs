@@ -1,0 +1,130 @@
+//! With default options, calls wait for slow nodes that the majority needs. An explicit node timeout is strict.
+
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+use quorlock::blocking::Client;
+use quorlock::{ErrorKind, FaultClass, Released};
+use quorlock_test_support::{Flow, ServerKind, Servers, eventually};
+
+use crate::rig::{LONG, is_unavailable, proxies, urls, within};
+
+fn connected(builder: quorlock::ClientBuilder, nodes: &[String]) -> Client {
+    let client = Client::from(builder.connect(nodes).expect("valid"));
+    eventually(LONG, "all nodes respond", || {
+        let health = client.health().expect("open");
+        health.nodes.iter().all(|node| node.fault.is_none())
+    });
+    client
+}
+
+/// Makes every kind of call concurrently, while `slow_down` has its effect and until `recover` returns.
+fn every_call_succeeds(client: &Client, slow_down: impl FnOnce(), recover: impl FnOnce()) {
+    let held = |name: &str| client.mutex(name).acquire(()).expect("free");
+    let (extended, detached, released) = (held("extend"), held("detach"), held("release"));
+    let ticket = held("adopt").detach().expect("held");
+    let now = || within(0);
+    let calls: [&(dyn Fn() + Sync); 12] = [
+        &|| assert!(client.mutex("a").try_acquire(()).expect("try").is_some()),
+        &|| drop(client.mutex("b").acquire(now()).expect("acquire")),
+        &|| drop(client.multi(["c", "d"]).acquire(now()).expect("multi")),
+        &|| drop(client.semaphore("e", 2).acquire(now()).expect("permit")),
+        &|| drop(client.rwlock("f").write().acquire(now()).expect("write")),
+        &|| assert!(client.once("g", LONG).begin(now()).expect("once").is_some()),
+        &|| assert!(!client.once("h", LONG).is_done().expect("is_done")),
+        &|| extended.extend().expect("extend"),
+        &|| drop(detached.detach().expect("detach")),
+        &|| drop(client.adopt_with(&ticket, now()).expect("adopt")),
+        &|| assert_ne!(released.release().expect("release"), Released::StillHeld),
+        // This call begins when the connection already counts as stalled.
+        &|| {
+            sleep(Duration::from_millis(300));
+            assert!(client.mutex("i").try_acquire(()).expect("late").is_some());
+        },
+    ];
+    slow_down();
+    scope(|scope| {
+        for call in calls {
+            scope.spawn(call);
+        }
+        recover();
+    });
+}
+
+/// The longest stall makes the client replace its connection.
+#[test]
+fn calls_outlast_a_stall_of_the_majority() {
+    for (nodes, stall_ms) in [(1, 150), (3, 500), (1, 1500)] {
+        let servers = Servers::start(nodes, ServerKind::Valkey);
+        let client = connected(Client::builder(), &servers.urls());
+        let majority = &servers[..nodes / 2 + 1];
+        let resume = || {
+            sleep(Duration::from_millis(stall_ms));
+            majority.iter().for_each(|server| server.resume());
+        };
+        let pause = || majority.iter().for_each(|server| server.pause());
+        every_call_succeeds(&client, pause, resume);
+    }
+}
+
+#[test]
+fn distant_servers_need_no_option() {
+    for nodes in [1, 3] {
+        let servers = Servers::start(nodes, ServerKind::Valkey);
+        let proxies = proxies(&servers);
+        for proxy in &proxies {
+            proxy.both(Flow::delay(Duration::from_millis(35)));
+        }
+        // The first call of a client, then a waiter, then everything else.
+        let [client, other] = [(); 2].map(|()| Client::connect(urls(&proxies)).expect("valid"));
+        let held = client.mutex("queue").try_acquire(()).expect("first call");
+        scope(|scope| {
+            let waiter = scope.spawn(|| other.mutex("queue").acquire(()));
+            eventually(LONG, "the waiter is queued", || {
+                let nodes = client.inspect("queue").expect("open").nodes;
+                nodes.iter().any(|node| node.waiters == Some(1))
+            });
+            let released = held.expect("free").release().expect("held");
+            assert_eq!(released, Released::Released);
+            waiter.join().expect("no panic").expect("its turn");
+        });
+        every_call_succeeds(&client, || {}, || {});
+    }
+}
+
+#[test]
+fn an_explicit_node_timeout_is_strict() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let builder = Client::builder().node_timeout(Duration::from_millis(100));
+    let client = connected(builder, &servers.urls());
+    servers[0].pause();
+    let error = client.mutex("a").try_acquire(()).expect_err("no response");
+    is_unavailable(&error, 1, 1, &[FaultClass::Timeout]);
+    assert_eq!(error.attempts(), 1);
+}
+
+#[test]
+fn a_call_gives_up_on_a_majority_that_stays_silent() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let builder = Client::builder().ttl(Duration::from_secs(1));
+    let client = connected(builder, &servers.urls());
+    servers[0].pause();
+    for _ in 0..2 {
+        let error = client.mutex("a").try_acquire(()).expect_err("no response");
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+    }
+}
+
+#[test]
+fn a_server_that_refuses_connections_is_not_waited_for() {
+    let servers = Servers::start(1, ServerKind::Valkey);
+    let client = connected(Client::builder(), &servers.urls());
+    servers[0].kill();
+    eventually(LONG, "the client notices", || {
+        let health = client.health().expect("open");
+        let fault = health.nodes[0].fault.as_ref();
+        fault.is_some_and(|fault| fault.class == FaultClass::Unreachable)
+    });
+    let error = client.mutex("a").try_acquire(()).expect_err("no server");
+    assert_eq!(error.attempts(), 1, "{error}");
+}
