@@ -162,6 +162,11 @@ impl Keys {
         self.companion_in_pieces("queue")
     }
 
+    /// The flag that shows on other nodes than the queue node that the lock has waiters, in pieces to concatenate.
+    pub fn waiting_flag(&self) -> [&str; 6] {
+        self.companion_in_pieces("waiting")
+    }
+
     /// Until when each waiter counts as alive.
     pub fn beats(&self) -> String {
         self.companion("beats")

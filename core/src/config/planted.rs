@@ -160,6 +160,14 @@ planted_bugs! {
     ReleasedTooEarly,
     /// Whom the node that keeps the queue tells that the lock is taken asks no other node.
     HomeIsBelieved,
+    /// A newcomer yields to waiters only if the queue node responds before the majority.
+    WaitingFlagIgnored,
+    /// A notified waiter leaves the queue before it holds the lock.
+    PositionLeftEarly,
+    /// The queue node reports a held lock without reporting the waiters that are ahead of the caller.
+    WaitersOfHeldLockHidden,
+    /// A waiter for several names ignores earlier waiters in the queues of its other names.
+    OtherQueuesIgnored,
     /// More than one node of the list is changed at a time.
     NodesChangedTogether,
     /// The list counts as changed while locks still stand on the one before.
@@ -211,7 +219,11 @@ impl PlantedBug {
                  for _, other in ipairs(redis.call('ZRANGE', readers, 0, -1)) do\n      \
                  redis.call('ZADD', readers, text(now + ttl_ms * 1000), other)\n    end\n",
             )],
-            PlantedBug::WriterIntentIgnored => &[("first = not writer_waits()", "first = true")],
+            PlantedBug::WaitersOfHeldLockHidden => &[
+                ("queue_ahead() and 1 or -1", "-1"),
+                ("owner, place, score", "owner, 0, score"),
+            ],
+            PlantedBug::WriterIntentIgnored => &[("return not writer_waits()", "return true")],
             PlantedBug::TurnOfKnownWritersOnly => &[("wrote or missed", "wrote")],
             PlantedBug::OperationNumberIgnored => &[("done > op", "false")],
             PlantedBug::UpgradeBesideReaders => &[("if held then", "if held and op == 1 then")],

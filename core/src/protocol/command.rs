@@ -8,7 +8,8 @@ use crate::protocol::marker::Mark;
 pub enum Command {
     /// Take the lock if its key is free.
     Acquire(Claim),
-    /// Stand in the queue (or beat there) and take the lock when first and free.
+    /// Join the queue or refresh the position there, and acquire the lock if the caller is first and the lock is free.
+    /// The caller keeps its position until it leaves.
     Poll(Claim, Place),
     /// Leave the queue.
     Leave {
@@ -16,6 +17,13 @@ pub enum Command {
         keys: Keys,
         /// Who leaves.
         waiter: WaiterId,
+    },
+    /// Set the waiting flag.
+    Announce {
+        /// The resource.
+        keys: Keys,
+        /// When the flag expires.
+        ms: u64,
     },
     /// Tell whether anybody stands in the queue.
     Look {
@@ -166,9 +174,10 @@ pub struct Claim {
     pub proposal: Option<u64>,
     /// True where waiters in the queue go first.
     pub heed_queue: bool,
-    /// The waiter that asks because it was called. With plain commands it gives up its place with that, whether it gets
-    /// the key or not: that it is first, the call has told.
-    pub called: Option<WaiterId>,
+    /// Limits `heed_queue` to waiters with a smaller score than this one.
+    pub queued_since: Option<u64>,
+    /// Whether a grant reports the waiting flag.
+    pub checks_flag: bool,
 }
 
 /// A waiter's place in the queue.
@@ -182,6 +191,23 @@ pub struct Place {
     pub score: Option<u64>,
     /// Of several names the one whose queue it is; of a semaphore the slot to look at first; else 0.
     pub at: usize,
+}
+
+impl Place {
+    /// Returns the value of [`Release::put_back`] that removes `waiter` from the queue.
+    pub fn leaving(waiter: WaiterId) -> Self {
+        Place {
+            waiter,
+            beat_ms: 0,
+            score: None,
+            at: 0,
+        }
+    }
+
+    /// Returns true if the waiter leaves the queue.
+    pub fn is_leaving(&self) -> bool {
+        self.beat_ms == 0
+    }
 }
 
 /// One waiter: its client's wake-up channel and a number within the client.
@@ -212,7 +238,8 @@ pub struct Release {
     pub spent: Option<Spent>,
     /// What is to be done for those who wait.
     pub wake: Wake,
-    /// A waiter that took the key here, found no majority, and wants its place back.
+    /// The position of a waiter that found no majority and continues to wait, or [`Place::leaving`] for a holder that
+    /// is still in the queue.
     pub put_back: Option<Place>,
 }
 
@@ -339,6 +366,10 @@ impl Command {
                 leaves_state: *beat_ms > 0,
                 ..of(Some(keys))
             },
+            Command::Announce { keys, .. } => About {
+                leaves_state: true,
+                ..of(Some(keys))
+            },
             Command::Release(release) => of(Some(&release.keys)),
             Command::Leave { keys, .. }
             | Command::Call { keys, .. }
@@ -451,7 +482,7 @@ impl Command {
         match command.bare_mut() {
             Command::Release(release) => {
                 release.tomb_ms = ms;
-                release.put_back = None;
+                release.put_back.take_if(|place| !place.is_leaving());
             }
             Command::Unadopt { tomb_ms, .. } => *tomb_ms = ms,
             _ => {}

@@ -47,6 +47,11 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
                 }
             }
         }
+        Command::Announce { keys, ms } => {
+            to.words(&["SET", &keys.waiting_flag().concat(), "1", "PX"]);
+            to.number(*ms);
+        }
+        Command::Look { keys } if keys.is_shared() => to.words(&["EXISTS", &keys.shared_beats()]),
         Command::Look { keys } => to.words(&["EXISTS", &keys.queue()]),
         Command::Release(release) if release.is_plain(can) => plain::release(to, release, can),
         Command::Release(release) => give_back(to, release, can),
@@ -177,6 +182,11 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
         | Command::Shift { .. }
         | Command::Sharers { .. } => shared::encode(to, command, can)?,
     }
+    if let Command::Acquire(claim) = command.bare()
+        && claim.reads_flag(can)
+    {
+        plain::check_flag(to, &claim.keys);
+    }
     Ok(())
 }
 
@@ -195,7 +205,11 @@ fn check(command: &Command, can: &Abilities) -> Result<(), Fault> {
             FaultClass::Unsupported,
             "needs scripts, which the user may not run",
         ),
-        Command::Poll(..) | Command::Leave { .. } | Command::Call { .. } | Command::Look { .. }
+        Command::Poll(..)
+        | Command::Leave { .. }
+        | Command::Call { .. }
+        | Command::Look { .. }
+        | Command::Announce { .. }
             if !can.queue =>
         {
             let why = "the user's rights do not suffice for a queue";
@@ -216,23 +230,29 @@ fn acquire(speech: &mut Speech, claim: &Claim, can: &Abilities) {
     let (n, q) = add_locks_and_queues(&mut names, keys);
     speech.call(&script::ACQUIRE, names.iter());
     owner(speech, claim, can);
-    speech.flag(claim.heed_queue && can.queue);
+    match (claim.heed_queue && can.queue, claim.queued_since) {
+        (true, Some(score)) => speech.number(score),
+        (heeds, _) => speech.flag(heeds),
+    }
     channels(speech, keys, can);
     speech.number(n);
     speech.number(q);
     speech.flag(can.queue);
     counters(speech, keys, can);
-    // Where plain commands were expected and do not suffice.
-    plain::step_out(speech, claim, can);
 }
 
 fn poll(speech: &mut Speech, claim: &Claim, place: &Place, can: &Abilities) {
     let (keys, at) = (&claim.keys, queue_of(&claim.keys, place));
     let mut names = names_of_poll(claim, &keys.queued()[at], can);
     names.extend(locks(keys));
+    if claim.heed_queue {
+        names.extend(keys.queued().iter().map(Keys::queue));
+        names.extend(keys.queued().iter().map(Keys::beats));
+    }
     speech.call(&script::POLL, names.iter());
     waiting(speech, claim, place, can);
     speech.number(at as u64 + 1);
+    speech.number(keys.parts().len() as u64);
     counters(speech, keys, can);
 }
 
@@ -280,7 +300,7 @@ fn give_back(speech: &mut Speech, release: &Release, can: &Abilities) {
     }
     // Without a score it had no place: put back, it would stand before everybody.
     let place = release.put_back.as_ref();
-    let place = place.filter(|place| can.queue && place.score.is_some());
+    let place = place.filter(|place| can.queue && (place.score.is_some() || place.is_leaving()));
     speech.call(&script::RELEASE, names.iter());
     speech.word(release.token.as_bytes());
     speech.number(raised_to(release.fence, can));
@@ -397,7 +417,7 @@ pub fn waiter_member(keys: &Keys, id: &WaiterId, listens: bool) -> String {
     }
 }
 
-pub(super) fn waiter(speech: &mut Speech, keys: &Keys, id: &WaiterId, can: &Abilities) {
+fn waiter(speech: &mut Speech, keys: &Keys, id: &WaiterId, can: &Abilities) {
     speech.word(waiter_member(keys, id, can.wake).as_bytes());
 }
 

@@ -21,6 +21,20 @@ pub fn parse(
     words: impl IntoIterator<Item = Raw>,
 ) -> Result<Reply, Fault> {
     let mut words = words.into_iter();
+    let mut reply = parse_main(command, can, &mut words)?;
+    if let (Command::Acquire(claim), Reply::Granted(grant)) = (command.bare(), &mut reply) {
+        // After an error the flag may be set.
+        grant.flag = claim.reads_flag(can) && !matches!(words.next(), Some(Raw::Int(0)));
+    }
+    Ok(reply)
+}
+
+/// Parses every word except the check of the waiting flag, which is the last one.
+fn parse_main(
+    command: &Command,
+    can: &Abilities,
+    mut words: impl Iterator<Item = Raw>,
+) -> Result<Reply, Fault> {
     match command {
         Command::Acquire(claim) if claim.is_plain(can) => {
             return plain::parse_claim(claim, can, words);
@@ -82,7 +96,9 @@ pub fn parse(
         }
         (Command::Raise { .. }, Raw::Bytes(bytes)) => fence_of(&bytes).map(Reply::Raised),
         (Command::Inspect { keys }, Raw::List(list)) => parse_view(keys, &list),
-        (Command::Remember { .. }, Raw::Okay | Raw::Nil) => Ok(Reply::Remembered),
+        (Command::Remember { .. } | Command::Announce { .. }, Raw::Okay | Raw::Nil) => {
+            Ok(Reply::Remembered)
+        }
         (Command::Mark(_), Raw::List(list)) => Marker::read(&list),
         (Command::Sharers { .. }, Raw::List(list)) => shared::parse_sharers(&list)
             .map(Reply::Sharers)
@@ -148,6 +164,7 @@ pub(super) fn granted(
         again,
         score,
         slots,
+        flag: false,
     }))
 }
 

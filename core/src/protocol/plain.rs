@@ -7,7 +7,6 @@
 use crate::config::{FencingToken, Keys, TicketId, is_newer_format, is_own_format};
 use crate::error::Fault;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
-use crate::protocol::encode::waiter;
 use crate::protocol::parse::{fault_of, granted, nonsense, per_lease};
 use crate::protocol::reply::{Counted, LeaseWord, Refusal, RefusalKind, ReleaseWord, Reply, View};
 use crate::protocol::script;
@@ -18,9 +17,14 @@ impl Claim {
     /// True where plain commands suffice. A semaphore's home picks the slots by script.
     pub fn is_plain(&self, can: &Abilities) -> bool {
         match can.scripts {
-            true => can.plain && does_together(&self.keys, can),
+            true => can.plain && does_together(&self.keys, can) && self.queued_since.is_none(),
             false => !self.keys.is_multi(),
         }
+    }
+
+    /// Returns true if the claim is followed by a check of the waiting flag.
+    pub(super) fn reads_flag(&self, can: &Abilities) -> bool {
+        self.checks_flag && can.queue
     }
 }
 
@@ -85,16 +89,13 @@ pub(super) fn claim(speech: &mut Speech, claim: &Claim, can: &Abilities) {
     if claim.heed_queue && can.queue {
         look(speech, &claim.keys);
     }
-    step_out(speech, claim, can);
 }
 
-/// Whoever was called gives up its place in the queue.
-pub(super) fn step_out(speech: &mut Speech, claim: &Claim, can: &Abilities) {
-    if let Some(id) = &claim.called {
-        for queue in [claim.keys.queue(), claim.keys.beats()] {
-            speech.words(&["ZREM", &queue]);
-            waiter(speech, &claim.keys, id, can);
-        }
+/// Checks whether the waiting flag of any of the keys is set.
+pub(super) fn check_flag(speech: &mut Speech, keys: &Keys) {
+    speech.words(&["EXISTS"]);
+    for queued in keys.queued() {
+        speech.pieces(&queued.waiting_flag());
     }
 }
 
@@ -260,7 +261,10 @@ pub(super) fn parse_claim(
                 ..fault_of(word)
             }),
         },
-        Err(refusal) => Ok(Reply::Refused(refusal)),
+        Err(refusal) => Ok(Reply::Refused(Refusal {
+            place: matches!(queue, Some(Some(Raw::Int(1..)))).then_some(1),
+            ..refusal
+        })),
     }
 }
 

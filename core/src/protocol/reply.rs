@@ -27,7 +27,7 @@ pub enum Reply {
     View(View),
     /// For how many milliseconds more it is remembered that the job is done; `None` where it is not.
     Recalled(Option<u64>),
-    /// It is remembered that the job is done.
+    /// The mark of a completed job, or the waiting flag, is stored.
     Remembered,
     /// The server takes what a lock needs.
     Tried,
@@ -53,6 +53,8 @@ pub struct Grant {
     pub score: Option<u64>,
     /// The slots that a semaphore's home picked.
     pub slots: Vec<u32>,
+    /// True if the claim checked the waiting flag and found it set.
+    pub flag: bool,
 }
 
 /// What a fencing counter says of a key won.
@@ -73,7 +75,7 @@ pub struct Refusal {
     pub why: RefusalKind,
     /// How long the holder's key still lives, if known.
     pub ttl_ms: Option<u64>,
-    /// Waiters before this one in the queue; 1 where a ticket was refused that somebody had adopted.
+    /// Waiters before this one in the queue, and 1 for any number ahead of a newcomer; 1 where a ticket was refused that somebody had adopted.
     pub place: Option<u64>,
     /// This waiter's score, to keep its place by.
     pub score: Option<u64>,
@@ -84,6 +86,11 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// Returns true if waiters are ahead of the caller on this node, whether the lock is free there or not.
+    pub fn has_waiters_ahead(&self) -> bool {
+        self.why == RefusalKind::Queued || self.place > Some(0)
+    }
+
     /// A refusal with nothing known but the reason.
     pub fn bare(why: RefusalKind) -> Self {
         Refusal {

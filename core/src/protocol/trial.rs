@@ -36,7 +36,8 @@ pub(super) fn encode(
         ttl,
         proposal: fence.map(FencingToken::get),
         heed_queue: true,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     });
     let renew = |by_script| Command::Extend {
         leases: vec![Renewal {

@@ -22,10 +22,8 @@ pub struct Won {
     pub deadline: Moment,
     /// The nodes whose grants were counted, one bit for each.
     pub granted_by: u32,
-    /// True where it came through the queue: others may want it as well.
+    /// True if the caller had to wait for it, so other clients may want it as well.
     pub queued: bool,
-    /// True where it may still stand in the queue, which a grant by the home would have ended.
-    pub in_queue: bool,
     /// True where the node that keeps the queue has another one's key.
     pub past_home: bool,
     /// The list of nodes that it was won on.
@@ -99,6 +97,7 @@ impl<'a> Ballot<'a> {
                 fence: None,
                 sent: Vec::new(),
                 void: Void::never(),
+                position: None,
             },
             counted: smallvec![Counted::No; nodes.size()],
             proposed: None,
@@ -119,15 +118,9 @@ impl<'a> Ballot<'a> {
             ttl: self.held.ttl,
             proposal,
             heed_queue: false,
-            called: None,
+            queued_since: None,
+            checks_flag: false,
         }
-    }
-
-    /// True where a waiter that was called may ask its home with plain commands.
-    pub(crate) fn is_plain_at(&self, home: usize, claim: &Claim) -> bool {
-        let can = self.nodes.all[home].abilities();
-        let is_one = self.held.stance.is_none() && !claim.keys.is_multi();
-        is_one && can.is_some_and(|can| can.queue && claim.is_plain(&can))
     }
 
     /// Counts a grant and what the fencing counter said.
@@ -181,7 +174,6 @@ impl<'a> Ballot<'a> {
             deadline: self.end,
             granted_by: granted.fold(0, |all, node| all | 1 << node),
             queued: false,
-            in_queue: false,
             past_home: false,
             nodes: Arc::clone(self.nodes),
             voting: self.nodes.voting.begin(),

@@ -13,6 +13,7 @@ use crate::protocol::{
     Claim, ClientId, Command, Grant, Place, Refusal, RefusalKind, Reply, Request, WaiterId,
 };
 use crate::quorum::ballot::{Ballot, Why, Won, listed_twice};
+use crate::quorum::queue_nodes::{NodeSet, queue_nodes, witnesses};
 use crate::quorum::release::{shift, undo_claim};
 use crate::quorum::{Defeat, Next, Nodes, Verdict, Vote};
 
@@ -30,26 +31,32 @@ pub struct Bid<'a> {
 /// How an attempt goes about it.
 #[derive(Debug, Clone)]
 pub enum Approach {
-    /// All nodes at once, behind whoever waits in a queue.
+    /// Asks all nodes concurrently, as a newcomer that yields to every waiter.
     AllAtOnce,
-    /// As a waiter in the queue of the home node, which goes first; the others are asked once it
-    /// grants, and asked again for a while if they refuse.
+    /// Polls the queue node, and asks the other nodes once it grants. Repeats briefly on nodes that reject.
     ThroughHome(usize, Place),
-    /// As a waiter that was told that it is its turn: home and the others at once.
+    /// Asks all nodes concurrently, as the first waiter after its notification.
     Called(usize, Place),
-    /// As a waiter that stands in the queue of the home, where somebody has the lock: all at once, for what the home
-    /// alone has may have been left behind.
+    /// Asks all nodes concurrently, as a waiter that suspects a stale key on the queue node.
     PastHome(usize, Place),
 }
 
 impl Approach {
     /// Returns the node in whose queue the caller waits.
     pub fn home(&self) -> Option<usize> {
+        self.position().map(|(home, _)| home)
+    }
+
+    fn place(&self) -> Option<&Place> {
+        self.position().map(|(_, place)| place)
+    }
+
+    fn position(&self) -> Option<(usize, &Place)> {
         match self {
             Approach::AllAtOnce => None,
-            Approach::ThroughHome(home, _)
-            | Approach::Called(home, _)
-            | Approach::PastHome(home, _) => Some(*home),
+            Approach::ThroughHome(home, place)
+            | Approach::Called(home, place)
+            | Approach::PastHome(home, place) => Some((*home, place)),
         }
     }
 }
@@ -76,8 +83,6 @@ pub struct Told {
     pub place: Option<u64>,
     /// What keeps its place there.
     pub score: Option<u64>,
-    /// True where it gave that place up, as whoever is called does, and got nothing for it.
-    pub has_left: bool,
     /// Which of several names it was that was not won, where a node told; of a semaphore the last slot that its
     /// home had picked.
     pub at: Option<usize>,
@@ -124,8 +129,10 @@ struct Attempt<'a> {
     /// What a failed upgrade goes back to.
     back: Option<Stance>,
     home_granted: bool,
-    /// The home was asked in words by which a waiter gives up its place.
-    steps_out: bool,
+    /// The nodes whose queues may hold waiters that are ahead of the caller.
+    queue_nodes: NodeSet,
+    /// A node that granted has the waiting flag.
+    saw_flag: bool,
     insist_until: Option<Instant>,
     /// Nodes that refused and are asked again, and when.
     refusing: Vec<usize>,
@@ -154,13 +161,18 @@ impl<'a> Attempt<'a> {
         ballot.held.stance = bid.stance;
         // Writers make their intent known on every node, and on every node newcomers heed it. Of those who wait, the
         // writers would find themselves before them there.
-        let heed_queue = bid.stance.is_some_and(|stance| match approach {
+        let heeds_writers = bid.stance.is_some_and(|stance| match approach {
             Approach::AllAtOnce => true,
             Approach::PastHome(..) => stance.mode != Mode::Write,
             Approach::ThroughHome(..) | Approach::Called(..) => false,
         });
+        // Each name of a multi-lock has its own queue. A waiter is in one, and yields to earlier waiters in the others.
+        let heeds_names = bid.keys.has_many_homes()
+            && !(approach.home().is_some() && nodes.planted.has(PlantedBug::OtherQueuesIgnored));
+        let score = approach.place().and_then(|place| place.score);
         let claim = Claim {
-            heed_queue,
+            heed_queue: heeds_writers || heeds_names,
+            queued_since: score.filter(|_| heeds_names),
             ..ballot.claim()
         };
         let mut attempt = Attempt {
@@ -169,7 +181,8 @@ impl<'a> Attempt<'a> {
             approach,
             back: bid.upgrade.map(|(_, back)| back),
             home_granted: false,
-            steps_out: false,
+            queue_nodes: NodeSet::default(),
+            saw_flag: false,
             insist_until: None,
             refusing: Vec::new(),
             insisted: BTreeSet::new(),
@@ -193,43 +206,68 @@ impl<'a> Attempt<'a> {
     }
 
     fn ask_first(&mut self, claim: Claim) {
-        let (home, ahead) = match &self.approach {
-            Approach::AllAtOnce => {
-                let has_one_home = !claim.keys.is_multi() || claim.keys.is_semaphore();
-                let home = self.ballot.nodes.home(&claim.keys, |_| false);
-                let heeding = Command::Acquire(Claim {
-                    heed_queue: true,
-                    ..claim
-                });
-                if !has_one_home {
-                    // Each of several names has a home of its own.
-                    self.claim = heeding.into();
-                    self.ask_all_but(None);
-                    return;
-                }
-                (home, heeding)
-            }
-            Approach::Called(home, place) if self.ballot.is_plain_at(*home, &claim) => {
-                self.steps_out = true;
-                let called = Some(place.waiter.clone());
-                (Some(*home), Command::Acquire(Claim { called, ..claim }))
-            }
-            Approach::ThroughHome(home, place)
-            | Approach::Called(home, place)
-            | Approach::PastHome(home, place) => (Some(*home), Command::Poll(claim, place.clone())),
+        let Some((home, place)) = self.approach.position() else {
+            return self.ask_as_newcomer(&claim);
         };
-        if let Some(home) = home {
-            let ahead = self.ballot.held.say(ahead).into();
-            self.ballot.round.ask(home, &ahead);
+        let nodes = self.ballot.nodes;
+        if claim.keys.has_many_homes() {
+            self.queue_nodes = queue_nodes(nodes, &claim.keys);
+        }
+        let is_called = matches!(self.approach, Approach::Called(..));
+        if is_called && self.ballot.held.stance.is_none() && !claim.keys.is_multi() {
+            // The notification shows that this waiter is first, and it stays first until it leaves the queue.
+            self.ballot.round.ask(home, &self.claim);
+            if self.planted(PlantedBug::PositionLeftEarly) {
+                let (keys, waiter) = (claim.keys, place.waiter.clone());
+                nodes.tell(home, &Command::Leave { keys, waiter }.into());
+            }
+        } else {
+            self.queue_nodes.insert(home);
+            let poll = self.ballot.held.say(Command::Poll(claim, place.clone()));
+            self.ballot.round.ask(home, &poll.into());
         }
         match self.approach {
-            Approach::ThroughHome(home, _) if self.ballot.nodes.is_needed(home) => {}
+            Approach::ThroughHome(..) if nodes.is_needed(home) => {}
             Approach::ThroughHome(..) => {
-                let settings = &self.ballot.nodes.settings;
-                let timeout = settings.stall_timeout(self.ballot.held.ttl);
+                let timeout = nodes.settings.stall_timeout(self.ballot.held.ttl);
                 self.ballot.round.shorten(timeout);
             }
-            _ => self.ask_all_but(home),
+            _ => self.ask_all_but(Some(home)),
+        }
+    }
+
+    /// Asks the queue nodes to check their queues, the other witnesses to check the waiting flag, and the remaining
+    /// nodes only for the lock.
+    fn ask_as_newcomer(&mut self, claim: &Claim) {
+        let nodes = self.ballot.nodes;
+        self.queue_nodes = queue_nodes(nodes, &claim.keys);
+        let witnesses = witnesses(nodes, &claim.keys);
+        // With several queue nodes, each may be a witness for another.
+        let is_both = self.queue_nodes.iter().nth(1).is_some();
+        let request = |heed_queue, checks_flag| {
+            let claim = Claim {
+                heed_queue,
+                checks_flag,
+                ..claim.clone()
+            };
+            Arc::<Request>::from(self.ballot.held.say(Command::Acquire(claim)))
+        };
+        let for_queue_nodes = request(true, is_both);
+        let is_witness = |node: &usize| witnesses.contains(*node);
+        let is_other = |node: &usize| !self.queue_nodes.contains(*node);
+        let has_witness = (0..nodes.size())
+            .filter(is_other)
+            .any(|node| is_witness(&node));
+        let for_witnesses = has_witness.then(|| request(claim.heed_queue, true));
+        if self.planted(PlantedBug::SlotsPickedPerNode) {
+            self.claim = picked_per_node(&self.claim);
+        }
+        for node in self.queue_nodes.iter() {
+            self.ballot.round.ask(node, &for_queue_nodes);
+        }
+        for node in (0..nodes.size()).filter(is_other) {
+            let witness = for_witnesses.as_ref().filter(|_| is_witness(&node));
+            self.ballot.round.ask(node, witness.unwrap_or(&self.claim));
         }
     }
 
@@ -256,7 +294,7 @@ impl<'a> Attempt<'a> {
                         return Err(self.lost(why));
                     }
                     match self.ballot.tally.verdict() {
-                        Verdict::Won if self.awaits_home() => {}
+                        Verdict::Won if self.awaits_queue_node() => {}
                         Verdict::Won => return self.settle().await,
                         Verdict::Lost if !self.may_insist() && !self.home_is_open() => {
                             let defeat = self.ballot.tally.defeat();
@@ -268,6 +306,10 @@ impl<'a> Attempt<'a> {
                 Next::Pause => self.insist(),
                 Next::Over => {
                     let home_is_open = self.home_is_open();
+                    // A queue node that does not respond cannot keep the order, and must not block the lock.
+                    if self.ballot.tally.verdict() == Verdict::Won && !home_is_open {
+                        return self.settle().await;
+                    }
                     self.ballot
                         .tally
                         .close(|node| self.insisted.contains(&node));
@@ -283,12 +325,23 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// True where a majority is not enough before the home has answered: of a read/write lock it alone knows whose
-    /// turn it is, and may have given that to readers while the others were asked.
-    fn awaits_home(&self) -> bool {
-        let is_open = |home| self.ballot.tally.vote(home) == Vote::Open;
-        let asks_all = matches!(self.approach, Approach::Called(..) | Approach::PastHome(..));
-        asks_all && self.ballot.held.stance.is_some() && self.home().is_some_and(is_open)
+    /// Returns true if a majority is not enough yet, because a queue node may still report waiters that are ahead.
+    fn awaits_queue_node(&self) -> bool {
+        let may_overtake = match self.approach {
+            Approach::AllAtOnce => self.saw_flag && !self.planted(PlantedBug::WaitingFlagIgnored),
+            _ => true,
+        };
+        let is_open = |node| self.ballot.tally.vote(node) == Vote::Open;
+        may_overtake && self.queue_nodes.iter().any(is_open)
+    }
+
+    /// Returns true if a newcomer asked for semaphore slots that a waiter may be acquiring. Such a waiter has the slots
+    /// on the queue node, and is no longer in the queue itself.
+    fn may_take_slots_of_waiter(&self) -> bool {
+        let is_taken = |node| self.ballot.tally.vote(node) == Vote::Against;
+        self.saw_flag
+            && self.ballot.held.keys.is_semaphore()
+            && self.queue_nodes.iter().any(is_taken)
     }
 
     /// Counts one answer; a reason where it decides the attempt by itself.
@@ -360,16 +413,20 @@ impl<'a> Attempt<'a> {
             self.ballot.tally.count_again();
         }
         self.ballot.grant(node, grant.counted);
+        self.saw_flag |= grant.flag;
         if self.home() == Some(node) {
             self.home_granted = true;
             if self.ballot.held.keys.is_undecided() {
                 let keys = self.ballot.held.keys.with_slots(&grant.slots);
-                self.claim = picked(&self.claim, &keys);
+                self.claim = amended(&self.claim, |claim| claim.keys = keys.clone());
                 self.told.at = grant.slots.last().map(|slot| *slot as usize);
                 self.ballot.held.keys = keys;
             }
             self.told.score = grant.score.or(self.told.score);
             if matches!(self.approach, Approach::ThroughHome(..)) {
+                if self.ballot.held.keys.has_many_homes() {
+                    self.claim = amended(&self.claim, |claim| claim.queued_since = self.told.score);
+                }
                 self.ballot.prolong();
                 self.ask_all_but(Some(node));
             }
@@ -391,7 +448,6 @@ impl<'a> Attempt<'a> {
         let is_home = self.home() == Some(node);
         self.told.note(&refusal, is_home);
         if is_home {
-            self.told.has_left = self.steps_out;
             // Where it says that others go first, they do. That somebody has the lock is for the majority to say, where
             // the others were asked as well. Whom the home of a read/write lock calls in vain is late for its turn.
             let asks_home_only = match self.approach {
@@ -400,11 +456,12 @@ impl<'a> Attempt<'a> {
                 Approach::AllAtOnce | Approach::PastHome(..) => false,
             };
             let is_believed = self.planted(PlantedBug::HomeIsBelieved);
-            return asks_home_only || is_believed || refusal.why == RefusalKind::Queued;
+            return asks_home_only || is_believed || refusal.has_waiters_ahead();
         }
         self.refusing.push(node);
-        // The lock is free but others wait for it: they go first.
-        self.home().is_none() && refusal.why == RefusalKind::Queued
+        // Waiters of a read/write lock are ordered by their queue node alone.
+        let yields = self.home().is_none() || self.ballot.held.stance.is_none();
+        yields && refusal.has_waiters_ahead()
     }
 
     fn planted(&self, bug: PlantedBug) -> bool {
@@ -418,16 +475,14 @@ impl<'a> Attempt<'a> {
 
     /// The majority has granted: agrees on the fencing token and checks the validity.
     async fn settle(&mut self) -> Result<Won, NotWon> {
+        if self.may_take_slots_of_waiter() {
+            return Err(self.lost(Why::Defeat(Defeat::Contended)));
+        }
         match self.ballot.settle().await {
             Ok(won) => {
                 self.won = true;
-                let queued = !matches!(self.approach, Approach::AllAtOnce);
                 let home = self.home().map(|home| self.ballot.tally.vote(home));
-                // If its answer is still to come, it was asked all the same.
-                let was_asked = matches!(home, Some(Vote::Open | Vote::Against));
                 Ok(Won {
-                    queued,
-                    in_queue: queued && !self.home_granted && !(self.steps_out && was_asked),
                     past_home: home == Some(Vote::Against),
                     ..won
                 })
@@ -480,19 +535,11 @@ impl Drop for Attempt<'_> {
             }
             return;
         }
-        let put_back = match &self.approach {
-            Approach::ThroughHome(_, place)
-            | Approach::Called(_, place)
-            | Approach::PastHome(_, place)
-                if self.home_granted =>
-            {
-                Some(Place {
-                    score: self.told.score.or(place.score),
-                    ..place.clone()
-                })
-            }
-            _ => None,
-        };
+        let place = self.approach.place().filter(|_| self.home_granted);
+        let put_back = place.map(|place| Place {
+            score: self.told.score.or(place.score),
+            ..place.clone()
+        });
         let home = self
             .home()
             .or_else(|| self.ballot.nodes.home(&self.ballot.held.keys, |_| false));
@@ -500,18 +547,14 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// The home has picked the slots that `keys` say: the others are asked for exactly these, on the same
-/// terms.
-fn picked(claim: &Arc<Request>, keys: &Keys) -> Arc<Request> {
-    let Command::Acquire(any) = &***claim else {
-        return Arc::clone(claim);
+/// Returns `request` with a change to its claim, for details that only the response of the queue node provides.
+fn amended(request: &Arc<Request>, change: impl FnOnce(&mut Claim)) -> Arc<Request> {
+    let Command::Acquire(claim) = &***request else {
+        return Arc::clone(request);
     };
-    let keys = keys.clone();
-    Command::Acquire(Claim {
-        keys,
-        ..any.clone()
-    })
-    .into()
+    let mut claim = claim.clone();
+    change(&mut claim);
+    Command::Acquire(claim).into()
 }
 
 /// True where the home picked what `keys` want; of other locks there is nothing to pick.

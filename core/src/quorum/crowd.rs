@@ -8,8 +8,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Keys;
-use crate::protocol::{Command, Reply};
-use crate::quorum::{Nodes, Round};
 
 /// How long a resource counts as wanted after it last showed.
 const REMEMBERED: Duration = Duration::from_millis(300);
@@ -31,6 +29,11 @@ struct Wanted {
 impl Crowd {
     /// Others want `keys` as well.
     pub fn note(&self, keys: &Keys) {
+        self.note_for(keys, REMEMBERED);
+    }
+
+    /// Records `keys` for `duration`.
+    pub fn note_for(&self, keys: &Keys, duration: Duration) {
         let now = Instant::now();
         let mut wanted = self.wanted();
         if wanted.until.len() >= wanted.full.max(FULL) {
@@ -38,7 +41,7 @@ impl Crowd {
             // Twice those that are left: else each note would sweep where thousands are wanted at a time.
             wanted.full = 2 * wanted.until.len();
         }
-        wanted.until.insert(keys.clone(), now + REMEMBERED);
+        wanted.until.insert(keys.clone(), now + duration);
     }
 
     /// Nobody else wants `keys` any more.
@@ -55,17 +58,6 @@ impl Crowd {
 
     fn wanted(&self) -> MutexGuard<'_, Wanted> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Whether anybody stands in the queue for `keys`; `None` where the node that keeps it does not tell.
-pub async fn others_wait(nodes: &Nodes, keys: &Keys) -> Option<bool> {
-    let home = nodes.home(keys, |_| false)?;
-    let mut round = Round::new(nodes, nodes.settings.stall_timeout(nodes.settings.ttl));
-    round.ask(home, &Command::Look { keys: keys.clone() }.into());
-    match round.next().await?.result {
-        Ok(Reply::Looked(found)) => Some(found),
-        _ => None,
     }
 }
 

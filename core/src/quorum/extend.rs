@@ -235,7 +235,8 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
         // The counter gets the lease's own token with the next renewal.
         proposal: None,
         heed_queue: false,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     };
     let adoption = held.adopted().map(|spent| {
         let adopt = Command::Adopt {

@@ -16,18 +16,21 @@ impl Homes {
 
     /// The first node by score that is `able`, for the resource with this hash.
     pub fn first(&self, hash: u64, able: impl Fn(usize) -> bool) -> Option<usize> {
+        self.ranked(hash).find(|node| able(*node))
+    }
+
+    /// Returns all nodes by descending score for the resource with this hash.
+    pub fn ranked(&self, hash: u64) -> impl Iterator<Item = usize> {
         let mut passed = None;
-        loop {
+        std::iter::from_fn(move || {
             let scores = self.0.iter().enumerate();
             let scores = scores.map(|(node, seat)| (score(hash ^ seat), node));
             let best = scores
                 .filter(|one| passed.is_none_or(|passed| *one < passed))
                 .max()?;
-            if able(best.1) {
-                return Some(best.1);
-            }
             passed = Some(best);
-        }
+            Some(best.1)
+        })
     }
 }
 

@@ -28,7 +28,7 @@ pub struct Nodes {
     /// Where they are, in the same order; nothing where a test made them.
     pub addresses: Vec<NodeAddress>,
     /// Which of them keeps whose queue.
-    homes: Homes,
+    pub(super) homes: Homes,
     /// How much is still to be cleaned up on each.
     unclean: Vec<Arc<AtomicUsize>>,
     /// The marks that each node has missed.
@@ -196,11 +196,15 @@ impl Nodes {
     /// The node that keeps the queue for `keys`: the resource's own, or the next that is connected, able, and
     /// not `avoided`.
     pub fn home(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
-        self.homes.first(keys.hash(), |node| {
-            let able = |node: usize| self.all[node].abilities().is_some_and(|can| can.queue);
-            let votes = self.all[node].votes() && !self.naming.suspends(&*self.all[node]);
-            !avoided(node) && able(node) && votes
-        })
+        let is_home = |node| !avoided(node) && self.keeps_queues(node);
+        self.homes.first(keys.hash(), is_home)
+    }
+
+    /// Returns true if the node at `index` votes and its user may run the commands of a queue.
+    pub(super) fn keeps_queues(&self, index: usize) -> bool {
+        let node = &self.all[index];
+        let votes = node.votes() && !self.naming.suspends(&**node);
+        node.abilities().is_some_and(|can| can.queue) && votes
     }
 
     /// The number of the connection to the node at `index`, if it is up.

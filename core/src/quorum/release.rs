@@ -11,7 +11,7 @@ use crate::error::{Fault, NodeOutcome, NodeStatus, words};
 use crate::node::Void;
 use crate::protocol::{Command, Place, Release, ReleaseWord, Spent, Wake};
 use crate::quorum::tally::PerNode;
-use crate::quorum::{Nodes, Sent, Sweep};
+use crate::quorum::{Nodes, Position, Sent, Sweep};
 
 /// What became of a release.
 ///
@@ -63,6 +63,8 @@ pub struct Held {
     /// does not know the script any more, the claim is sent a second time, and must not be once the
     /// release is on its way.
     pub void: Void,
+    /// The holder's position in the queue, if the release may have to remove it.
+    pub position: Option<Arc<Position>>,
 }
 
 /// Starts giving `held` back on every node; what is not waited for goes on by itself.
@@ -73,7 +75,9 @@ pub fn start_release(nodes: &Arc<Nodes>, held: &Held) -> Sweep {
     let first_only = nodes.planted.has(PlantedBug::ReleaseFirstOfMulti);
     let wanted =
         nodes.crowd.wants(&held.keys.subject()) || held.keys.is_multi() && held.keys.is_semaphore();
+    let position = held.position.as_ref();
     let release = Release {
+        put_back: position.and_then(|position| position.leave_with_release(nodes, home)),
         keys: held.keys.first_if(first_only),
         fence: held.fence.filter(|_| !forgotten),
         spent: held.ticket.clone(),
@@ -145,8 +149,8 @@ pub async fn outcome(
     Released::Unknown(open.collect())
 }
 
-/// Undoes a claim on every node that may have received it. Where it had a place in the queue of `home`, that is put
-/// back.
+/// Undoes a claim on every node that may have received it. With `put_back`, the caller keeps that position in the queue
+/// of `home`, and no waiter is notified.
 pub fn undo_claim(nodes: &Arc<Nodes>, held: &Held, home: Option<usize>, put_back: Option<Place>) {
     let release = Release {
         put_back,

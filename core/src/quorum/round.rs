@@ -44,7 +44,7 @@ impl Listener for Answers {
         {
             // The majority may have won without the home, which alone knows that others wait. Next
             // time they go first.
-            if refusal.why == RefusalKind::Queued {
+            if refusal.has_waiters_ahead() {
                 nodes.crowd.note(keys);
             }
         }

@@ -34,7 +34,8 @@ impl Held {
             ttl: self.ttl,
             proposal: None,
             heed_queue: false,
-            called: None,
+            queued_since: None,
+            checks_flag: false,
         };
         Some(Arc::from(self.say(Command::Adopt {
             claim,

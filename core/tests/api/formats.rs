@@ -128,7 +128,8 @@ fn claim(keys: &Keys, by: u8) -> Claim {
         ttl: ttl(),
         proposal: Some(1),
         heed_queue: true,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     }
 }
 
@@ -224,6 +225,18 @@ fn stored(row: &Row) -> Value {
             // One wants more than there are, and is passed by the next.
             server.poll(&slots("pool", 2, &[]), 2);
             server.poll(&slots("pool", 1, &[]), 3);
+            server.run(Command::Leave {
+                keys: slots("pool", 1, &[]),
+                waiter: place(3).waiter,
+            });
+        }
+        "a semaphore's waiter that has its slot on the queue node" => {
+            server.poll(&slots("pool", 1, &[]), 3);
+        }
+        "the waiting flags of a mutex and a semaphore" => {
+            for keys in [door, slots("pool", 1, &[])] {
+                server.run(Command::Announce { keys, ms: 750 });
+            }
         }
         "a semaphore whose name has a tag" => {
             server.acquire(&slots("{user42}:pool", 1, &[1]), 1);

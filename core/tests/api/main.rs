@@ -18,6 +18,7 @@ mod mutex;
 #[cfg(feature = "testing")]
 mod names;
 mod once;
+mod positions;
 mod reenter;
 mod relisting;
 mod runtimes;

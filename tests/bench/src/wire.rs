@@ -72,7 +72,8 @@ impl Words {
             ttl: Ttl::from_millis(TTL_MS).expect("within bounds"),
             proposal: u64::try_from(since_epoch.as_micros()).ok(),
             heed_queue: false,
-            called: None,
+            queued_since: None,
+            checks_flag: false,
         }))
     }
 

@@ -21,6 +21,7 @@ pub fn locks(server: &Server) -> Vec<String> {
     let waiting = [
         ":queue",
         ":beats",
+        ":waiting",
         ":passes",
         ":readqueue",
         ":writequeue",

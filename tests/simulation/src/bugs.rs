@@ -26,6 +26,8 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         }
         TokenSharedInCohort | TokensNotReserved => Scenario::cohorts(),
         ReleasedTooEarly => Scenario::returning(),
+        WaitingFlagIgnored | PositionLeftEarly => Scenario::queueing_alone(),
+        WaitersOfHeldLockHidden | OtherQueuesIgnored => Scenario::queueing_multi(),
         HomeIsBelieved => Scenario::left_behind(),
         // Without tokens, whose order would show it before two holders do.
         NodesChangedTogether | ChangedBeforeFollowed => Scenario {

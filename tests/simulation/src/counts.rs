@@ -18,6 +18,7 @@ counts! {
     Multi = "several locks at once",
     Permitted = "permits taken",
     Passed = "hand-overs from holder to holder",
+    ServedInOrder = "waiters served ahead of later calls",
     TimedOut = "waits that timed out",
     Refused = "tries refused",
     Unavailable = "calls without a majority",

@@ -145,6 +145,8 @@ pub struct Plan {
     pub ttl: Duration,
     /// How long a node may take to answer.
     pub node_timeout: Duration,
+    /// The clients set no node timeout, so `node_timeout` is the longest default.
+    pub has_default_timeouts: bool,
     /// No fault at all.
     pub calm: bool,
     /// Messages may be applied at any time, once, twice or never.
@@ -184,14 +186,23 @@ impl Plan {
         let rng = &mut Rng::stream(seed, 1);
         let size = |rng: &mut Rng, span| usize::try_from(rng.within(span)).unwrap_or(1);
         let nodes = size(rng, scenario.nodes);
-        let clients = size(rng, scenario.clients);
+        let mut clients = size(rng, scenario.clients);
         let users = rng.within(scenario.users);
-        let users: Vec<_> = (0..users)
+        let mut users: Vec<_> = (0..users)
             .map(|_| (rng.index(clients), rng.within(scenario.steps)))
             .collect();
+        if scenario.ordered {
+            clients = users.len();
+            for (client, user) in users.iter_mut().enumerate() {
+                user.0 = client;
+            }
+        }
         let ttl_ms = rng.within(scenario.ttl_ms);
         let calm = rng.chance(scenario.calm);
-        let node_timeout_ms = if rng.chance(scenario.patient) && !calm {
+        let has_default_timeouts = Rng::stream(seed, 29).chance(scenario.default_timeouts);
+        let node_timeout_ms = if has_default_timeouts {
+            ttl_ms / 2
+        } else if rng.chance(scenario.patient) && !calm {
             rng.within((ttl_ms / 4, ttl_ms))
         } else {
             (ttl_ms / 10).clamp(2, 50)
@@ -201,7 +212,7 @@ impl Plan {
         let closing = rng.chance(scenario.close) && !calm;
         let own = &mut Rng::stream(seed, 8);
         let permits = u32::try_from(own.within(scenario.permits)).unwrap_or(1);
-        let limits = (0..=clients).map(|_| match own.chance(50) {
+        let limits = (0..=clients).map(|_| match own.chance(50) && !scenario.ordered {
             true => permits.div_ceil(2),
             false => permits,
         });
@@ -228,6 +239,7 @@ impl Plan {
             users,
             ttl: Duration::from_millis(ttl_ms),
             node_timeout: Duration::from_millis(node_timeout_ms),
+            has_default_timeouts,
             calm,
             hostile: !calm && rng.chance(scenario.hostile),
             // A stream of its own: other runs stay what they are.
@@ -291,10 +303,18 @@ impl Plan {
         Settings {
             ttl: ttl_of(self.ttls[client]),
             restart_guard: self.restart_guard,
-            node_timeout: Some(self.node_timeout),
+            node_timeout: (!self.has_default_timeouts).then_some(self.node_timeout),
             connect_timeout: CONNECT_TIMEOUT,
             fencing: self.fencing,
             ..Settings::default()
+        }
+    }
+
+    /// Returns how long a connection may be silent before it accepts no new acquire.
+    pub fn stall_timeout(&self) -> Duration {
+        match self.has_default_timeouts {
+            true => self.settings(0).stall_timeout(ttl_of(self.ttl)),
+            false => self.node_timeout,
         }
     }
 

@@ -36,8 +36,12 @@ pub struct Scenario {
     pub think_ms: Span,
     /// One way through the network.
     pub delay_micros: Span,
-    /// Runs whose node timeout is not the default but up to the ttl.
+    /// Runs whose node timeout is not 50 ms at most, but up to the ttl.
     pub patient: u64,
+    /// Runs whose clients set no node timeout.
+    pub default_timeouts: u64,
+    /// Whether each client has one user and the order of acquisitions is judged.
+    pub ordered: bool,
     /// Runs without any fault.
     pub calm: u64,
     /// Runs whose network may do anything to any message.
@@ -155,6 +159,8 @@ impl Scenario {
             think_ms: (0, 150),
             delay_micros: (100, 4000),
             patient: 250,
+            default_timeouts: 0,
+            ordered: false,
             calm: 150,
             hostile: 300,
             drop_per_myriad: (0, 150),
@@ -481,6 +487,88 @@ impl Scenario {
             ttl_ms: (400, 1500),
             think_ms: (0, 5),
             ..Scenario::sharing()
+        }
+    }
+
+    /// Clients without a node timeout, whose servers hang and are cut off.
+    pub fn stalling() -> Self {
+        Scenario {
+            default_timeouts: 1000,
+            hangs: (2, 6),
+            ..Scenario::mixed()
+        }
+    }
+
+    /// Waiters and a stream of newcomers on healthy servers at different distances.
+    pub fn queueing() -> Self {
+        Scenario {
+            ordered: true,
+            default_timeouts: 1000,
+            calm: 1000,
+            nodes: (1, 5),
+            users: (4, 6),
+            steps: (30, 50),
+            resources: (1, 1),
+            multi: 0,
+            semaphore: 0,
+            weights: (1, 1),
+            ttl_ms: (2000, 4000),
+            wait_ms: (20_000, 20_000),
+            hold_ms: (120, 200),
+            think_ms: (0, 10),
+            delay_micros: (100, 12_000),
+            // The order across the queues of several names follows the servers' clocks.
+            wall_ms: 0,
+            try_share: 900,
+            cancel: 0,
+            renew: 1000,
+            extend: 0,
+            hand_over: 0,
+            overstay: 0,
+            linger: 0,
+            ..Scenario::mixed()
+        }
+    }
+
+    /// The same with short queues, so that the first waiter is often the only one.
+    pub fn queueing_alone() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            users: (3, 3),
+            steps: (80, 120),
+            think_ms: (0, 2),
+            try_share: 970,
+            ..Scenario::queueing()
+        }
+    }
+
+    /// The same for mutexes and multi-locks on the same names.
+    pub fn queueing_multi() -> Self {
+        Scenario {
+            resources: (2, 2),
+            multi: 500,
+            try_share: 700,
+            steps: (12, 20),
+            ..Scenario::queueing()
+        }
+    }
+
+    /// The same for a semaphore.
+    pub fn queueing_permits() -> Self {
+        Scenario {
+            semaphore: 1000,
+            permits: (1, 2),
+            ..Scenario::queueing()
+        }
+    }
+
+    /// The same for a read/write lock.
+    pub fn queueing_shared() -> Self {
+        Scenario {
+            shared: 1000,
+            try_share: 750,
+            steps: (15, 25),
+            ..Scenario::queueing()
         }
     }
 
@@ -852,6 +940,12 @@ impl Scenario {
             ("guarded-renewals", Scenario::guarded_renewals()),
             ("remembering", Scenario::remembering()),
             ("upgrading", Scenario::upgrading()),
+            ("stalling", Scenario::stalling()),
+            ("queueing", Scenario::queueing()),
+            ("queueing-alone", Scenario::queueing_alone()),
+            ("queueing-multi", Scenario::queueing_multi()),
+            ("queueing-permits", Scenario::queueing_permits()),
+            ("queueing-shared", Scenario::queueing_shared()),
             ("returning", Scenario::returning()),
             ("left-behind", Scenario::left_behind()),
             ("relisting", Scenario::relisting()),

@@ -7,6 +7,7 @@ use quorlock::{AcquireOptions, ErrorKind, Guard, Mode, Result};
 
 use crate::counts::Count;
 use crate::judge::Oracle;
+use crate::judge::order::Subject;
 use crate::user::User;
 
 /// A wait that nobody's turn takes, where nothing fails.
@@ -33,6 +34,9 @@ impl User {
             .wait(wait)
             .renew(self.rng.chance(scenario.renew));
         let patience = self.patience();
+        // Readers are served together; the Turns check covers them.
+        let queues = (mode != Mode::Read).then(|| Subject::Names(vec![resource]));
+        let arrival = queues.and_then(|subject| self.arrives(subject));
         let guard = if self.rng.chance(scenario.try_share) {
             let trying = async { lock.try_acquire(options).await };
             let tried = self.call("try_acquire", Duration::ZERO, patience, trying);
@@ -46,6 +50,7 @@ impl User {
             self.had_turn(resource, want, wait, acquired.as_ref());
             acquired.and_then(Result::ok)
         };
+        self.departs(arrival, guard.is_some());
         if let Some(guard) = guard {
             self.work(guard, 0).await;
         }
@@ -61,6 +66,8 @@ impl User {
         let world = &self.stage.world;
         // What was left behind keeps some out for a moment, and others not.
         let calm = world.plan.calm && !world.plan.has_leftovers();
+        // The Turns check assumes round trips of a few milliseconds.
+        let calm = calm && !world.plan.scenario.ordered;
         let now = world.now();
         let mut judge = world.judge();
         judge.wanted(now, (resource, want), matches!(done, Some(Ok(_))), calm);

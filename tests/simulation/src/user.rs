@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::counts::Count;
 use crate::judge::Oracle;
+use crate::judge::order::Subject;
 use crate::process::ProcessSpawner;
 use crate::rng::Rng;
 use crate::wanted::{Wanted, places_of};
@@ -109,6 +110,7 @@ impl User {
             let resource = self.rng.index(self.stage.names.len());
             return self.lead(resource, wait).await;
         }
+        let arrival = self.arrives(wanted.subject(&stage.names));
         let guard = if self.rng.chance(scenario.try_share) {
             let spare = wanted.second_round(plan);
             let tried = self.call("try_acquire", spare, patience, async {
@@ -120,6 +122,7 @@ impl User {
             let acquired = self.call("acquire", limit, patience, wanted.acquire(options));
             acquired.await.and_then(Result::ok)
         };
+        self.departs(arrival, guard.is_some());
         if let Some(guard) = guard {
             if let Some(what) = wanted.objection(&guard) {
                 let world = &self.stage.world;
@@ -134,6 +137,21 @@ impl User {
                 self.stage.world.judge().count(kind);
             }
             self.work(guard, 0).await;
+        }
+    }
+
+    /// Reports the start of a call to the order check, if the scenario has one.
+    pub(crate) fn arrives(&self, subject: Subject) -> Option<u64> {
+        let world = &self.stage.world;
+        let arrives = || world.judge().arrives(world.now(), self.client, subject);
+        world.plan.scenario.ordered.then(arrives)
+    }
+
+    /// Reports the end of that call.
+    pub(crate) fn departs(&self, arrival: Option<u64>, acquired: bool) {
+        let world = &self.stage.world;
+        if let Some(number) = arrival {
+            world.judge().departs(world.now(), number, acquired);
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorlock::testing::config::Keys;
 use quorlock::{AcquireOptions, Client, Guard, Multi, Mutex, Result, Semaphore};
 
+use crate::judge::order::Subject;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
@@ -61,6 +62,22 @@ impl Wanted {
             Wanted::Permits(semaphore, wanted) => {
                 semaphore.try_acquire(options.permits(*wanted)).await
             }
+        }
+    }
+
+    /// Returns what the order check knows this lock by.
+    pub(crate) fn subject(&self, names: &[String]) -> Subject {
+        let index = |name: &str| names.iter().position(|known| known == name);
+        match self {
+            Wanted::One(mutex) => Subject::Names(index(mutex.name()).into_iter().collect()),
+            Wanted::Multi(multi) => Subject::Names(
+                multi
+                    .names()
+                    .iter()
+                    .filter_map(|name| index(name))
+                    .collect(),
+            ),
+            Wanted::Permits(..) => Subject::Permit,
         }
     }
 

@@ -24,7 +24,7 @@ use crate::client::report::weakness::tell_once;
 use crate::client::runtime::calls::Calls;
 use crate::client::runtime::watchdog::Pulse;
 use crate::protocol::ClientId;
-use crate::quorum::{Crowd, Loss, Nodes, Roster, watch};
+use crate::quorum::{Crowd, Departures, Loss, Nodes, Roster, watch};
 
 /// A client's engine.
 pub(crate) struct Engine {
@@ -40,6 +40,9 @@ pub(crate) struct Engine {
     pub(crate) wakeups: Arc<WakeUps>,
     /// What was won lately though the node that keeps its queue has another one's key.
     pub(crate) past_home: Crowd,
+    /// The locks whose waiting flag this client has set recently.
+    pub(crate) announced: Crowd,
+    pub(crate) departures: Arc<Departures>,
     /// What the nodes told of themselves.
     pub(crate) known: Arc<Known>,
 }
@@ -98,6 +101,8 @@ impl Engine {
             local_queues: Arc::default(),
             wakeups,
             past_home: Crowd::default(),
+            announced: Crowd::default(),
+            departures: Arc::default(),
             known: Arc::default(),
         })
     }

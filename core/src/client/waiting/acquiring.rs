@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -16,13 +17,18 @@ use crate::client::waiting::intents::Intents;
 use crate::client::waiting::taking_over::Got;
 use crate::client::waiting::upgrading::try_upgrade;
 use crate::client::waiting::waiter::Waiter;
-use crate::config::{Keys, Mode, Moment, Stance, Terms, TicketId};
+use crate::config::{Keys, Mode, Moment, PlantedBug, Stance, Terms, TicketId};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::protocol::Spent;
-use crate::quorum::{Approach, Bid, Defeat, Nodes, NotWon, SlowNodeRetry, Why, Won, Work, claim};
+use crate::quorum::{
+    Approach, Bid, Defeat, Nodes, NotWon, SlowNodeRetry, Told, Why, Won, Work, claim, others_wait,
+};
 
 /// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
 const SLOTS_TRIED: usize = 4;
+
+/// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
+const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
 
 /// Why nobody gets a lock where a majority of the nodes says no, as they do until somebody changes that.
 pub(crate) const REFUSED: &str =
@@ -364,9 +370,29 @@ impl Acquisition {
         writes.then(|| Intents::new(&self.nodes, &request.keys, self.had.is_some()))
     }
 
+    /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
+    /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
+    async fn yields_to_waiters(&self) -> bool {
+        let (crowd, keys) = (&self.engine.nodes.crowd, &self.request.keys);
+        let is_injected = self.nodes.planted.has(PlantedBug::WaitingFlagIgnored);
+        if is_injected || self.request.is_to_read() || !crowd.wants(&keys.subject()) {
+            return false;
+        }
+        // A semaphore may have slots to spare, which its queue node decides in the next step.
+        keys.is_undecided() && self.nodes.home(keys, |_| false).is_some()
+            || Box::pin(others_wait(&self.nodes, keys)).await == Some(true)
+    }
+
     /// One try at all nodes; of a semaphore, where the slots asked for are taken, one more by its home.
     async fn try_once(&mut self) -> Result<Won, NotWon> {
-        let first = self.attempt(Approach::AllAtOnce).await;
+        let first = match self.yields_to_waiters().await {
+            true => Err(NotWon {
+                why: Why::Defeat(Defeat::Contended),
+                told: Told::default(),
+                outcomes: Vec::new(),
+            }),
+            false => self.attempt(Approach::AllAtOnce).await,
+        };
         if !self.request.keys.is_undecided() {
             return first;
         }
@@ -382,12 +408,7 @@ impl Acquisition {
                     let Some(home) = home else { break };
                     let place = waiter.stand(home);
                     last = match self.attempt(Approach::ThroughHome(home, place)).await {
-                        Ok(won) => {
-                            if !won.in_queue {
-                                waiter.has_left(home);
-                            }
-                            return Ok(won);
-                        }
+                        Ok(won) => return Ok(won),
                         Err(not_won) => not_won,
                     };
                     let is_contended = matches!(last.why, Why::Defeat(Defeat::Contended));
@@ -398,8 +419,9 @@ impl Acquisition {
                     // have been left behind: one more node is asked.
                     let nodes = &self.nodes;
                     let is_last = all_taken_at.is_some() || nodes.size() == nodes.quorum();
-                    if last.told.place.is_some() {
-                        if is_last {
+                    if let Some(place) = last.told.place {
+                        // With waiters ahead, a slot that is free on the other nodes is theirs.
+                        if is_last || place > 0 {
                             break;
                         }
                         all_taken_at = Some(home);
@@ -464,7 +486,11 @@ impl Acquisition {
                 called = false;
                 intents = self.intents();
             }
+            called &= waiter.may_skip_poll();
             let (home, doubts) = (waiter.home(), !called && waiter.doubts());
+            if let Some(home) = home {
+                waiter.announce(home);
+            }
             let picks = self.request.keys.is_undecided();
             // Which slot is free the others cannot be asked at once: one of them is asked to pick.
             let home = home.map(|home| match doubts && picks {
@@ -486,12 +512,14 @@ impl Acquisition {
             };
             seen = local_waiter.releases();
             match self.attempt(approach).await {
-                Ok(won) => {
-                    if let Some(home) = home.filter(|_| !won.in_queue && self.had.is_none()) {
-                        waiter.has_left(home);
-                    }
+                Ok(mut won) => {
+                    won.queued = home.is_some() && last.is_some();
+                    won.held.position = home.and_then(|home| waiter.depart(home, local_waiter));
                     if won.past_home || doubts && picks {
-                        self.engine.past_home.note(&self.request.keys.subject());
+                        let subject = self.request.keys.subject();
+                        self.engine
+                            .past_home
+                            .note_for(&subject, STALE_KEY_SUSPECTED);
                     }
                     return Ok(won);
                 }

@@ -13,8 +13,6 @@ const FIRST_LOOK: Duration = Duration::from_millis(50);
 const FIRST_LOOK_TO_WRITE: Duration = Duration::from_millis(400);
 /// How long it believes it at most, after so many looks in vain.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same for each that stands before it, who are the next and look themselves.
-const LOOK_BEHIND: Duration = Duration::from_secs(2);
 /// Whoever was called in vain asks the others after so long at most: the release may still be on its way to them.
 const CALLED_IN_VAIN: Duration = Duration::from_millis(10);
 /// Times that a holder's key runs out at are the same where they differ by no more.
@@ -23,8 +21,8 @@ const SAME: Duration = Duration::from_millis(30);
 /// What one waiter thinks of what its home says.
 #[derive(Debug, Default)]
 pub(super) struct Doubt {
-    /// When to ask the others, and how many stood before the waiter when that was decided.
-    next: Option<(Instant, u64)>,
+    /// When to ask the other nodes.
+    next: Option<Instant>,
     /// How often that was in vain, since a connection to the home was made.
     vain: u32,
     /// The home, and the connection to it.
@@ -51,14 +49,14 @@ impl Doubt {
     /// Somebody won past the home a moment ago: the others are to be asked at once.
     pub(super) fn now() -> Self {
         Doubt {
-            next: Some((Instant::now(), 0)),
+            next: Some(Instant::now()),
             ..Doubt::default()
         }
     }
 
     /// When to ask the others, if at all.
     pub(super) fn next(&self) -> Option<Instant> {
-        self.next.map(|(next, _)| next)
+        self.next
     }
 
     /// How often the others were asked in vain.
@@ -72,7 +70,8 @@ impl Doubt {
         self.next = None;
     }
 
-    /// A node says that somebody has the lock. Whoever stands behind others leaves it to them for long to doubt that.
+    /// Records that a node reports the lock as held. Only the first waiter checks that on the other nodes, because any
+    /// other waiter would overtake by winning there.
     pub(super) fn taken(&mut self, nodes: &Nodes, word: &Taken) {
         if nodes.size() <= nodes.quorum() {
             // Without the home there is no majority.
@@ -81,22 +80,21 @@ impl Doubt {
         if let Some(home) = word.home {
             self.compare(nodes, home, word.left);
         }
-        if self.next.is_some_and(|(_, before)| before <= word.place) {
+        if word.place > 0 {
+            self.next = None;
+        }
+        if word.place > 0 || self.next.is_some() {
             return;
         }
         let first = match word.writes && !word.is_doubtful {
             true => FIRST_LOOK_TO_WRITE,
             false => FIRST_LOOK,
         };
-        let span = match u32::try_from(word.place) {
-            Ok(0) if word.is_doubtful => first,
-            Ok(0) => (first * 2u32.saturating_pow(self.vain.min(6))).min(LOOK_EVERY),
-            Ok(before) => LOOK_BEHIND * before.min(60),
-            Err(_) => return,
+        let span = match word.is_doubtful {
+            true => first,
+            false => (first * 2u32.saturating_pow(self.vain.min(6))).min(LOOK_EVERY),
         };
-        let at = Instant::now() + span / 2 + nodes.jitter(span);
-        let next = self.next().map_or(at, |next| next.min(at));
-        self.next = Some((next, word.place));
+        self.next = Some(Instant::now() + span / 2 + nodes.jitter(span));
     }
 
     /// Notices where the home is another one, or has another holder than before: doubt begins anew.
@@ -120,7 +118,7 @@ impl Doubt {
     pub(super) fn called_in_vain(&mut self, nodes: &Nodes) {
         if nodes.size() > nodes.quorum() {
             self.vain = 0;
-            self.next = Some((Instant::now() + nodes.jitter(CALLED_IN_VAIN), 0));
+            self.next = Some(Instant::now() + nodes.jitter(CALLED_IN_VAIN));
         }
     }
 

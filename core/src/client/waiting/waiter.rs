@@ -13,7 +13,7 @@ use crate::client::waiting::doubt::{Doubt, Taken};
 use crate::config::{Keys, Mode, Stance};
 use crate::error::NodeStatus;
 use crate::protocol::{Command, Place, Request, WaiterId};
-use crate::quorum::{Defeat, Nodes, NotWon, Why};
+use crate::quorum::{Defeat, Nodes, NotWon, Position, Why, announce_waiter, queue_node};
 
 /// A waiter polls its queue at least this often, which keeps its place. One that listens is woken much sooner.
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -23,6 +23,10 @@ const ASK_EVERY: Duration = Duration::from_millis(20);
 const STILL_PART: u32 = 10;
 /// A waiter that has not polled for this many intervals counts as dead and loses its place.
 const POLLS_MISSED: u32 = 3;
+/// How long a waiter keeps its position without polling.
+const BEAT: Duration = POLL_EVERY.saturating_mul(POLLS_MISSED);
+/// A client sets the waiting flag of a lock at most this often. The flag outlives every position taken in between.
+const ANNOUNCE_EVERY: Duration = Duration::from_millis(150);
 /// The longest pause of jittered retry.
 const RETRY_MAX: Duration = Duration::from_millis(200);
 /// The first pause of jittered retry; the measured round trip where that is longer.
@@ -53,6 +57,8 @@ pub(crate) struct Waiter {
     is_first: bool,
     /// How many stood before it when it last asked, and since when that is so.
     still: (Option<u64>, Instant),
+    /// When the queue node last confirmed its position.
+    confirmed_at: Instant,
     /// Of what the home says.
     doubt: Doubt,
     /// Of several names the one it waits for; of a semaphore the slot it would like.
@@ -85,6 +91,7 @@ impl Waiter {
             moves: 0,
             is_first: false,
             still: (None, Instant::now()),
+            confirmed_at: Instant::now(),
             doubt,
             at: engine.context.hints.first(keys),
         }
@@ -94,7 +101,7 @@ impl Waiter {
     pub(crate) fn home(&self) -> Option<usize> {
         let now = Instant::now();
         let avoided = |node: usize| self.avoided[node].is_some_and(|until| until > now);
-        self.nodes.home(self.keys.at(self.at), avoided)
+        queue_node(&self.nodes, self.keys.at(self.at), avoided)
     }
 
     /// Goes on among `nodes`, and keeps its place by when it came; true where these are others than before.
@@ -111,7 +118,25 @@ impl Waiter {
 
     /// True where it is time to ask more nodes than the home.
     pub(crate) fn doubts(&self) -> bool {
-        self.doubt.next().is_some_and(|next| next <= Instant::now())
+        // A semaphore's waiter then asks another node instead of the queue node, so it must know that it is first.
+        let may_ask = self.is_first || !self.keys.is_semaphore();
+        may_ask && self.doubt.next().is_some_and(|next| next <= Instant::now())
+    }
+
+    /// Returns true if a notified waiter can acquire without polling. Otherwise its position may have expired, or would
+    /// expire during a series of notifications.
+    pub(crate) fn may_skip_poll(&self) -> bool {
+        self.stance.is_some() || self.confirmed_at.elapsed() < BEAT / 2
+    }
+
+    /// Makes the witnesses show newcomers that this lock has a waiter on `home`.
+    pub(crate) fn announce(&self, home: usize) {
+        let keys = self.keys.at(self.at);
+        let (announced, subject) = (&self.engine.announced, keys.subject());
+        if !announced.wants(&subject) {
+            announced.note_for(&subject, ANNOUNCE_EVERY);
+            announce_waiter(&self.nodes, keys, home, BEAT + ANNOUNCE_EVERY);
+        }
     }
 
     /// The node to ask instead of `home`, which says that all slots are taken: each time another one.
@@ -166,7 +191,9 @@ impl Waiter {
     /// How long to rest behind `before` others in the queue of `home`, unless called.
     fn ask_every(&self, home: usize, before: u64) -> Duration {
         let abilities = self.nodes.all[home].abilities();
-        if abilities.is_some_and(|can| can.wake) {
+        // A stale key on the queue node can suppress notifications.
+        let is_stale = self.engine.past_home.wants(&self.keys.subject());
+        if abilities.is_some_and(|can| can.wake) && !is_stale {
             return POLL_EVERY;
         }
         // Whoever stands far behind has time.
@@ -177,18 +204,25 @@ impl Waiter {
     /// The place to ask for in the queue of `home`.
     pub(crate) fn stand(&mut self, home: usize) -> Place {
         self.stood.insert(home);
-        let beat = POLL_EVERY * POLLS_MISSED;
         Place {
             waiter: self.id(),
-            beat_ms: u64::try_from(beat.as_millis()).unwrap_or(u64::MAX),
+            beat_ms: u64::try_from(BEAT.as_millis()).unwrap_or(u64::MAX),
             score: self.score,
             at: self.at,
         }
     }
 
-    /// It was served by `home`, which took it out of the queue there.
-    pub(crate) fn has_left(&mut self, home: usize) {
+    /// Leaves the queue of `home` after acquiring the lock. Returns the position if the release has to remove it.
+    pub(crate) fn depart(&mut self, home: usize, local: &LocalWaiter) -> Option<Arc<Position>> {
+        // The holder of a mutex must not count as a waiter when the next local caller polls.
+        let is_followed = local.has_company() && !self.keys.is_semaphore();
+        if self.stance.is_some() || self.keys.has_many_homes() || is_followed {
+            // Dropping the waiter leaves the queue.
+            return None;
+        }
         self.stood.remove(&home);
+        let position = Position::new(&self.nodes, home, &self.keys, self.id());
+        self.engine.departures.depart(&self.nodes, position)
     }
 
     fn id(&self) -> WaiterId {
@@ -202,6 +236,9 @@ impl Waiter {
         self.score = not_won.told.score.or(self.score);
         // Of a read/write lock the home alone knows whose turn a release begins.
         self.is_first = not_won.told.place == Some(0) && self.stance.is_none();
+        if not_won.told.place.is_some() {
+            self.confirmed_at = Instant::now();
+        }
         if self.still.0 != not_won.told.place {
             self.still = (not_won.told.place, Instant::now());
         }
@@ -212,10 +249,6 @@ impl Waiter {
             self.avoided[home] = Some(Instant::now() + HOME_AVOIDED);
         }
         let contended = matches!(not_won.why, Why::Defeat(Defeat::Contended));
-        if let Some(home) = home.filter(|_| not_won.told.has_left) {
-            // It stands again at once, where it stood.
-            self.stood.remove(&home);
-        }
         let is_home = home.is_some_and(|home| self.stood.contains(&home));
         let alone = is_home && contended && not_won.told.place.is_none();
         self.alone = if alone { self.alone + 1 } else { 0 };

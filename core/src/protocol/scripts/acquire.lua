@@ -1,27 +1,31 @@
 -- Takes n locks on this node if all of them are free, or none.
 -- KEYS 1 fence  2 tombstone  n locks  q queues  q beats
--- ARGV 1 token  2 ttl_ms  3 proposed token, '' = no fencing  4 '1' = waiters in the queues go first  5 channels
---      6 n  7 q  8 '1' = EXISTS may be asked
+-- ARGV 1 token  2 ttl_ms  3 proposed token, '' = no fencing  4 which waiters go first: '' = none, '1' = all,
+--      otherwise those with a smaller score  5 channels  6 n  7 q  8 '1' = EXISTS may be asked
 --      from 9: counters, each once
 -- -> token granted, the common case as bare text | {1, token} granted | {2, token} already mine
 --    | {0, kind, remaining ms, place, score, which lock}
+local function queue_ahead()
+  for queue = 3 + n, ARGV[4] ~= '' and 2 + n + q or 0 do
+    if has_waiter_before(KEYS[queue], KEYS[queue + q], ARGV[4] ~= '1' and ARGV[4]) then return queue end
+  end
+end
 local mine = 0
 for lock = 1, n do
   local value = redis.call('GET', KEYS[2 + lock])
   if value == ARGV[1] then
     mine = mine + 1
   elseif value then
-    return refusal(KEYS[2 + lock], value, -1, '', lock - 1)
+    return refusal(KEYS[2 + lock], value, queue_ahead() and 1 or -1, '', lock - 1)
   end
 end
 if mine < n then
   -- Its release came first, on another connection: taking the keys now would leave them behind.
   if redis.call('GET', KEYS[2]) then return {0, 'buried', -1, -1, ''} end
-  for queue = 3 + n, ARGV[4] == '1' and 2 + n + q or 0 do
-    if redis.call('EXISTS', KEYS[queue]) == 1 and live_head(KEYS[queue], KEYS[queue + q], micros()) then
-      wake(KEYS[queue], KEYS[queue + q], ARGV[5])
-      return {0, 'queued', -1, -1, '', queue - 3 - n}
-    end
+  local queue = queue_ahead()
+  if queue then
+    wake(KEYS[queue], KEYS[queue + q], ARGV[5])
+    return {0, 'queued', -1, -1, '', queue - 3 - n}
   end
 end
 -- The token comes first: a script that fails on a counter must not leave keys behind. Where the keys are the caller's

@@ -2,7 +2,7 @@
 -- every counter is below the proposal. Anything else goes on to acquire.lua, whose keys and arguments these are.
 local n, q = tonumber(ARGV[6]), tonumber(ARGV[7])
 local looked_at = 2 + n
-if ARGV[4] == '1' then looked_at = looked_at + q end
+if ARGV[4] ~= '' then looked_at = looked_at + q end
 if ARGV[8] == '1' and ARGV[3] ~= '0' and redis.call('EXISTS', unpack(KEYS, 2, looked_at)) == 0 then
   local counted = true
   if ARGV[3] ~= '' then

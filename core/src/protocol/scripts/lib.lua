@@ -102,6 +102,12 @@ local function live_head(queue, beats, now, head)
   end
 end
 
+-- Returns true if a live waiter is in the queue; with `score`, only if that waiter has a smaller score.
+local function has_waiter_before(queue, beats, score)
+  local head = redis.call('EXISTS', queue) == 1 and live_head(queue, beats, micros())
+  return head and (not score or tonumber(redis.call('ZSCORE', queue, head)) < tonumber(score))
+end
+
 -- Calls a waiter, '<client>:<number>:<s|p>': s listens on its client's channel, p polls only. Gives false where
 -- nobody is on the channel: the client is gone. A caller that may not publish (`channels` is '' then) cannot know,
 -- and those who listen poll now and then, too. Whoever stands there in another form is of a newer version, and keeps

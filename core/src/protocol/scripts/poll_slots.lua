@@ -42,7 +42,9 @@ local function take(kind, slots)
     if kind == 1 then redis.call('SET', key_of(slot), ARGV[1], 'PX', ARGV[2]) end
     granted[#granted + 1] = slot
   end
-  leave(queue, beats, waiter)
+  -- The waiter needs no further slots, but may still fail to get a majority. A negative beat records that until it leaves.
+  redis.call('ZREM', queue, waiter)
+  redis.call('ZADD', beats, text(0 - now - ARGV[5] * 1000), waiter)
   redis.call('ZREM', passes, waiter)
   return granted
 end
@@ -91,4 +93,11 @@ if serve then
   return granted
 end
 call_the_served()
-return {0, #free > 0 and 'queued' or 'held', -1, redis.call('ZRANK', queue, waiter) or -1, score}
+local place = redis.call('ZRANK', queue, waiter) or -1
+-- A waiter that has its slots here and has not left yet is still ahead of the first in the queue.
+while place == 0 do
+  local served = redis.call('ZRANGE', beats, 0, 0, 'WITHSCORES')
+  if tonumber(served[2]) >= 0 then break end
+  if 0 - tonumber(served[2]) >= now then place = 1 else redis.call('ZREM', beats, served[1]) end
+end
+return {0, #free > 0 and 'queued' or 'held', -1, place, score}

@@ -3,7 +3,8 @@
 --      worker lock (see ticket.lua)
 -- ARGV 1 token  2 fencing token or '0'  3 tombstone ms or '0'  4 '1' = wake waiters where the lock is free,
 --      '2' = in any case: a holder gives it back, who need not have had it here
---      5 spent mark ms or '0'  6 waiter to put back or ''  7 its score  8 its beat_ms  9 channels
+--      5 spent mark ms or '0'  6 the caller as a waiter or ''  7 its score  8 its beat_ms, '0' = it leaves
+--      9 channels
 --      10 token of the owner before, whose ticket is spent, or ''  11 n  12 q  13 the queue that it left, from 1
 --      from 14: counters, each once
 -- -> 1 all deleted | 0 some or all are not there | 2 some held by another
@@ -39,8 +40,9 @@ end
 local waits = ARGV[6] ~= '' or ARGV[4] ~= '0' and (q == 1 or redis.call('EXISTS', unpack(KEYS, 4 + n, 3 + n + q)) > 0)
 for at = 1, waits and q or 0 do
   local queue, beats = KEYS[3 + n + at], KEYS[3 + n + q + at]
-  if ARGV[6] ~= '' and at == tonumber(ARGV[13]) then
-    leave(queue, beats, ARGV[6])
+  local is_own = ARGV[6] ~= '' and at == tonumber(ARGV[13])
+  if is_own then leave(queue, beats, ARGV[6]) end
+  if is_own and ARGV[8] ~= '0' then
     enter(queue, beats, ARGV[6], ARGV[8], ARGV[7], micros())
   elseif q < n or not taken[at] or ARGV[4] == '2' then
     -- All slots of a semaphore have one queue.

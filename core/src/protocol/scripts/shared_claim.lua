@@ -15,12 +15,17 @@ local mine, done = held_mode(token)
 -- The owner has said something newer since.
 if mine and done > op then return {0, 'buried', -1, -1, ''} end
 if mine and done == op then
-  if waiter ~= '' and op == 1 then leave(queue, beats, waiter) end
   return {2, next_token(fence, ARGV, #ARGV, ARGV[5]), ''}
 end
 if not mine and op > 1 then return {0, 'missing', -1, -1, ''} end
 local score = ''
 if waiter ~= '' then score = enter(queue, beats, waiter, ARGV[8], ARGV[9], now) end
+
+local function newcomer_is_first()
+  if ARGV[6] ~= '1' then return true end
+  if mode == 'r' then return not writer_waits() end
+  return (op > 1 or not live_head(writer_queue, beats, now)) and (mode == 'u' or not reader_first())
+end
 
 -- Who is inside.
 local taken, _, holder = exclusive_holder()
@@ -40,6 +45,8 @@ if held then
     before = redis.call('ZRANK', queue, waiter)
     -- Readers come in together.
     if mode == 'r' then before = 0 end
+  elseif not newcomer_is_first() then
+    before = 1
   end
   return {0, string.sub(held, 1, 3) == 'q1.' and 'held' or 'newer', left, before, score}
 end
@@ -52,12 +59,8 @@ if waiter ~= '' then
   else
     first = live_head(writer_queue, beats, now) == waiter and (mode == 'u' or not reader_first())
   end
-elseif ARGV[6] == '1' then
-  if mode == 'r' then
-    first = not writer_waits()
-  else
-    first = (op > 1 or not live_head(writer_queue, beats, now)) and (mode == 'u' or not reader_first())
-  end
+else
+  first = newcomer_is_first()
 end
 if not first then
   call_next(ended, ARGV[10])
@@ -69,7 +72,6 @@ end
 -- The token comes first: a script that fails on the counter must not leave an owner behind.
 local granted = next_token(fence, ARGV, #ARGV, ARGV[5])
 grant(token, mode, op, ARGV[4])
--- An upgrade stands until it leaves: taken back, it has no place to be put back to.
-if waiter ~= '' and op == 1 then leave(queue, beats, waiter) end
+-- A waiter stays in the queue, because it may still fail to get a majority.
 if ended then call_next(true, ARGV[10]) end
 return {1, granted, score}

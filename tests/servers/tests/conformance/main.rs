@@ -137,14 +137,14 @@ fn claims_in_plain_commands() {
         release("door", 6),
         acquire("door", 1),
         poll("door", 7, place("b", 7)),
-        Step::Run(Command::Acquire(Claim {
-            called: Some(waiter("b", 7)),
-            ..claim("door", 7)
-        })),
+        Step::Run(Command::Announce {
+            keys: keys("door"),
+            ms: 60_000,
+        }),
         poll("door", 7, place("b", 7)),
         release("door", 1),
         Step::Run(Command::Acquire(Claim {
-            called: Some(waiter("b", 7)),
+            checks_flag: true,
             ..claim("door", 7)
         })),
         Step::Run(Command::Inspect { keys: keys("door") }),
@@ -163,16 +163,16 @@ fn claims_in_plain_commands() {
 fn leases() {
     let mut rig = Rig::new("leases", ABLE);
     let window = || renewal("window", 3);
-    let called = || {
+    let flagged = || {
         Step::Run(Command::Acquire(Claim {
-            called: Some(waiter("b", 7)),
+            checks_flag: true,
             ..claim("door", 7)
         }))
     };
     rig.run([
         acquire("door", 1),
         poll("door", 7, place("b", 7)),
-        called(),
+        flagged(),
         Step::Run(Command::Inspect { keys: keys("door") }),
         release("door", 1),
         // The value of another's lock may be anything.

@@ -142,7 +142,8 @@ impl Random {
             ttl: self.ttl(),
             proposal,
             heed_queue: !self.one_in(4),
-            called: None,
+            queued_since: None,
+            checks_flag: false,
             ..claim(name, by)
         }
     }

@@ -236,6 +236,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         Command::Extend { leases, .. } => leases.first().map(|lease| &lease.keys),
         Command::Leave { keys, .. }
         | Command::Call { keys, .. }
+        | Command::Announce { keys, .. }
         | Command::Look { keys }
         | Command::Raise { keys, .. }
         | Command::Unadopt { keys, .. }

@@ -127,7 +127,8 @@ fn phases() {
     let heeding = |mode, by| {
         let careless = Claim {
             heed_queue: false,
-            called: None,
+            queued_since: None,
+            checks_flag: false,
             ..claim("door", by)
         };
         [

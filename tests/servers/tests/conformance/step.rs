@@ -70,7 +70,8 @@ pub(crate) fn claim(name: &str, by: u64) -> Claim {
         ttl: ttl(LONG_MS),
         proposal: Some(1),
         heed_queue: true,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     }
 }
 

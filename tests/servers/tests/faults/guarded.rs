@@ -102,8 +102,8 @@ fn touches_no_lock(command: &Observed) -> bool {
         "HELLO" | "SUBSCRIBE" | "CLIENT" | "SELECT" | "TIME" | "EVAL" | "EVALSHA" => true,
         "INFO" | "CONFIG" => true,
         "ZADD" => about.starts_with("quorlock:fence") || about == "quorlock:probe",
+        "EXISTS" | "SET" if about.ends_with(":waiting") => true,
         "EXISTS" => about.ends_with(":queue") || about == "quorlock:probe",
-        "ZREM" => about.ends_with(":queue") || about.ends_with(":beats"),
         "DELIFEQ" | "DELEX" | "SET" => about == "quorlock:probe",
         "GET" => about == "quorlock:probe",
         // A renewal, which shortens nobody's time, and then asks whose the keys are.

@@ -179,7 +179,8 @@ pub(crate) fn claim(name: &str, token: &OwnerToken) -> Claim {
         ttl,
         proposal: None,
         heed_queue: false,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     }
 }
 

@@ -4,8 +4,8 @@ use quorlock::FaultClass;
 use quorlock::testing::config::{COUNTERS, Keys, TicketId, Ttl};
 use quorlock::testing::node::Link;
 use quorlock::testing::protocol::{
-    Claim, Command, Counted, Grant, LeaseWord, Refusal, RefusalKind, Release, ReleaseWord, Renewal,
-    Reply, Spent, Wake,
+    Claim, Command, Counted, Grant, LeaseWord, RefusalKind, Release, ReleaseWord, Renewal, Reply,
+    Spent, Wake,
 };
 use quorlock_test_support::{Server, ServerKind};
 
@@ -500,36 +500,31 @@ async fn claims_go_in_plain_commands() {
 }
 
 #[tokio::test]
-async fn who_was_called_leaves_the_queue_in_plain_commands() {
+async fn plain_commands_report_waiters_and_the_waiting_flag() {
     let server = Server::start(ServerKind::Valkey);
     let node = in_plain_commands(&server);
     node.up().await;
-    let (holder, called) = (token(), token());
-    granted(node.ask(acquire("called", &holder)).await);
-    let score = |refusal: Refusal| refusal.score.expect("a place");
-    let poll = |score| Command::Poll(claim("called", &called), place(1, score));
-    let stood = score(refused(node.ask(poll(None)).await));
-    let monitor = server.monitor();
-    let claims = Command::Acquire(Claim {
-        called: Some(place(1, None).waiter),
-        ..claim("called", &called)
+    let (holder, newcomer) = (token(), token());
+    let checking = |owner| {
+        Command::Acquire(Claim {
+            heed_queue: true,
+            checks_flag: true,
+            ..claim("door", owner)
+        })
+    };
+    assert!(!granted(node.ask(checking(&holder)).await).flag);
+    assert!(!refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
+    let poll = Command::Poll(claim("door", &token()), place(1, None));
+    refused(node.ask(poll).await);
+    assert!(refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
+
+    let (keys, ms) = (keys("other"), 60_000);
+    node.ask(Command::Announce { keys, ms }).await.expect("set");
+    let flagged = Command::Acquire(Claim {
+        checks_flag: true,
+        ..claim("other", &newcomer)
     });
-    let waiters = || server.command(&["ZCARD", &keys("called").queue()]).int();
-    assert_eq!(
-        refused(node.ask(claims.clone()).await).why,
-        RefusalKind::Held
-    );
-    assert_eq!(waiters(), Some(0), "also where it was called in vain");
-    let again = score(refused(node.ask(poll(Some(stood))).await));
-    assert_eq!(again, stood, "it has its place again");
-    node.ask(release("called", &holder))
-        .await
-        .expect("released");
-    granted(node.ask(claims).await);
-    assert_eq!(waiters(), Some(0));
-    let seen = monitor.tcp_commands();
-    let words = seen.iter().filter(|seen| seen.name() == "ZREM");
-    assert_eq!(words.count(), 4);
+    assert!(granted(node.ask(flagged).await).flag);
 }
 
 #[tokio::test]

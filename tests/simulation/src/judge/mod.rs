@@ -3,6 +3,7 @@
 pub(crate) mod calls;
 pub(crate) mod holders;
 pub(crate) mod jobs;
+pub(crate) mod order;
 pub(crate) mod returns;
 pub(crate) mod sharing;
 pub(crate) mod store;
@@ -18,6 +19,7 @@ use crate::counts::{Count, Counts};
 use crate::judge::calls::Call;
 use crate::judge::holders::Holder;
 use crate::judge::jobs::Job;
+use crate::judge::order::Arrivals;
 use crate::judge::returns::Return;
 use crate::judge::sharing::Shared;
 use crate::judge::store::FencedStore;
@@ -46,6 +48,8 @@ pub enum Oracle {
     Once,
     /// No call fails for a reason that the world did not give it.
     Honesty,
+    /// No call overtakes a queued waiter.
+    Order,
     /// Readers and writers wait for their turn, and no longer.
     Turns,
     /// What was released is free, or the next caller of the same client has it.
@@ -97,6 +101,7 @@ pub(crate) struct Judge {
     /// Candidates: the client, the resource, and what says whether it leads.
     pub(crate) elections: Vec<(usize, usize, Weak<Election>)>,
     pub(crate) calls: BTreeMap<u64, Call>,
+    pub(crate) arrivals: Arrivals,
     pub(crate) tickets: BTreeMap<String, TicketLog>,
     pub(crate) returns: Vec<Return>,
     /// Clients that close: their guards end whenever the engine comes to it.
@@ -128,6 +133,7 @@ impl Judge {
             holders: Vec::new(),
             elections: Vec::new(),
             calls: BTreeMap::new(),
+            arrivals: Arrivals::default(),
             tickets: BTreeMap::new(),
             returns: Vec::new(),
             closing: BTreeSet::new(),

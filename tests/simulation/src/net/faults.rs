@@ -166,7 +166,8 @@ fn leave_behind(net: &mut Net, plan: &Plan, seed: u64) {
             ttl: Ttl::from_millis(micros(plan.ttl) / 500).expect("drawn within bounds"),
             proposal: None,
             heed_queue: false,
-            called: None,
+            queued_since: None,
+            checks_flag: false,
         });
         let writes = Stance {
             mode: Mode::Write,

@@ -109,7 +109,7 @@ impl Net {
             ended: BTreeSet::new(),
             bug,
             plan: Arc::clone(plan),
-            stall_after: micros(plan.node_timeout),
+            stall_after: micros(plan.stall_timeout()),
             requests: 0,
             connections: 0,
         }

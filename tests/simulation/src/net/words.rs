@@ -11,6 +11,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::Poll(..) => "poll",
         Command::Leave { .. } => "leave",
         Command::Call { .. } => "call",
+        Command::Announce { .. } => "announce",
         Command::Look { .. } => "look",
         Command::Release(_) => "release",
         Command::Extend { .. } => "extend",

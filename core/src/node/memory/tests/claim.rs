@@ -44,6 +44,7 @@ fn without_a_proposal_nothing_counts() {
             again: false,
             score: None,
             slots: Vec::new(),
+            flag: false,
         })
     );
     let reply = rig.run(&Command::Acquire(plain));
@@ -54,6 +55,7 @@ fn without_a_proposal_nothing_counts() {
             again: true,
             score: None,
             slots: Vec::new(),
+            flag: false,
         })
     );
     assert_eq!(rig.view().counter, None);
@@ -133,6 +135,7 @@ fn in_plain_commands_the_counter_goes_up_to_exactly_the_proposal_or_not_at_all()
         again: true,
         score: None,
         slots: Vec::new(),
+        flag: false,
     });
     let why = "who does not get the key counts all the same";
     assert_eq!(claim(&mut rig, 1, 7), behind, "{why}");

@@ -132,7 +132,8 @@ fn claim(owner: u8) -> Claim {
         ttl,
         proposal: Some(0),
         heed_queue: true,
-        called: None,
+        queued_since: None,
+        checks_flag: false,
     }
 }
 
@@ -174,6 +175,7 @@ fn granted(number: u64) -> Reply {
         again: false,
         score: None,
         slots: Vec::new(),
+        flag: false,
     })
 }
 
@@ -183,6 +185,7 @@ fn granted_again(number: u64) -> Reply {
         again: true,
         score: None,
         slots: Vec::new(),
+        flag: false,
     })
 }
 

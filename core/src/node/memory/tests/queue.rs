@@ -58,10 +58,15 @@ fn first_come_first_served() {
             again: false,
             score: Some(WALL),
             slots: Vec::new(),
+            flag: false,
         })
     );
+    assert_eq!(rig.view().waiters, Some(3), "a grant keeps the position");
+    rig.run(&Command::Release(Release {
+        put_back: Some(Place::leaving(place("a", 2).waiter)),
+        ..release(2)
+    }));
     assert_eq!(rig.view().waiters, Some(2));
-    rig.release(2);
     assert_eq!(rig.woken, [2, 2, 3]);
     assert!(matches!(rig.poll(3, 3), Reply::Granted(_)));
 }
@@ -150,7 +155,7 @@ fn the_dead_lose_their_place_to_the_next() {
 #[test]
 fn the_queue_goes_a_second_after_the_last_beat() {
     let mut rig = Rig::new();
-    rig.poll(1, 1);
+    rig.acquire(1);
     rig.poll(2, 2);
     assert_eq!(rig.view().waiters, Some(1));
     rig.pass_micros(1_099_999);
@@ -217,7 +222,7 @@ fn leaving_tells_the_next_where_the_lock_is_free() {
 #[test]
 fn a_waiter_is_put_back_to_its_place() {
     let mut rig = Rig::new();
-    rig.poll(1, 1);
+    rig.acquire(1);
     rig.poll(2, 2);
     rig.poll(3, 3);
     rig.release(1);
@@ -280,7 +285,7 @@ fn without_a_score_nobody_is_put_back() {
 }
 
 #[test]
-fn an_owner_waits_no_more() {
+fn a_repeated_poll_finds_its_own_key_and_keeps_the_position() {
     let mut rig = Rig::new();
     rig.poll(1, 1);
     let again = rig.poll(1, 1);
@@ -295,7 +300,7 @@ fn an_owner_waits_no_more() {
         ),
         "{again:?}"
     );
-    assert_eq!(rig.view().waiters, Some(0));
+    assert_eq!(rig.view().waiters, Some(1));
 }
 
 #[test]

@@ -1,0 +1,110 @@
+//! Removes a waiter from its queue after it has acquired the lock.
+//!
+//! A waiter keeps its position until a majority has granted the lock, so that no other caller can overtake it in
+//! between. Leaving therefore takes a request of its own. When a client acquires contended locks in quick succession,
+//! it saves that request: the position is removed by the release, or after [`WINDOW`] if the lock is held for longer.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::config::Keys;
+use crate::protocol::{Command, Place, WaiterId};
+use crate::quorum::Nodes;
+
+/// How long a holder may remain in the queue.
+const WINDOW: Duration = Duration::from_millis(10);
+
+/// The position of a holder that has not left the queue yet.
+#[derive(Debug)]
+pub struct Position {
+    nodes: Weak<Nodes>,
+    node: usize,
+    keys: Keys,
+    waiter: WaiterId,
+    has_left: AtomicBool,
+}
+
+impl Position {
+    /// Describes the position of `waiter` in the queue of `keys` on `node`.
+    pub fn new(nodes: &Arc<Nodes>, node: usize, keys: &Keys, waiter: WaiterId) -> Self {
+        Position {
+            nodes: Arc::downgrade(nodes),
+            node,
+            keys: keys.clone(),
+            waiter,
+            has_left: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns what a release to the queue node `home` must remove. Leaves immediately if the position is elsewhere.
+    pub(super) fn leave_with_release(
+        &self,
+        nodes: &Arc<Nodes>,
+        home: Option<usize>,
+    ) -> Option<Place> {
+        if home != Some(self.node) || self.nodes.as_ptr() != Arc::as_ptr(nodes) {
+            self.leave();
+            return None;
+        }
+        let had_left = self.has_left.swap(true, Ordering::AcqRel);
+        (!had_left).then(|| Place::leaving(self.waiter.clone()))
+    }
+
+    fn leave(&self) {
+        if !self.has_left.swap(true, Ordering::AcqRel)
+            && let Some(nodes) = self.nodes.upgrade()
+        {
+            let leave = Command::Leave {
+                keys: self.keys.clone(),
+                waiter: self.waiter.clone(),
+            };
+            nodes.tell(self.node, &leave.into());
+        }
+    }
+}
+
+/// The positions that one client removes at the end of the current window; `None` if no window is open.
+#[derive(Default)]
+pub struct Departures(Mutex<Option<Vec<Arc<Position>>>>);
+
+impl Departures {
+    /// Removes `position` immediately, unless the client acquired another contended lock a moment ago. In that case
+    /// it returns the position, which the caller must keep for the release.
+    pub fn depart(self: &Arc<Self>, nodes: &Nodes, position: Position) -> Option<Arc<Position>> {
+        let mut pending = self.pending();
+        if let Some(pending) = &mut *pending {
+            let position = Arc::new(position);
+            pending.push(Arc::clone(&position));
+            return Some(position);
+        }
+        *pending = Some(Vec::new());
+        drop(pending);
+        position.leave();
+        nodes.spawner.spawn(Box::pin(Arc::clone(self).drain()));
+        None
+    }
+
+    /// Removes the pending positions after each window, until a window has none.
+    async fn drain(self: Arc<Self>) {
+        loop {
+            sleep(WINDOW).await;
+            let due = {
+                let mut pending = self.pending();
+                let due = pending.take().unwrap_or_default();
+                if due.is_empty() {
+                    return;
+                }
+                *pending = Some(Vec::new());
+                due
+            };
+            due.iter().for_each(|position| position.leave());
+        }
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Option<Vec<Arc<Position>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

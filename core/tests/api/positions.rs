@@ -1,0 +1,45 @@
+//! When a holder leaves the queue in which it waited. Time is virtual.
+
+use std::time::Duration;
+
+use quorlock::{Client, Guard};
+use tokio::time::sleep;
+
+fn connect(test: &str) -> Client {
+    let nodes = (0..3).map(|node| format!("memory://positions-{test}-{node}"));
+    let builder = Client::builder().runtime(tokio::runtime::Handle::current());
+    builder.connect(nodes).expect("valid")
+}
+
+async fn waiters(client: &Client, name: &str) -> u64 {
+    let nodes = client.inspect(name).await.expect("open").nodes;
+    nodes.iter().filter_map(|node| node.waiters).sum()
+}
+
+/// Makes `waiter` acquire `name` through the queue.
+async fn hand_over(holder: &Client, waiter: &Client, name: &str) -> Guard {
+    let held = holder.mutex(name).acquire(()).await.expect("free");
+    let mutex = waiter.mutex(name);
+    let waiting = tokio::spawn(async move { mutex.acquire(()).await });
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(waiters(holder, name).await, 1);
+    held.release().await.expect("held");
+    waiting.await.expect("no panic").expect("its turn")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_client_leaves_the_queue_with_its_release_or_a_moment_later() {
+    let (holder, waiter) = (connect("busy"), connect("busy"));
+    let _first = hand_over(&holder, &waiter, "first").await;
+    assert_eq!(waiters(&holder, "first").await, 0, "leaves immediately");
+
+    let short = hand_over(&holder, &waiter, "short").await;
+    assert_eq!(waiters(&holder, "short").await, 1, "saves the request");
+    short.release().await.expect("held");
+    assert_eq!(waiters(&holder, "short").await, 0, "left with the release");
+
+    let _long = hand_over(&holder, &waiter, "long").await;
+    assert_eq!(waiters(&holder, "long").await, 1);
+    sleep(Duration::from_millis(11)).await;
+    assert_eq!(waiters(&holder, "long").await, 0, "left after the window");
+}

@@ -1,0 +1,98 @@
+//! First in, first out: a call never acquires a lock ahead of a waiter that was already queued when the call began.
+//!
+//! The check sees only when calls begin and end. It runs without faults and with one caller per client, because the
+//! callers of one client share a position in the queue.
+
+use std::collections::BTreeMap;
+
+use crate::counts::Count;
+use crate::judge::{Judge, Oracle};
+
+/// A waiter is certainly queued this long after its call began. That covers connecting, one attempt and one poll.
+const QUEUED_AFTER_MICROS: u64 = 100_000;
+
+/// What a call asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// Mutexes, or a read/write lock in a mode that only one caller can hold.
+    Names(Vec<usize>),
+    /// One permit of the semaphore.
+    Permit,
+}
+
+/// The calls in progress, by number.
+#[derive(Default)]
+pub(crate) struct Arrivals(BTreeMap<u64, Arrival>);
+
+struct Arrival {
+    client: usize,
+    subject: Subject,
+    since: u64,
+    /// When a later call acquired a permit first. Both may be served concurrently, so this call gets a moment more.
+    passed_at: Option<u64>,
+}
+
+impl Subject {
+    /// Returns true if a call for `self` must yield to a waiter for `earlier`. A waiter for several names is in the
+    /// queue of only one of them at a time, so it has no claim on the others.
+    fn yields_to(&self, earlier: &Subject) -> bool {
+        match (self, earlier) {
+            (Subject::Names(own), Subject::Names(other)) => {
+                matches!(other[..], [name] if own.contains(&name))
+            }
+            (own, other) => own == other,
+        }
+    }
+}
+
+impl Judge {
+    /// Records the start of a call and returns its number.
+    pub(crate) fn arrives(&mut self, now: u64, client: usize, subject: Subject) -> u64 {
+        let number = self.number();
+        let arrival = Arrival {
+            client,
+            subject,
+            since: now,
+            passed_at: None,
+        };
+        self.arrivals.0.insert(number, arrival);
+        number
+    }
+
+    /// Records the end of a call, and objects if it acquired the lock out of order.
+    pub(crate) fn departs(&mut self, now: u64, number: u64, acquired: bool) {
+        let Some(call) = self.arrivals.0.remove(&number) else {
+            return;
+        };
+        if !acquired {
+            return;
+        }
+        let mut objection = None;
+        if let Some(at) = call.passed_at.filter(|at| now > at + QUEUED_AFTER_MICROS) {
+            let client = call.client;
+            objection = Some(format!("client {client} was overtaken at {at} µs"));
+        }
+        let mut had_followers = false;
+        for other in self.arrivals.0.values_mut() {
+            had_followers |= call.since + QUEUED_AFTER_MICROS <= other.since;
+            let was_queued = other.since + QUEUED_AFTER_MICROS <= call.since;
+            if !was_queued || !call.subject.yields_to(&other.subject) {
+                continue;
+            }
+            if call.subject == Subject::Permit {
+                other.passed_at.get_or_insert(now);
+                continue;
+            }
+            objection = Some(format!(
+                "client {}, which asked at {} µs, overtook client {}, which has waited since {} µs",
+                call.client, call.since, other.client, other.since
+            ));
+        }
+        if had_followers {
+            self.count(Count::ServedInOrder);
+        }
+        if let Some(what) = objection {
+            self.object(now, Oracle::Order, what);
+        }
+    }
+}
