@@ -26,6 +26,8 @@ interface Tls {
   readonly cert?: unknown
   readonly key?: unknown
   readonly rejectUnauthorized?: boolean
+  readonly servername?: string
+  readonly checkServerIdentity?: unknown
 }
 
 /** The options of both libraries' clients, as far as they say where a server is and who logs in. */
@@ -56,7 +58,7 @@ export function nodesOf(clients: readonly RedisClient[]): Nodes {
   if (prefixes.size > 1) throw invalid('clients', 'have different key prefixes: a lock has one key')
   const secured = settings.find(({ tls }) => typeof tls === 'object')?.tls
   return {
-    urls: settings.map(({ url }) => url),
+    urls: settings.map(withServerName),
     keyPrefix,
     tls: typeof secured === 'object' ? trust(secured) : {},
   }
@@ -66,6 +68,13 @@ interface Found {
   readonly url: string
   readonly keyPrefix?: string | undefined
   readonly tls?: Tls | boolean | undefined
+}
+
+/** Returns the URL with the client's `servername`, unless the client replaces the check of that name. */
+function withServerName({ url, tls }: Found): string {
+  if (typeof tls !== 'object' || tls.checkServerIdentity !== undefined) return url
+  const query = queryOf({ tls_server_name: tls.servername })
+  return url + (url.includes('?') ? query.replace('?', '&') : query)
 }
 
 function settingsOf(field: string, client: RedisClient): Found {

@@ -5,6 +5,7 @@ import tls from 'node:tls'
 
 import { whyNoConnection, whyNoTls } from './failures.js'
 import type { Exports, Network } from './host.js'
+import { secureContextOf } from './trust.js'
 
 /** Whom to trust, and what to show. */
 interface TlsTerms {
@@ -150,12 +151,16 @@ export class Sockets implements Network {
 /** A session on these terms. A certificate for one of the names is as good as one for the server. */
 function sessionOf(terms: TlsTerms): tls.ConnectionOptions {
   const { server, names, ca, cert, key, verify } = terms
-  return {
-    ...(net.isIP(server) === 0 && { servername: server }),
+  const options: tls.SecureContextOptions = {
     ...(ca !== null && { ca: [...tls.rootCertificates, ca] }),
     ...(cert !== null && { cert }),
     ...(key !== null && { key }),
     minVersion: 'TLSv1.2',
+  }
+  return {
+    ...(net.isIP(server) === 0 && { servername: server }),
+    // Deno and Bun have their own stores, and Deno would ask for permission to read the machine's.
+    ...(IS_NODE && verify ? { secureContext: secureContextOf(options, ca) } : options),
     rejectUnauthorized: verify,
     checkServerIdentity: (_, certificate) => {
       const wrong = [server, ...names].map((name) => tls.checkServerIdentity(name, certificate))

@@ -33,6 +33,7 @@ const OPTIONS: readonly (readonly [keyof NativeClientOptions, string])[] = [
 const NODES = [
   [/^\W*unix:/i, 'which has no Unix sockets'],
   [/^\W*memory:/i, 'where each client would have its own memory:// node and exclude nobody'],
+  [/[?&][\w-]*server[_-]?name=/i, 'whose sockets check a certificate only against the host name'],
 ] as const
 
 /** Why a Worker cannot honour a call of the native module, if so. */
