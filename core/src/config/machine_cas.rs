@@ -1,5 +1,8 @@
 //! The certificate authorities (CAs) that the machine trusts, cached for one client.
 
+// In WebAssembly the host runtime loads the CAs, so the cache stays empty.
+#![cfg_attr(target_family = "wasm", allow(dead_code))]
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;

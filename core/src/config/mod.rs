@@ -29,7 +29,9 @@ pub use credentials::{
 pub use fencing::{Fencing, FencingToken};
 pub use guarding::RestartGuard;
 pub use list_step::next_nodes;
-pub use machine_cas::{LoadedCas, MachineCas};
+#[cfg(not(target_family = "wasm"))]
+pub use machine_cas::LoadedCas;
+pub use machine_cas::MachineCas;
 pub use moment::{Clock, Entropy, Moment};
 pub use multi_keys::PERMITS_MAX;
 pub(crate) use name::fnv_1a;
