@@ -374,7 +374,12 @@ impl Acquisition {
     /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
     async fn yields_to_waiters(&self) -> bool {
         let (crowd, keys) = (&self.engine.nodes.crowd, &self.request.keys);
-        let is_injected = self.nodes.planted.has(PlantedBug::WaitingFlagIgnored);
+        // This check would hide the two injected bugs from most newcomers.
+        let bugs = [
+            PlantedBug::WaitingFlagIgnored,
+            PlantedBug::PositionLeftEarly,
+        ];
+        let is_injected = bugs.into_iter().any(|bug| self.nodes.planted.has(bug));
         if is_injected || self.request.is_to_read() || !crowd.wants(&keys.subject()) {
             return false;
         }
