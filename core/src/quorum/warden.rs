@@ -165,7 +165,13 @@ impl Warden {
         if !has_come || looks.is_empty() {
             return false;
         }
-        self.carry_out(&looks).await;
+        let silent = looks.len() - self.carry_out(&looks).await.len();
+        // The marker of a silent node is from before the restart was seen, so it may lack the longest ttl.
+        let current = markers.iter().flatten().count() - silent;
+        if silent > 0 && current < self.nodes.quorum() {
+            self.asked_for.fill(None);
+            sleep(AGAIN).await;
+        }
         true
     }
 

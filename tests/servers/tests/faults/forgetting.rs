@@ -9,7 +9,9 @@ use quorlock::{
     blocking,
 };
 use quorlock_server_tests::locks;
-use quorlock_test_support::{Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually};
+use quorlock_test_support::{
+    Flow, Proxy, Server, ServerKind, ServerOptions, Servers, eventually, holds_within,
+};
 
 use crate::rig::{LONG, nothing_held, owner, patient, within};
 
@@ -304,6 +306,31 @@ fn whoever_finds_a_server_without_its_data_asks_the_others_anew() {
     eventually(LONG, "it votes again", || guarded(&idle, 0).is_none());
     let waited = began.elapsed();
     assert!(waited > Duration::from_millis(4_500), "{waited:?}");
+}
+
+/// The client has the old markers of the two other servers, which lack a ttl that was used since.
+#[test]
+fn the_guard_does_not_start_before_another_server_has_responded() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    // The connections outlast the pause, but each request for the markers times out.
+    let builder = patient().ttl(LONG).node_timeout(LONG);
+    let builder = builder.connect_timeout(Duration::from_millis(300));
+    let idle = blocking::Client::from(builder.connect(servers.urls()).expect("valid"));
+    all_vote(&idle);
+    let other = with_ttl(&servers.urls(), HOUR);
+    all_vote(&other);
+    drop(other);
+    servers[1..].iter().for_each(Server::pause);
+    servers[0].restart_empty();
+    eventually(LONG, "the restart is seen", || {
+        !marker(&servers[0]).is_empty()
+    });
+    let is_guarded = || marker(&servers[0]).starts_with("g ");
+    assert!(!holds_within(Duration::from_millis(1_200), is_guarded));
+    servers[1..].iter().for_each(Server::resume);
+    eventually(LONG, "the guard lasts for the longest ttl", || {
+        is_guarded() && marker(&servers[0]).split(' ').nth(3) == Some("3600000")
+    });
 }
 
 #[test]
