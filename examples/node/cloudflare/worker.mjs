@@ -7,7 +7,7 @@ import { DurableObject } from 'cloudflare:workers'
 import { Client } from 'quorlock'
 
 // A Worker may run far from the servers, so they get more time than the default.
-const connect = (env) => new Client(env.QUORLOCK_NODES.split(','), { nodeTimeoutMs: 1_000 })
+const connect = (env) => new Client(env.QUORLOCK_NODES.split(','))
 
 async function report(env, month) {
   // Connections end with the request, so each request has its own client.
