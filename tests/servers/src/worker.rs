@@ -360,7 +360,7 @@ fn campaign(client: &Client, name: &str, file: &Path, millis: u64) {
 
 /// Closes a client; true where it has cleaned up everywhere within `limit`. Closing itself waits only a moment for a
 /// minority, which a busy machine may need longer to answer, and goes on cleaning up there.
-fn drain(client: &Client, limit: Duration) -> bool {
+pub fn drain(client: &Client, limit: Duration) -> bool {
     let by = Instant::now() + limit;
     loop {
         let drained = client.close(limit).unwrap_or(false);

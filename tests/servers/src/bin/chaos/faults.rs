@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use quorlock::blocking::Client;
 use quorlock_server_tests::{Brake, Dice, Version};
 use quorlock_test_support::{
     Flow, Proxy, Server, ServerKind, ServerOptions, Servers, holds_within,
@@ -64,6 +65,18 @@ impl Faults {
         let mut args = vec![nodes.join(","), ttl_ms.to_string(), "true".to_owned()];
         args.extend(self.logins.password_file(version));
         args
+    }
+
+    /// Returns a client in this process that connects like a worker of the current version.
+    pub fn client(&self, ttl: Duration) -> Client {
+        let url = |proxy: &Proxy| self.logins.url(Version::Today, proxy.addr());
+        let password_file = self.logins.password_file(Version::Today);
+        let builder = Client::builder()
+            .ttl(ttl)
+            .node_timeout(Duration::from_millis(300))
+            .password_file(password_file.expect("the current version has one"));
+        let client = builder.connect(self.proxies.iter().map(url));
+        client.expect("valid nodes").into()
     }
 
     /// One fault, for a while, and its end.

@@ -4,32 +4,51 @@
 //! their store checks fencing tokens. Two more have locks that outlive every fault, and tickets for them ([`steady`]).
 //! What strikes them is in [`faults`]. Every half a minute other processes take over, and the counters have to be exact
 //! and the tokens to have grown; at the end nothing may be left. Exit 1 if not.
+//!
+//! Three more checks run concurrently, with clients of the current version in this process: [`tickets`] on the same
+//! servers, and [`order`] and [`failovers`] on dedicated servers. Each reports how many cases it checked.
 
+mod check;
+mod failovers;
 mod faults;
+mod holders;
+mod lock_type;
 mod logins;
+mod order;
 mod steady;
+mod tickets;
 
 use std::path::PathBuf;
 use std::process::exit;
 use std::time::{Duration, Instant, SystemTime};
 
 use quorlock_server_tests::worker::{self, VIOLATION};
-use quorlock_server_tests::{FencedStore, Version, Worker, leftovers};
+use quorlock_server_tests::{Dice, FencedStore, Version, Worker, leftovers};
 use quorlock_test_support::{TempDir, holds_within};
 
+use crate::check::{Control, Report};
 use crate::faults::Faults;
 use crate::steady::Steady;
+use crate::tickets::Tickets;
 
 const USAGE: &str = "\
-chaos: contends for locks over five servers while random faults strike them
+chaos: checks exclusion and tickets under random faults, waiter order, and planned Sentinel failovers
 
   --seconds N      how long (60)
   --seed N         which faults, and when (the time)
   --before WORKER  the worker of the release before, which then has half of the places; `make chaos` builds it
   --latency N      how many milliseconds each message is under way (0); more of them cost less of the processor
-  --plant lockless a worker that writes without the lock, which has to be noticed
+  --only PART      run one part: faults (includes tickets), order or failovers
+  --plant BUG      inject a bug that must be detected:
+                     lockless       a worker writes without the lock
+                     ticketless     deliveries acquire the lock instead of adopting the ticket
+                     requeue        the first waiter moves to the end of the queue
+                     stale-primary  clients keep using the replaced primary
 
-Exit code 1 where a promise was broken.";
+Exits with 1 if a guarantee was violated, or if a case was never checked.";
+
+const PARTS: [&str; 3] = ["faults", "order", "failovers"];
+const PLANTS: [&str; 4] = ["lockless", "ticketless", "requeue", "stale-primary"];
 
 const PLACES: usize = 3;
 /// Short, so that losses happen.
@@ -39,12 +58,14 @@ const ROUND: Duration = Duration::from_secs(30);
 /// How long they go on after that: for a client to clean up, its servers have to be there.
 const CALM: Duration = Duration::from_secs(3);
 
+#[derive(Clone)]
 struct Options {
     seconds: u64,
     seed: u64,
     before: Option<PathBuf>,
     latency_ms: u64,
-    is_planted: bool,
+    only: Option<String>,
+    plant: String,
 }
 
 impl Options {
@@ -55,7 +76,8 @@ impl Options {
             seed: now.map_or(0, |now| now.as_secs()),
             before: None,
             latency_ms: 0,
-            is_planted: false,
+            only: None,
+            plant: String::new(),
         };
         while let Some(name) = args.next() {
             let value = args.next()?;
@@ -64,11 +86,16 @@ impl Options {
                 "--seed" => options.seed = value.parse().ok()?,
                 "--before" => options.before = Some(value.into()),
                 "--latency" => options.latency_ms = value.parse().ok()?,
-                "--plant" if value == "lockless" => options.is_planted = true,
+                "--only" if PARTS.contains(&&*value) => options.only = Some(value),
+                "--plant" if PLANTS.contains(&&*value) => options.plant = value,
                 _ => return None,
             }
         }
         Some(options)
+    }
+
+    fn runs(&self, part: &str) -> bool {
+        self.only.as_ref().is_none_or(|only| only == part)
     }
 }
 
@@ -90,11 +117,48 @@ fn main() {
         exit(2);
     }
     let seed = options.seed;
-    let violations = Campaign::new(options).run();
+    let violations = run(&options);
     for violation in &violations {
         println!("VIOLATION (seed {seed}): {violation}");
     }
     exit(i32::from(!violations.is_empty()));
+}
+
+/// Runs the selected parts concurrently, prints their counts, and returns the violations.
+fn run(options: &Options) -> Vec<String> {
+    let (control, seed) = (&Control::default(), options.seed);
+    let (mut violations, reports) = std::thread::scope(|scope| {
+        let mut checks = Vec::new();
+        if options.runs("order") {
+            let requeues = options.plant == "requeue";
+            let check = move |report: &mut Report| order::run(seed, requeues, control, report);
+            checks.push(scope.spawn(move || control.run("waiter orders", check)));
+        }
+        if options.runs("failovers") {
+            let is_stale = options.plant == "stale-primary";
+            let check = move |report: &mut Report| failovers::run(seed, is_stale, control, report);
+            checks.push(scope.spawn(move || control.run("Sentinel failovers", check)));
+        }
+        let mut violations = Vec::new();
+        if options.runs("faults") {
+            let campaign =
+                |_: &mut Report| violations = Campaign::new(options.clone()).run(control);
+            let panics = control.run("random faults", campaign).violations;
+            violations.extend(panics);
+        } else {
+            holds_within(Duration::from_secs(options.seconds), || {
+                control.has_failed()
+            });
+        }
+        control.end();
+        let reports = checks.into_iter().map(|check| check.join());
+        (violations, reports.flatten().collect::<Vec<_>>())
+    });
+    for report in reports {
+        println!("  {}", report.summary());
+        violations.extend(report.violations);
+    }
+    violations
 }
 
 struct Campaign {
@@ -132,10 +196,58 @@ impl Campaign {
         }
     }
 
-    fn run(mut self) -> Vec<String> {
+    fn run(mut self, control: &Control) -> Vec<String> {
         let started = Instant::now();
+        let clients = [(); 3].map(|()| self.faults.client(tickets::TTL));
+        let reports = std::thread::scope(|scope| {
+            let mut dice = Dice::new(self.options.seed);
+            let checks = tickets::TYPES.map(|(title, lock)| {
+                let tickets = Tickets {
+                    clients: &clients,
+                    title,
+                    lock,
+                    dice: Dice::new(dice.below(u64::MAX)),
+                    ignores_tickets: self.options.plant == "ticketless",
+                };
+                scope.spawn(move || control.run(title, |report| tickets.run(control, report)))
+            });
+            let rounds = control.run("random faults", |_| self.rounds(started, control));
+            self.violations.extend(rounds.violations);
+            if !self.violations.is_empty() {
+                control.fail();
+            }
+            control.end();
+            checks.map(|check| check.join().expect("panics are caught"))
+        });
+        for client in &clients {
+            if !worker::drain(client, Duration::from_secs(30)) {
+                let left = "a client that adopts tickets did not drain";
+                self.violations.push(left.to_owned());
+            }
+        }
+        let found = reports.iter().flat_map(|report| &report.violations);
+        self.violations.extend(found.cloned());
+        if !self.violations.is_empty() {
+            println!("the last faults, the newest first:");
+            self.faults
+                .history
+                .iter()
+                .for_each(|fault| println!("  {fault}"));
+        } else if !control.has_failed() {
+            self.look_for_idlers();
+            self.look_for_leftovers();
+        }
+        self.summary(started.elapsed());
+        for report in &reports {
+            println!("  {}", report.summary());
+        }
+        self.violations
+    }
+
+    /// Runs rounds until the time is over or any check has found a violation.
+    fn rounds(&mut self, started: Instant, control: &Control) {
         let span = Duration::from_secs(self.options.seconds);
-        while self.violations.is_empty() {
+        while self.violations.is_empty() && !control.has_failed() {
             let left = span.saturating_sub(started.elapsed());
             if left.is_zero() {
                 break;
@@ -151,23 +263,11 @@ impl Campaign {
                 steady.tickets
             );
         }
-        if self.violations.is_empty() {
-            self.look_for_idlers();
-            self.look_for_leftovers();
-        } else {
-            println!("the last faults, the newest first:");
-            self.faults
-                .history
-                .iter()
-                .for_each(|fault| println!("  {fault}"));
-        }
-        self.summary(started.elapsed());
-        self.violations
     }
 
     /// Which version has a place: every place changes with each round.
     fn version(&self, place: usize) -> Version {
-        let has_before = self.options.before.is_some() && !self.options.is_planted;
+        let has_before = self.options.before.is_some() && self.options.plant != "lockless";
         if has_before && (self.figures.rounds + place).is_multiple_of(2) {
             Version::Before
         } else {
@@ -190,7 +290,7 @@ impl Campaign {
         let path = self.folder.join("counter");
         let (path, millis) = (path.display(), (span + CALM).as_millis());
         for (place, worker) in workers.iter_mut().enumerate() {
-            worker.say(&if self.options.is_planted && place == 0 {
+            worker.say(&if self.options.plant == "lockless" && place == 0 {
                 format!("trespass {path} {millis}")
             } else {
                 format!("campaign a {path} {millis}")
