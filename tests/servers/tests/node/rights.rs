@@ -264,10 +264,12 @@ async fn a_full_server_still_tells_what_may_be_done() {
         }
         let node = Driven::to(&server.url());
         let (_, can) = node.up().await;
-        assert!(
-            can.scripts && can.time && can.queue && can.wake,
-            "{kind:?}: {can:?}"
-        );
+        assert!(can.scripts && can.time && can.queue, "{kind:?}: {can:?}");
+        // Redis 8.8 rejects SUBSCRIBE when it is out of memory. Waiters then poll.
+        let mut connection = server.connect().expect("listens");
+        let reply = connection.command(&["SUBSCRIBE", "any"]).expect("answers");
+        let subscribes = reply.error().is_none();
+        assert_eq!(can.wake, subscribes, "{kind:?}: {can:?}");
         let fault = node.ask(acquire("a", &token())).await.expect_err("full");
         assert_eq!(fault.class, FaultClass::Operator, "{kind:?}: {fault}");
         assert!(server.command(&["CONFIG", "SET", "maxmemory", "0"]).is_ok());
