@@ -228,7 +228,10 @@ fn a_user_without_rights_is_refused_for_good() {
 fn the_rights_in_the_documents_serve_everything_and_are_no_more_than_that() {
     // Without the words `ACL SETUSER app`, and with the commands that the page adds for this server.
     let rule = documented_rule()[3..].join(" ").replace("hunter2", "pw");
-    let rules = format!("{rule} +delifeq +msetex");
+    let sample = Servers::start(1, ServerKind::Valkey);
+    let optional = ["delifeq", "delex", "msetex"].into_iter();
+    let optional = optional.filter(|command| sample[0].knows(command));
+    let rules = optional.fold(rule, |rules, command| format!("{rules} +{command}"));
     let servers = Servers::start(
         3,
         ServerOptions::new(ServerKind::Valkey).user("locker", &rules),
