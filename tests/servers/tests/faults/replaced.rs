@@ -8,7 +8,7 @@ use quorlock::{
     ErrorKind, Event, EventKind, FaultClass, NodeStatus, RestartGuard, Warning, blocking,
 };
 use quorlock_test_support::{
-    Rule, Server, ServerKind, ServerOptions, Servers, Service, ServiceOptions, eventually,
+    Monitor, Rule, Server, ServerKind, ServerOptions, Servers, Service, ServiceOptions, eventually,
 };
 
 use crate::rig::{LONG, nothing_held, patient, value, within};
@@ -287,13 +287,13 @@ fn servers_that_need_a_newer_client_are_refused_at_once_and_left_as_they_are() {
     }
 }
 
-/// How often a server was asked who it is.
-fn asked(server: &Server) -> u64 {
-    let said = server.command(&["INFO", "commandstats"]).text();
-    let said = said.expect("a text");
-    let calls = said.split("cmdstat_info:calls=").nth(1);
-    let calls = calls.and_then(|rest| rest.split(',').next());
-    calls.expect("asked before").parse().expect("a number")
+/// Returns how many times the server was asked for its identity. Excludes the one `INFO memory` that each client sends
+/// 200 ms after it connects.
+fn asked(monitor: &Monitor) -> u64 {
+    let commands = monitor.commands();
+    let infos = commands.iter().filter(|command| command.name() == "INFO");
+    let identity = infos.filter(|info| info.args.get(1).is_none_or(|part| part != "memory"));
+    identity.count() as u64
 }
 
 #[test]
@@ -313,17 +313,16 @@ fn who_is_there_is_asked_again_only_where_it_may_be_another() {
         let client = blocking::Client::from(patient().connect(&urls).expect("valid"));
         lock_once(&client, "a");
         client.health().expect("all are connected");
-        let before: Vec<u64> = servers.iter().map(asked).collect();
+        let monitors: Vec<Monitor> = servers.iter().map(Server::monitor).collect();
         for _ in 0..ROUNDS {
             lock_once(&client, "a");
         }
-        for (server, before) in servers.iter().zip(before) {
+        for monitor in &monitors {
             if is_direct {
-                // The test asks, too.
-                assert_eq!(asked(server), before + 1, "{urls:?}");
+                assert_eq!(asked(monitor), 0, "{urls:?}");
             } else {
                 eventually(LONG, "it was asked behind each claim", || {
-                    asked(server) > before + ROUNDS
+                    asked(monitor) >= ROUNDS
                 });
             }
         }
