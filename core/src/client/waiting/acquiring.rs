@@ -494,7 +494,7 @@ impl Acquisition {
             called &= waiter.may_skip_poll();
             let (home, doubts) = (waiter.home(), !called && waiter.doubts());
             if let Some(home) = home {
-                waiter.announce(home);
+                waiter.announce(home, called);
             }
             let picks = self.request.keys.is_undecided();
             // Which slot is free the others cannot be asked at once: one of them is asked to pick.
@@ -531,6 +531,10 @@ impl Acquisition {
                 Err(not_won) => {
                     let not_won = self.fatal(not_won)?;
                     waiter.learn(home, &not_won);
+                    // The waiter may have moved to the front.
+                    if let Some(home) = home.filter(|_| not_won.told.place.is_some()) {
+                        waiter.announce(home, false);
+                    }
                     waiter.doubt(home, &not_won, (called, doubts));
                     last = Some(not_won);
                 }

@@ -25,8 +25,12 @@ const STILL_PART: u32 = 10;
 const POLLS_MISSED: u32 = 3;
 /// How long a waiter keeps its position without polling.
 const BEAT: Duration = POLL_EVERY.saturating_mul(POLLS_MISSED);
-/// A client sets the waiting flag of a lock at most this often. The flag outlives every position taken in between.
+/// A client sets the waiting flag of a lock at most this often.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(150);
+/// If the first waiters die, the flag lasts until their positions have expired and the next waiter has polled.
+const FLAG_LIFETIME: Duration = ANNOUNCE_EVERY
+    .saturating_add(BEAT)
+    .saturating_add(POLL_EVERY);
 /// The longest pause of jittered retry.
 const RETRY_MAX: Duration = Duration::from_millis(200);
 /// The first pause of jittered retry; the measured round trip where that is longer.
@@ -129,13 +133,17 @@ impl Waiter {
         self.stance.is_some() || self.confirmed_at.elapsed() < BEAT / 2
     }
 
-    /// Makes the witnesses show newcomers that this lock has a waiter on `home`.
-    pub(crate) fn announce(&self, home: usize) {
+    /// Makes the witnesses show newcomers that this lock has a waiter on `home`. A waiter that knows of two others ahead
+    /// of it leaves that to them.
+    pub(crate) fn announce(&self, home: usize, called: bool) {
+        if !called && self.still.0 > Some(1) {
+            return;
+        }
         let keys = self.keys.at(self.at);
         let (announced, subject) = (&self.engine.announced, keys.subject());
         if !announced.wants(&subject) {
             announced.note_for(&subject, ANNOUNCE_EVERY);
-            announce_waiter(&self.nodes, keys, home, BEAT + ANNOUNCE_EVERY);
+            announce_waiter(&self.nodes, keys, home, FLAG_LIFETIME);
         }
     }
 
