@@ -313,6 +313,7 @@ async fn the_queue_goes_in_order_and_wakes() {
         assert_eq!(node.ask(leave(1)).await, Ok(Reply::Left(true)));
         assert_eq!(node.ask(leave(1)).await, Ok(Reply::Left(false)));
         granted(node.ask(poll(&second, 2, None)).await);
+        assert_eq!(node.ask(leave(2)).await, Ok(Reply::Left(true)));
         assert_eq!(
             server
                 .command(&["EXISTS", "app:quorlock:{app:q}:queue"])
