@@ -132,8 +132,8 @@ fn whoever_waits_behind_a_holder_is_called_though_its_home_has_another_key() {
     });
 }
 
-/// Durable servers restart one after the other, as in an upgrade, while commands of a moment begin and end: no wait is
-/// longer because it was the server that keeps the queue.
+/// The durable queue node restarts repeatedly while short commands start and exit. A command can exit before it has
+/// released its key there, and that must delay no waiter. Such keys on two servers would rightly block the lock.
 #[test]
 fn restarts_under_short_commands_hold_nobody_up() {
     let durable = ServerOptions::new(ServerKind::Valkey).append_only();
@@ -150,8 +150,7 @@ fn restarts_under_short_commands_hold_nobody_up() {
                     let waited = u64::try_from(began.elapsed().as_millis()).expect("short");
                     longest.fetch_max(waited, Ordering::Relaxed);
                     thread::sleep(Duration::from_millis(5));
-                    // It may have outlived two of three servers.
-                    let _ = guard.release();
+                    guard.release().expect("held");
                 }
             });
         }
@@ -166,10 +165,8 @@ fn restarts_under_short_commands_hold_nobody_up() {
                 command.finish(LONG);
             }
         });
-        for server in servers.iter().cycle() {
-            if Instant::now() >= until {
-                break;
-            }
+        let server = &servers[home_of("a", &servers, &[])];
+        while Instant::now() < until {
             thread::sleep(Duration::from_millis(300));
             server.kill();
             thread::sleep(Duration::from_millis(100));
