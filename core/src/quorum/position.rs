@@ -53,7 +53,13 @@ impl Position {
         (!had_left).then(|| Place::leaving(self.waiter.clone()))
     }
 
-    fn leave(&self) {
+    /// Returns true until the request that removes the position has been sent.
+    pub fn is_pending(&self) -> bool {
+        !self.has_left.load(Ordering::Acquire)
+    }
+
+    /// Removes the position now, unless that has been done.
+    pub fn leave(&self) {
         if !self.has_left.swap(true, Ordering::AcqRel)
             && let Some(nodes) = self.nodes.upgrade()
         {
@@ -85,6 +91,13 @@ impl Departures {
         position.leave();
         nodes.spawner.spawn(Box::pin(Arc::clone(self).drain()));
         None
+    }
+
+    /// Returns true if a holder of this client is still in the queue of `keys`.
+    pub fn is_pending(&self, keys: &Keys) -> bool {
+        let pending = self.pending();
+        let mut positions = pending.iter().flatten();
+        positions.any(|position| position.is_pending() && position.keys == *keys)
     }
 
     /// Removes the pending positions after each window, until a window has none.

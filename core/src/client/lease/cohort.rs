@@ -180,15 +180,21 @@ impl Lease {
     /// Looks in the background whether other clients wait, where it is time to know.
     pub(crate) fn look_around(self: &Arc<Self>) {
         let now = self.context.nodes.now();
+        let position = self.held.position.as_ref().filter(|own| own.is_pending());
         {
             let mut state = locked(&self.state);
             let cohort = &mut state.cohort;
-            let is_time =
-                cohort.others_wait && cohort.passes == 1 || now >= cohort.since + LOOK_AFTER;
+            // With a pending position the lock is changing hands quickly, so other clients very likely still wait.
+            let may_be_alone = cohort.others_wait && cohort.passes == 1 && position.is_none();
+            let is_time = may_be_alone || now >= cohort.since + LOOK_AFTER;
             if cohort.is_looking || !is_time {
                 return;
             }
             cohort.is_looking = true;
+        }
+        if let Some(position) = position {
+            // The holder's own position would count as a waiter.
+            position.leave();
         }
         let lease = Arc::clone(self);
         self.context.nodes.spawn(async move {

@@ -125,7 +125,7 @@ impl LocalWaiter {
     }
 
     /// True where anybody else is in this queue.
-    pub(crate) fn has_company(&self) -> bool {
+    pub(super) fn has_company(&self) -> bool {
         self.queue.members.load(Ordering::Relaxed) > 1
     }
 

@@ -519,7 +519,7 @@ impl Acquisition {
             match self.attempt(approach).await {
                 Ok(mut won) => {
                     won.queued = home.is_some() && last.is_some();
-                    won.held.position = home.and_then(|home| waiter.depart(home, local_waiter));
+                    won.held.position = home.and_then(|home| waiter.depart(home));
                     if won.past_home || doubts && picks {
                         let subject = self.request.keys.subject();
                         self.engine

@@ -221,10 +221,8 @@ impl Waiter {
     }
 
     /// Leaves the queue of `home` after acquiring the lock. Returns the position if the release has to remove it.
-    pub(crate) fn depart(&mut self, home: usize, local: &LocalWaiter) -> Option<Arc<Position>> {
-        // The holder of a mutex must not count as a waiter when the next local caller polls.
-        let is_followed = local.has_company() && !self.keys.is_semaphore();
-        if self.stance.is_some() || self.keys.has_many_homes() || is_followed {
+    pub(crate) fn depart(&mut self, home: usize) -> Option<Arc<Position>> {
+        if self.stance.is_some() || self.keys.has_many_homes() {
             // Dropping the waiter leaves the queue.
             return None;
         }
@@ -243,7 +241,12 @@ impl Waiter {
     pub(crate) fn learn(&mut self, home: Option<usize>, not_won: &NotWon) {
         self.score = not_won.told.score.or(self.score);
         // Of a read/write lock the home alone knows whose turn a release begins.
-        self.is_first = not_won.told.place == Some(0) && self.stance.is_none();
+        self.is_first = match not_won.told.place {
+            Some(0) => self.stance.is_none(),
+            // The only position ahead belongs to this client's holder of the mutex.
+            Some(1) => !self.keys.is_semaphore() && self.engine.departures.is_pending(&self.keys),
+            _ => false,
+        };
         if not_won.told.place.is_some() {
             self.confirmed_at = Instant::now();
         }
