@@ -11,6 +11,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use quorlock::blocking::{Client, Guard};
+use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::Homes;
 use quorlock_server_tests::Dice;
 use quorlock_test_support::{Flow, NewConnections, Proxy, ServerKind, Servers, holds_within};
@@ -153,13 +154,8 @@ impl Rig {
     }
 
     fn choose_network(&self, case: &Case, name: &str, dice: &mut Dice) -> Network {
-        let urls: Vec<String> = self.proxies.iter().map(Proxy::url).collect();
-        let homes = Homes::new(urls.iter().map(String::as_str));
         let keys = case.holder.queued_keys(name);
-        let keeps_queue = |node| {
-            let mut keys = keys.iter();
-            keys.any(|keys| homes.first(keys.hash(), |_| true) == Some(node))
-        };
+        let keeps_queue = |node| keys.iter().any(|keys| self.queue_node(keys) == node);
         let others: Vec<usize> = (0..NODES).filter(|node| !keeps_queue(*node)).collect();
         let other = others[dice.index(&others)];
         let queue_node = (0..NODES).find(|node| keeps_queue(*node));
@@ -251,19 +247,25 @@ impl Rig {
         }
     }
 
-    /// Returns the number of waiters on the node that has the most.
+    /// Returns the number of waiters on the queue nodes. A writer's intent can reach the other nodes before it is queued.
     fn queued(&self, case: &Case, name: &str) -> usize {
-        let keys = case.holder.queued_keys(name);
-        let queues = keys.iter().flat_map(|keys| match keys.is_shared() {
-            true => vec![keys.reader_queue(), keys.writer_queue()],
-            false => vec![keys.queue()],
-        });
-        let queues: Vec<String> = queues.collect();
-        let lengths = self.servers.iter().map(|server| {
+        let mut waiters = 0;
+        for keys in case.holder.queued_keys(name) {
+            let queues = match keys.is_shared() {
+                true => vec![keys.reader_queue(), keys.writer_queue()],
+                false => vec![keys.queue()],
+            };
+            let server = &self.servers[self.queue_node(&keys)];
             let length = |queue: &String| server.try_command(&["ZCARD", queue]).ok()?.int();
-            queues.iter().filter_map(length).sum::<i64>()
-        });
-        usize::try_from(lengths.max().unwrap_or(0)).unwrap_or(0)
+            waiters += queues.iter().filter_map(length).sum::<i64>();
+        }
+        usize::try_from(waiters).unwrap_or(0)
+    }
+
+    fn queue_node(&self, keys: &Keys) -> usize {
+        let urls: Vec<String> = self.proxies.iter().map(Proxy::url).collect();
+        let homes = Homes::new(urls.iter().map(String::as_str));
+        homes.first(keys.hash(), |_| true).expect("there are nodes")
     }
 
     fn disturb(&self, network: Network) {
