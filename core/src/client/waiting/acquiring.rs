@@ -474,7 +474,7 @@ impl Acquisition {
                 tries += 1;
                 let pause = waiter.pause(not_won, tries);
                 if !pause.is_zero() {
-                    let until = (Instant::now() + pause).min(self.limit);
+                    let until = waiter.poll_by(Instant::now() + pause).min(self.limit);
                     called = self
                         .unless_closed(waiter.rest(until, local_waiter, seen))
                         .await?;

@@ -63,6 +63,8 @@ pub(crate) struct Waiter {
     still: (Option<u64>, Instant),
     /// When the queue node last confirmed its position.
     confirmed_at: Instant,
+    /// When it last sent a request to the queue node.
+    polled_at: Instant,
     /// Of what the home says.
     doubt: Doubt,
     /// Of several names the one it waits for; of a semaphore the slot it would like.
@@ -96,6 +98,7 @@ impl Waiter {
             is_first: false,
             still: (None, Instant::now()),
             confirmed_at: Instant::now(),
+            polled_at: Instant::now(),
             doubt,
             at: engine.context.hints.first(keys),
         }
@@ -212,6 +215,7 @@ impl Waiter {
     /// The place to ask for in the queue of `home`.
     pub(crate) fn stand(&mut self, home: usize) -> Place {
         self.stood.insert(home);
+        self.polled_at = Instant::now();
         Place {
             waiter: self.id(),
             beat_ms: u64::try_from(BEAT.as_millis()).unwrap_or(u64::MAX),
@@ -289,6 +293,15 @@ impl Waiter {
         self.avoided.fill(None);
         (self.at, self.alone) = (at, 0);
         self.moves += 1;
+    }
+
+    /// Returns `wanted`, or an earlier time if the position would expire by then. An attempt that waited for a slow node
+    /// has already used part of the heartbeat.
+    pub(crate) fn poll_by(&self, wanted: Instant) -> Instant {
+        match self.stood.is_empty() {
+            true => wanted,
+            false => wanted.min(self.polled_at + BEAT - POLL_EVERY),
+        }
     }
 
     /// How long to rest before asking again.
