@@ -146,8 +146,6 @@ planted_bugs! {
     UpgradeUndoneByRelease,
     /// New readers come in though a writer waits.
     WriterIntentIgnored,
-    /// Readers have their turn only behind writers that the home had granted.
-    TurnOfKnownWritersOnly,
     /// A node does what a message says, however old it is.
     OperationNumberIgnored,
     /// An upgrade does not look who reads.
@@ -224,7 +222,6 @@ impl PlantedBug {
                 ("owner, place, score", "owner, 0, score"),
             ],
             PlantedBug::WriterIntentIgnored => &[("return not writer_waits()", "return true")],
-            PlantedBug::TurnOfKnownWritersOnly => &[("wrote or missed", "wrote")],
             PlantedBug::OperationNumberIgnored => &[("done > op", "false")],
             PlantedBug::UpgradeBesideReaders => &[("if held then", "if held and op == 1 then")],
             _ => &[],

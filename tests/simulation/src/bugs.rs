@@ -7,9 +7,10 @@ use crate::scenario::Scenario;
 /// The seed to begin at with `bug`. Where one run in thousands shows it, a campaign begins shortly before one of them.
 pub fn first_seed(bug: PlantedBug) -> u64 {
     match bug {
-        PlantedBug::TurnOfKnownWritersOnly => 5000,
-        PlantedBug::MarkerForgetsTooEarly => 440,
-        PlantedBug::TtlNotTold => 5900,
+        PlantedBug::ChangedBeforeFollowed => 940,
+        PlantedBug::LateRenewalShortens => 1300,
+        PlantedBug::MarkerForgetsTooEarly => 930,
+        PlantedBug::TtlNotTold => 4240,
         _ => 0,
     }
 }
@@ -81,7 +82,7 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         | UpgradeUndoneByRelease
         | UpgradeBesideReaders => Scenario::sharing(),
         OperationNumberIgnored => Scenario::hostile_sharing(),
-        WriterIntentIgnored | TurnOfKnownWritersOnly => Scenario::fair_sharing(),
+        WriterIntentIgnored => Scenario::fair_sharing(),
         AdoptWithoutCompare => Scenario::hand_over(),
         AdoptWithoutRollBack => Scenario::calm_hand_over(),
         LeaderByFlag | ResignLeavesGuards => Scenario::leaders(),

@@ -340,3 +340,34 @@ fn who_can_be_served_beside_the_first_is_called_past_who_wants_too_much() {
     assert!(matches!(rig.run(&poll(2, 1)), Reply::Granted(_)));
     assert_eq!(rig.woken, [4, 5], "three are left");
 }
+
+/// The writer won on the other nodes, because this node still has a reader that is gone.
+#[test]
+fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
+    use crate::config::{Mode, Stance};
+    let keys = Keys::shared("t:", "page").expect("valid");
+    let shared = |mode, command| Command::Shared(Stance::first(mode), Box::new(command));
+    let claim = |owner| Claim {
+        keys: keys.clone(),
+        ..claim(owner)
+    };
+    let poll =
+        |mode, owner: u8| shared(mode, Command::Poll(claim(owner), place("a", owner.into())));
+    for (wake, has_turn) in [(Wake::First, false), (Wake::Turn, true)] {
+        let mut rig = Rig::new();
+        rig.run(&shared(Mode::Read, Command::Acquire(claim(1))));
+        rig.run(&poll(Mode::Write, 2));
+        assert_eq!(
+            standing(rig.run(&poll(Mode::Read, 3))).0,
+            RefusalKind::Queued
+        );
+        let release = Release {
+            keys: keys.clone(),
+            wake,
+            ..release(9)
+        };
+        rig.run(&shared(Mode::Write, Command::Release(release)));
+        let reply = rig.run(&poll(Mode::Read, 3));
+        assert_eq!(matches!(reply, Reply::Granted(_)), has_turn, "{reply:?}");
+    }
+}
