@@ -75,7 +75,7 @@ fn a_node_that_was_unreachable_receives_the_marks_when_it_returns() {
     proxies[2].on_connect(NewConnections::Reset);
     let client = blocking(&urls(&proxies));
     for job in 0..100 {
-        let begun = client.once(&format!("job-{job}"), HOUR).begin(());
+        let begun = client.once(format!("job-{job}"), HOUR).begin(());
         let guard = begun.expect("a majority").expect("not done");
         guard.complete().expect("held");
     }
