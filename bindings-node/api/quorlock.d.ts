@@ -282,7 +282,10 @@ export interface ClientOptions {
     readonly holdMaxMs?: number | undefined;
     /** How often a lease may be renewed: 100,000 times by default. */
     readonly renewalsMax?: number | undefined;
-    /** How long one node may take to answer: the smaller of 50 ms and a tenth of the ttl by default. */
+    /**
+     * Strict limit for the response of one node. By default a call waits for a node that the majority
+     * needs for half of the ttl, and for 5 s at most.
+     */
     readonly nodeTimeoutMs?: number | undefined;
     /** How long making a connection may take, each phase: 1 s by default. */
     readonly connectTimeoutMs?: number | undefined;
@@ -667,8 +670,8 @@ export declare class LeaseLostError extends QuorlockError {
 export declare class NotHeldError extends QuorlockError {
     /**
      * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
-     * `adopted`: somebody holds the lock now. `expired`: its lease has run out or was released, so the
-     * lock can be acquired afresh. `null` where no ticket was refused.
+     * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
+     * lock must be acquired again. `null` where no ticket was refused.
      */
     get ticketState(): 'spent' | 'adopted' | 'expired' | null;
 }
