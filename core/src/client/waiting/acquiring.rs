@@ -536,6 +536,9 @@ impl Acquisition {
                         waiter.announce(home, false);
                     }
                     waiter.doubt(home, &not_won, (called, doubts));
+                    if doubts && picks {
+                        waiter.require_poll();
+                    }
                     last = Some(not_won);
                 }
             }

@@ -130,6 +130,11 @@ impl Waiter {
         may_ask && self.doubt.next().is_some_and(|next| next <= Instant::now())
     }
 
+    /// Makes the next request go to the queue node. Asking another node does not refresh the position.
+    pub(crate) fn require_poll(&mut self) {
+        self.is_first = false;
+    }
+
     /// Returns true if a notified waiter can acquire without polling. Otherwise its position may have expired, or would
     /// expire during a series of notifications.
     pub(crate) fn may_skip_poll(&self) -> bool {

@@ -42,9 +42,9 @@ end
 if held then
   local before = -1
   if waiter ~= '' then
-    before = redis.call('ZRANK', queue, waiter)
-    -- Readers come in together.
-    if mode == 'r' then before = 0 end
+    -- Readers come in together. Only the first writer checks for a stale holder, so dead waiters must not count.
+    before = 0
+    if mode ~= 'r' and live_head(queue, beats, now) ~= waiter then before = redis.call('ZRANK', queue, waiter) end
   elseif not newcomer_is_first() then
     before = 1
   end

@@ -371,3 +371,22 @@ fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
         assert_eq!(matches!(reply, Reply::Granted(_)), has_turn, "{reply:?}");
     }
 }
+
+#[test]
+fn a_writer_becomes_first_when_the_waiter_ahead_dies_while_the_lock_is_held() {
+    use crate::config::{Mode, Stance};
+    let write = |command| Command::Shared(Stance::first(Mode::Write), Box::new(command));
+    let claim = |owner| Claim {
+        keys: Keys::shared("t:", "page").expect("valid"),
+        ..claim(owner)
+    };
+    let poll = |owner: u8| write(Command::Poll(claim(owner), place("a", owner.into())));
+    let mut rig = Rig::new();
+    rig.run(&write(Command::Acquire(claim(1))));
+    rig.run(&poll(2));
+    rig.pass_ms(60);
+    assert_eq!(standing(rig.run(&poll(3))).1, Some(1));
+    rig.pass_ms(60);
+    let (why, place, _) = standing(rig.run(&poll(3)));
+    assert_eq!((why, place), (RefusalKind::Held, Some(0)));
+}
