@@ -319,6 +319,14 @@ impl Acquisition {
         }
     }
 
+    /// Returns true if a call that is about to give up must first ask the other nodes, because only the queue node `home`
+    /// has failed. An explicit node timeout allows no further attempt.
+    fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &NotWon) -> bool {
+        let has_failed = matches!(not_won.why, Why::HomeFaulted) && !not_won.told.foreign;
+        let is_spare = home.is_some_and(|home| !self.nodes.is_needed(home));
+        has_failed && is_spare && self.nodes.settings.node_timeout.is_none()
+    }
+
     async fn retry_for_slow_nodes(
         &mut self,
         approach: Approach,
@@ -416,6 +424,10 @@ impl Acquisition {
                         Ok(won) => return Ok(won),
                         Err(not_won) => not_won,
                     };
+                    if self.can_do_without_queue_node(Some(home), &last) {
+                        waiter.step_aside();
+                        return self.attempt(Approach::AllAtOnce).await;
+                    }
                     let is_contended = matches!(last.why, Why::Defeat(Defeat::Contended));
                     if !is_contended {
                         break;
@@ -530,6 +542,16 @@ impl Acquisition {
                 }
                 Err(not_won) => {
                     let not_won = self.fatal(not_won)?;
+                    if Instant::now() >= self.limit
+                        && self.can_do_without_queue_node(home, &not_won)
+                    {
+                        waiter.step_aside();
+                        drop(intents);
+                        return match self.attempt(Approach::AllAtOnce).await {
+                            Ok(won) => Ok(won),
+                            Err(not_won) => Err(self.gave_up(&self.fatal(not_won)?)),
+                        };
+                    }
                     waiter.learn(home, &not_won);
                     // The waiter may have moved to the front.
                     if let Some(home) = home.filter(|_| not_won.told.place.is_some()) {

@@ -4,6 +4,8 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use quorlock::blocking::Client;
+use quorlock::testing::config::Keys;
+use quorlock::testing::quorum::Homes;
 use quorlock::{ErrorKind, FaultClass, Released};
 use quorlock_test_support::{Flow, ServerKind, Servers, eventually};
 
@@ -89,6 +91,46 @@ fn distant_servers_need_no_option() {
             waiter.join().expect("no panic").expect("its turn");
         });
         every_call_succeeds(&client, || {}, || {});
+    }
+}
+
+/// After contention a client asks the queue node first, and a call without a wait has time for only that attempt.
+#[test]
+fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let [holder, client] = [(); 2].map(|()| connected(Client::builder(), &servers.urls()));
+    let homes = Homes::new(servers.urls().iter().map(String::as_str));
+    for is_semaphore in [false, true] {
+        let (keys, wait) = (Keys::semaphore("", "a", 1, 1), within(30_000));
+        let keys = if is_semaphore {
+            keys
+        } else {
+            Keys::new("", "a")
+        };
+        let keys = keys.expect("valid");
+        let home = &servers[homes.first(keys.hash(), |_| true).expect("three nodes")];
+        let acquire = |client: &Client, options| match is_semaphore {
+            true => client.semaphore("a", 1).acquire(options),
+            false => client.mutex("a").acquire(options),
+        };
+        let held = acquire(&holder, wait.clone()).expect("free");
+        scope(|scope| {
+            let waiter = scope.spawn(|| acquire(&client, wait.clone()));
+            eventually(LONG, "the waiter is queued", || {
+                home.command(&["ZCARD", &keys.queue()]).int() == Some(1)
+            });
+            held.release().expect("held");
+            let guard = waiter.join().expect("no panic").expect("its turn");
+            guard.release().expect("held");
+        });
+        home.pause();
+        let guard = match is_semaphore {
+            true => client.semaphore("a", 1).try_acquire(()),
+            false => acquire(&client, within(0)).map(Some),
+        };
+        home.resume();
+        let guard = guard.expect("two nodes are healthy").expect("free");
+        guard.release().expect("held");
     }
 }
 
