@@ -53,11 +53,7 @@ pub(crate) async fn adopt(
             let token = first_token.take().unwrap_or_else(|| nodes.fresh_token());
             try_once(&list, &keys, &ticket, &terms, token)
         };
-        let tried = outlast_slow_nodes(&list, terms.ttl, round, |error| match error.why {
-            Rejection::NotWon(Why::Defeat(Defeat::Unavailable)) => Some(&error.outcomes),
-            _ => None,
-        })
-        .await;
+        let tried = outlast_slow_nodes(&list, terms.ttl, round, unanswered).await;
         drop(voting);
         let mut refused = match tried {
             Ok(won) => {
@@ -112,6 +108,15 @@ pub(crate) async fn adopt(
     }
 }
 
+/// Returns the outcomes of a round that failed because too few nodes responded.
+fn unanswered(error: &NotAdopted) -> Option<&[NodeOutcome]> {
+    let is_unanswered = matches!(
+        error.why,
+        Rejection::NotWon(Why::Defeat(Defeat::Unavailable))
+    );
+    is_unanswered.then_some(&error.outcomes)
+}
+
 /// Acquires the lock of an expired ticket, waiting until `limit`. Releasing the guard marks the ticket as spent.
 async fn reacquire(
     engine: &Arc<Engine>,
@@ -143,7 +148,9 @@ async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), NotAdopted>
         return Ok(());
     }
     let (list, _voting) = engine.nodes.list_for_vote();
-    register_worker(&list, &guard.lease().held).await?;
+    let held = &guard.lease().held;
+    let round = || register_worker(&list, held);
+    outlast_slow_nodes(&list, held.ttl, round, unanswered).await?;
     match guard.is_held() {
         true => Ok(()),
         false => Err(NotAdopted {
