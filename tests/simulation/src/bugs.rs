@@ -4,12 +4,17 @@ use quorlock::testing::config::PlantedBug;
 
 use crate::scenario::Scenario;
 
-/// The seed to begin at with `bug`. Where one run in thousands shows it, a campaign begins shortly before one of them.
+/// The seed to begin at with `bug`. If only one run in hundreds shows it, the search starts shortly before such a run.
 pub fn first_seed(bug: PlantedBug) -> u64 {
     match bug {
         PlantedBug::ChangedBeforeFollowed => 940,
+        PlantedBug::ExtendBySet | PlantedBug::TicketTakenTwice => 500,
+        PlantedBug::ExtendFromReply => 550,
         PlantedBug::LateRenewalShortens => 1300,
         PlantedBug::MarkerForgetsTooEarly => 930,
+        PlantedBug::MultiWithoutRollBack
+        | PlantedBug::NotVotingForOwnTtl
+        | PlantedBug::RenewalShortens => 310,
         PlantedBug::TtlNotTold => 4240,
         _ => 0,
     }
