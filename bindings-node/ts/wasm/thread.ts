@@ -62,8 +62,8 @@ export class EngineThread implements Runner {
           workerData: beginning,
           transferList: [this.#replies.port2],
           execArgv: preloads(),
-          // Nor what NODE_OPTIONS would load.
-          env: {},
+          // The thread gets no other variables, so that it does not load what NODE_OPTIONS names.
+          env: caVariables(),
         }),
     )
     const events = this.#events
@@ -180,4 +180,10 @@ export class EngineThread implements Runner {
     if (error !== undefined) throw new TypeError(error)
     return answer
   }
+}
+
+/** Returns the environment variables that name trusted CAs. The engine's thread reads them for TLS connections. */
+function caVariables(): Record<string, string> {
+  const { SSL_CERT_FILE = '', SSL_CERT_DIR = '', NODE_EXTRA_CA_CERTS = '' } = process.env
+  return { SSL_CERT_FILE, SSL_CERT_DIR, NODE_EXTRA_CA_CERTS }
 }
