@@ -78,8 +78,13 @@ fn a_stopped_or_killed_holder_keeps_others_out_for_its_own_ttl_and_no_longer() {
             next.release().expect("held");
         }
     }
-    eventually(LONG, "nobody is left", || {
-        matches!(lock.write().try_acquire(()), Ok(Some(_)))
+    // The dead reader's entry can expire later on a minority, and only a command on that node removes it.
+    let has_readers = |server: &Server| {
+        let count = server.command(&["ZCARD", "quorlock:{page}:readers"]);
+        count.int() != Some(0)
+    };
+    eventually(Duration::from_secs(5), "no reader is left", || {
+        matches!(lock.write().try_acquire(()), Ok(Some(_))) && !servers.iter().any(has_readers)
     });
     nothing_held(&servers);
 }
