@@ -131,7 +131,7 @@ fn late_renewal_does_not_shorten_the_lock_of_a_user_without_pttl() {
 #[test]
 fn without_scripts_a_longer_ttl_needs_the_old_connection_to_be_killed() {
     for may_kill in [false, true] {
-        let server = Server::start(ServerKind::Valkey);
+        let server = Server::start(ServerKind::Valkey9);
         let rule = match may_kill {
             true => Rule::forbidding(&["EVAL", "EVALSHA"]),
             false => Rule::forbidding(&["EVAL", "EVALSHA", "CLIENT"]),

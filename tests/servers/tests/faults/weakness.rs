@@ -106,7 +106,7 @@ fn each_weakness_is_told_once() {
 /// Each provider has words of its own. That a server serves all else tells that it is scripts which it refuses.
 #[test]
 fn scripts_refused_in_unknown_words_leave_plain_locks_and_a_warning() {
-    let server = Server::start(ServerKind::Valkey);
+    let server = Server::start(ServerKind::Valkey9);
     for words in ["ERR not part of your plan", "FORBIDDEN scripting is off"] {
         let no_scripts = Rule::new(move |command| match &command[0].to_ascii_uppercase()[..] {
             b"EVAL" | b"EVALSHA" => Ruling::refuse(words),
