@@ -43,7 +43,7 @@ impl Clock for Clocks {
 }
 
 /// Never the same bytes twice in this process.
-struct Counting;
+pub(crate) struct Counting;
 
 impl Entropy for Counting {
     fn fill(&self, bytes: &mut [u8]) {
@@ -62,7 +62,7 @@ thread_local! {
     static TASKS: Cell<i64> = const { Cell::new(0) };
 }
 
-struct OnTokio;
+pub(crate) struct OnTokio;
 
 impl Spawn for OnTokio {
     fn spawn(&self, task: Task) {

@@ -24,6 +24,8 @@ mod relisting;
 mod runtimes;
 mod rwlock;
 mod semaphore;
+#[cfg(feature = "testing")]
+mod slow_nodes;
 mod terms;
 mod tickets;
 #[cfg(feature = "testing")]

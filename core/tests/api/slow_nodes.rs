@@ -1,0 +1,284 @@
+//! Waiters and adopters on embedded nodes that delay or lose single requests. Time is virtual.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use quorlock::testing::Parts;
+use quorlock::testing::config::{Clock, Keys, Moment, Planted, Settings};
+use quorlock::testing::node::{Answer, Link, Mailbox, MemoryNode, MemoryServer, Node, Submission};
+use quorlock::testing::protocol::{Abilities, Command};
+use quorlock::testing::quorum::Homes;
+use quorlock::{AcquireOptions, Client, ErrorKind, Fault, FaultClass, Released, TicketState};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::interleavings::{Counting, OnTokio};
+
+const NODES: [&str; 3] = ["memory://0", "memory://1", "memory://2"];
+
+/// How long a waiter keeps its position without polling the queue node.
+const HEARTBEAT: Duration = Duration::from_millis(600);
+
+struct VirtualClock(Instant);
+
+impl Clock for VirtualClock {
+    fn now(&self) -> Moment {
+        Moment::default() + self.0.elapsed()
+    }
+
+    fn wall_micros(&self) -> u64 {
+        let start = Duration::from_secs(1_800_000_000);
+        u64::try_from((start + self.0.elapsed()).as_micros()).expect("fits")
+    }
+
+    fn longest_sleep(&self) -> Duration {
+        Duration::from_millis(50)
+    }
+}
+
+/// What happens to one request.
+enum Delivery {
+    Normal,
+    /// The node executes the request immediately, and its reply arrives after this delay.
+    LateReply(Duration),
+    /// The node executes the request, and the connection is replaced before the reply arrives.
+    LostReply,
+    /// The connection is stalled and rejects the request.
+    Stalled,
+}
+
+/// Chooses the delivery of a command to the node with this index.
+type Network = dyn Fn(usize, &Command) -> Delivery + Send + Sync;
+
+struct FaultyNode {
+    node: MemoryNode,
+    index: usize,
+    network: Arc<Network>,
+}
+
+impl Node for FaultyNode {
+    fn address(&self) -> &str {
+        self.node.address()
+    }
+
+    fn submit(&self, mut submission: Submission) {
+        let delivery = (self.network)(self.index, &submission.command);
+        let mailbox = Mailbox::new();
+        let intercepted = Answer::new(0, Arc::clone(&mailbox) as _);
+        match delivery {
+            Delivery::Normal => self.node.submit(submission),
+            Delivery::LateReply(delay) => {
+                let answer = std::mem::replace(&mut submission.answer, intercepted);
+                self.node.submit(submission);
+                drop(tokio::spawn(async move {
+                    sleep(delay).await;
+                    answer.give(mailbox.next().await.result);
+                }));
+            }
+            Delivery::LostReply => {
+                let answer = std::mem::replace(&mut submission.answer, intercepted);
+                self.node.submit(submission);
+                answer.give(Err(Fault::unresolved(FaultClass::Disconnected, "replaced")));
+            }
+            Delivery::Stalled => {
+                let fault = Fault::refused(FaultClass::Stalled, "stalled");
+                submission.answer.give(Err(fault));
+            }
+        }
+    }
+
+    fn link(&self) -> watch::Receiver<Link> {
+        self.node.link()
+    }
+
+    fn abilities(&self) -> Option<Abilities> {
+        self.node.abilities()
+    }
+
+    fn close(&self) {
+        self.node.close();
+    }
+}
+
+struct Servers {
+    clock: Arc<VirtualClock>,
+    all: [Arc<MemoryServer>; 3],
+}
+
+impl Servers {
+    fn start() -> Servers {
+        let clock = Arc::new(VirtualClock(Instant::now()));
+        let all = NODES.map(|_| MemoryServer::new(clock.clone()));
+        Servers { clock, all }
+    }
+
+    fn healthy_client(&self) -> Client {
+        self.client(|_, _| Delivery::Normal)
+    }
+
+    /// Returns a client with default settings whose requests pass through `network`.
+    fn client(
+        &self,
+        network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,
+    ) -> Client {
+        let (servers, network) = (self.all.clone(), Arc::new(network));
+        Client::from_parts(Parts {
+            settings: Settings::default(),
+            nodes: Box::new(move |id, wake| {
+                let connect = |(index, server): (usize, &Arc<MemoryServer>)| -> Arc<dyn Node> {
+                    Arc::new(FaultyNode {
+                        node: server.connect(NODES[index].to_owned(), id.clone(), wake.clone()),
+                        index,
+                        network: network.clone(),
+                    })
+                };
+                servers.iter().enumerate().map(connect).collect()
+            }),
+            more: None,
+            clock: self.clock.clone(),
+            entropy: Arc::new(Counting),
+            spawner: Arc::new(OnTokio),
+            planted: Planted::default(),
+        })
+    }
+}
+
+fn queue_node(keys: &Keys) -> usize {
+    let first = Homes::new(NODES).first(keys.hash(), |_| true);
+    first.expect("three nodes")
+}
+
+fn within(seconds: u64) -> AcquireOptions {
+    AcquireOptions::new().wait(Duration::from_secs(seconds))
+}
+
+/// The requests for a lock that one client has sent, as the time and the node's index.
+#[derive(Clone, Default)]
+struct Requests(Arc<Mutex<Vec<(Instant, usize)>>>);
+
+impl Requests {
+    fn record(&self, node: usize, command: &Command) {
+        if matches!(command, Command::Poll(..) | Command::Acquire(_)) {
+            let mut requests = self.0.lock().expect("no panic");
+            requests.push((Instant::now(), node));
+        }
+    }
+
+    fn take(&self) -> Vec<(Instant, usize)> {
+        std::mem::take(&mut self.0.lock().expect("no panic"))
+    }
+
+    /// Asserts that a waiter has checked the other nodes repeatedly, and has polled `queue_node` in time until now.
+    #[track_caller]
+    fn assert_position_never_expired(&self, queue_node: usize) {
+        let (polls, checks): (Vec<_>, Vec<_>) =
+            (self.take().into_iter()).partition(|(_, node)| *node == queue_node);
+        assert!(checks.len() > 4, "{} requests to other nodes", checks.len());
+        let times: Vec<_> = (polls.iter().map(|(time, _)| *time))
+            .chain([Instant::now()])
+            .collect();
+        let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
+        let longest = gaps.max().expect("a poll");
+        assert!(longest < HEARTBEAT, "no poll for {longest:?}");
+    }
+}
+
+/// The first waiter regularly asks the other nodes whether the lock is really held. Their delay and a full polling
+/// interval add up to more than the heartbeat.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_polls_in_time_after_an_attempt_that_waited_for_slow_nodes() {
+    let (servers, requests) = (Servers::start(), Requests::default());
+    let home = queue_node(&Keys::new("", "a").expect("valid"));
+    let recorded = requests.clone();
+    let waiter = servers.client(move |node, command| {
+        recorded.record(node, command);
+        match node == home {
+            true => Delivery::Normal,
+            false => Delivery::LateReply(Duration::from_millis(500)),
+        }
+    });
+    let holder = servers.healthy_client();
+    let _held = holder.mutex("a").acquire(()).await.expect("free");
+
+    let waited = waiter.mutex("a").acquire(within(8)).await;
+    assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
+    requests.assert_position_never_expired(home);
+}
+
+/// For two seconds after a client has found a stale key on the queue node, its first waiter checks another node more
+/// often than it polls. A semaphore's waiter sends that check instead of the poll.
+#[tokio::test(start_paused = true)]
+async fn a_semaphore_waiter_keeps_polling_a_queue_node_that_had_a_stale_key() {
+    let (servers, requests) = (Servers::start(), Requests::default());
+    let home = queue_node(&Keys::semaphore("", "a", 1, 1).expect("valid"));
+    let recorded = requests.clone();
+    let waiter = servers.client(move |node, command| {
+        recorded.record(node, command);
+        Delivery::Normal
+    });
+    let holder = servers.client(move |node, command| match command {
+        Command::Release(_) if node == home => Delivery::Stalled,
+        _ => Delivery::Normal,
+    });
+    let (ours, theirs) = (waiter.semaphore("a", 1), holder.semaphore("a", 1));
+    let held = theirs.acquire(()).await.expect("free");
+    let (acquired, released) = tokio::join!(ours.acquire(within(2)), async {
+        sleep(Duration::from_millis(10)).await;
+        held.release().await
+    });
+    released.expect("a majority");
+    let _held = acquired.expect("free on the other nodes");
+    requests.take();
+
+    let waited = ours.acquire(within(3)).await;
+    assert_eq!(waited.expect_err("held").kind(), ErrorKind::Timeout);
+    requests.assert_position_never_expired(home);
+}
+
+/// Returns true for the request with which a relock registers the new holder as the ticket's worker.
+fn registers_worker(command: &Command) -> bool {
+    match command {
+        Command::Shared(_, command) => registers_worker(command),
+        Command::Adopt { claim, from, .. } => claim.token == *from,
+        _ => false,
+    }
+}
+
+/// The call has no wait, because a wait would let `adopt` release the lock and start again.
+#[tokio::test(start_paused = true)]
+async fn a_relock_outlasts_a_stall_while_it_registers_its_worker() {
+    const STALL: Duration = Duration::from_millis(500);
+    for (is_reader, is_executed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let case = format!("reader: {is_reader}, executed: {is_executed}");
+        let servers = Servers::start();
+        let other = servers.healthy_client();
+        let published = match is_reader {
+            true => other.rwlock("a").read().acquire(()).await,
+            false => other.semaphore("a", 2).acquire(()).await,
+        };
+        let ticket = published.expect("free").detach().await.expect("held");
+        let failed = other.adopt(&ticket).await.expect("unused");
+        failed.start_abandon().await.expect("never fails");
+
+        let stalled_at = Arc::new(OnceLock::new());
+        let since = Arc::clone(&stalled_at);
+        let worker = servers.client(move |node, command| {
+            if registers_worker(command) {
+                since.get_or_init(Instant::now);
+            }
+            let stalled_for = since.get().filter(|_| node > 0).map(Instant::elapsed);
+            match stalled_for {
+                Some(Duration::ZERO) if is_executed => Delivery::LostReply,
+                Some(time) if time < STALL => Delivery::Stalled,
+                _ => Delivery::Normal,
+            }
+        });
+        let relock = || within(0).relock(true);
+        let guard = worker.adopt_with(&ticket, relock()).await.expect(&case);
+        assert!(stalled_at.get().expect(&case).elapsed() >= STALL, "{case}");
+
+        let second = other.adopt_with(&ticket, relock()).await.expect_err(&case);
+        assert_eq!(second.ticket_state(), Some(TicketState::Adopted), "{case}");
+        assert_eq!(guard.release().await.expect(&case), Released::Released);
+    }
+}
