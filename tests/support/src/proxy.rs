@@ -95,6 +95,18 @@ impl Proxy {
         Scope::new(&self.board, Who::These(self.board.links()))
     }
 
+    /// Calls `connect`. Returns its result, and the connections that were opened during the call and are still open.
+    pub fn opened_by<T>(proxies: &[Proxy], connect: impl FnOnce() -> T) -> (T, Vec<Scope>) {
+        let before: Vec<_> = proxies.iter().map(|proxy| proxy.board.links()).collect();
+        let connected = connect();
+        let scopes = proxies.iter().zip(before).map(|(proxy, before)| {
+            let mut links = proxy.board.links();
+            links.retain(|link| before.iter().all(|old| old.id != link.id));
+            Scope::new(&proxy.board, Who::These(links))
+        });
+        (connected, scopes.collect())
+    }
+
     /// The connections that are yet to come.
     pub fn new_connections(&self) -> Scope {
         Scope::new(&self.board, Who::New)

@@ -6,11 +6,13 @@ use std::time::Duration;
 use quorlock::blocking::{Client, Guard};
 use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::Homes;
+use quorlock_server_tests::locks;
 use quorlock_test_support::{
-    Flow, Proxy, Reply, Scope, Server, ServerKind, Servers, eventually, repeat_if_paused,
+    Flow, Proxy, Reply, Scope, Server, ServerKind, Servers, eventually, holds_within,
+    repeat_if_paused,
 };
 
-use crate::rig::{LONG, proxies, urls, within};
+use crate::rig::{LONG, nothing_held, proxies, urls, within};
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -78,15 +80,13 @@ impl Fleet {
             });
             client
         };
-        let first = connect();
-        let of_first = proxies.iter().map(Proxy::existing).collect();
-        let (holder, second) = (connect(), connect());
-        let of_newcomer = proxies.iter().map(Proxy::new_connections).collect();
+        let (first, of_first) = Proxy::opened_by(&proxies, connect);
+        let (newcomer, of_newcomer) = Proxy::opened_by(&proxies, connect);
         Fleet {
-            newcomer: connect(),
             first,
-            holder,
-            second,
+            holder: connect(),
+            second: connect(),
+            newcomer,
             of_first,
             of_newcomer,
             proxies,
@@ -134,6 +134,10 @@ impl Fleet {
         }
     }
 
+    fn is_locked(&self, node: usize) -> bool {
+        !locks(&self.servers[node]).is_empty()
+    }
+
     fn pass(&self) {
         self.of_first
             .iter()
@@ -149,97 +153,106 @@ fn keys(server: &Server, pattern: &str) -> Vec<String> {
     keys.iter().filter_map(Reply::text).collect()
 }
 
-/// The queue node responds last, after the other two have granted the lock.
-#[test]
-fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
+/// Runs `round` for each lock type, on new servers on all of which the holder has the lock.
+fn with_each_kind_held(round: impl Fn(Kind, &Fleet, Guard) -> Result<(), String>) {
     for kind in KINDS {
         repeat_if_paused(&format!("{kind:?}"), || {
             let fleet = Fleet::start();
             let held = kind.acquire(&fleet.holder);
-            scope(|scope| {
-                let waiter = scope.spawn(|| kind.acquire(&fleet.first));
-                let home = fleet.queued(kind, 1);
-                fleet.of_first.iter().for_each(|node| node.both(Flow::Hold));
-                fleet.pin_waiters();
-                held.release().expect("held");
-
-                fleet.of_newcomer[home].replies(Flow::Hold);
-                let newcomer = scope.spawn(|| kind.try_acquire(&fleet.newcomer));
-                sleep(Duration::from_millis(100));
-                fleet.of_newcomer[home].pass();
-                let overtook = newcomer.join().expect("no panic").is_some();
-                fleet.pass();
-                waiter.join().expect("no panic");
-                match overtook {
-                    true => Err("the newcomer got the lock".to_owned()),
-                    false => Ok(()),
-                }
-            })
+            eventually(LONG, "every node has the lock", || {
+                (0..3).all(|node| fleet.is_locked(node))
+            });
+            round(kind, &fleet, held)
         });
     }
+}
+
+/// The queue node responds last, after the other two have granted the lock.
+#[test]
+fn a_newcomer_cannot_overtake_by_winning_without_the_queue_node() {
+    with_each_kind_held(|kind, fleet, held| {
+        scope(|scope| {
+            let waiter = scope.spawn(|| kind.acquire(&fleet.first));
+            let home = fleet.queued(kind, 1);
+            fleet.of_first.iter().for_each(|node| node.both(Flow::Hold));
+            fleet.pin_waiters();
+            held.release().expect("held");
+            // The release returns after a majority, and the newcomer needs both other nodes.
+            nothing_held(&fleet.servers);
+
+            fleet.of_newcomer[home].replies(Flow::Hold);
+            let newcomer = scope.spawn(|| kind.try_acquire(&fleet.newcomer));
+            eventually(LONG, "the other nodes have decided", || {
+                let mut others = (0..3).filter(|node| *node != home);
+                newcomer.is_finished() || others.all(|node| fleet.is_locked(node))
+            });
+            // A newcomer that does not wait for the queue node returns within this time.
+            holds_within(Duration::from_millis(100), || newcomer.is_finished());
+            fleet.of_newcomer[home].pass();
+            let overtook = newcomer.join().expect("no panic").is_some();
+            fleet.pass();
+            waiter.join().expect("no panic");
+            match overtook {
+                true => Err("the newcomer got the lock".to_owned()),
+                false => Ok(()),
+            }
+        })
+    });
 }
 
 /// The first waiter has the lock on the queue node, and its requests to the other two are delayed.
 #[test]
 fn a_waiter_keeps_its_position_until_it_holds_the_lock() {
-    for kind in KINDS {
-        repeat_if_paused(&format!("{kind:?}"), || {
-            let fleet = Fleet::start();
-            let held = kind.acquire(&fleet.holder);
-            scope(|scope| {
-                let first = scope.spawn(|| drop(kind.acquire(&fleet.first)));
-                let home = fleet.queued(kind, 1);
-                let second = scope.spawn(|| drop(kind.acquire(&fleet.second)));
-                fleet.queued(kind, 2);
-                for node in (0..3).filter(|node| *node != home) {
-                    fleet.of_first[node].requests(Flow::Hold);
-                }
-                held.release().expect("held");
-                // Long enough for the second waiter to poll, and to suspect a stale key on the queue node.
-                let mut newcomer_overtook = false;
-                for _ in 0..8 {
-                    sleep(Duration::from_millis(50));
-                    fleet.pin_waiters();
-                    newcomer_overtook |= kind.try_acquire(&fleet.newcomer).is_some();
-                }
-                let second_overtook = second.is_finished();
-                fleet.pass();
-                first.join().expect("no panic");
-                second.join().expect("no panic");
-                match (newcomer_overtook, second_overtook) {
-                    (false, false) => Ok(()),
-                    wrong => Err(format!("(newcomer, second waiter) overtook: {wrong:?}")),
-                }
-            })
-        });
-    }
+    with_each_kind_held(|kind, fleet, held| {
+        scope(|scope| {
+            let first = scope.spawn(|| drop(kind.acquire(&fleet.first)));
+            let home = fleet.queued(kind, 1);
+            let second = scope.spawn(|| drop(kind.acquire(&fleet.second)));
+            fleet.queued(kind, 2);
+            for node in (0..3).filter(|node| *node != home) {
+                fleet.of_first[node].requests(Flow::Hold);
+            }
+            held.release().expect("held");
+            // Long enough for the second waiter to poll, and to suspect a stale key on the queue node.
+            let mut newcomer_overtook = false;
+            for _ in 0..8 {
+                sleep(Duration::from_millis(50));
+                fleet.pin_waiters();
+                newcomer_overtook |= kind.try_acquire(&fleet.newcomer).is_some();
+            }
+            let second_overtook = second.is_finished();
+            fleet.pass();
+            first.join().expect("no panic");
+            second.join().expect("no panic");
+            match (newcomer_overtook, second_overtook) {
+                (false, false) => Ok(()),
+                wrong => Err(format!("(newcomer, second waiter) overtook: {wrong:?}")),
+            }
+        })
+    });
 }
 
 /// Each attempt of the loop holds the fast nodes until the slow queue node rejects it.
 #[test]
 fn a_loop_of_attempts_neither_overtakes_nor_starves_a_waiter() {
-    for kind in KINDS {
-        repeat_if_paused(&format!("{kind:?}"), || {
-            let fleet = Fleet::start();
-            let held = kind.acquire(&fleet.holder);
-            scope(|scope| {
-                let waiter = scope.spawn(|| kind.acquire(&fleet.first));
-                let home = fleet.queued(kind, 1);
-                fleet.proxies[home].both(Flow::delay(Duration::from_millis(5)));
-                held.release().expect("held");
-                let (mut attempts, mut overtook) = (0, false);
-                while !waiter.is_finished() && attempts < 200 {
-                    attempts += 1;
-                    overtook |= kind.try_acquire(&fleet.newcomer).is_some();
-                }
-                waiter.join().expect("no panic");
-                match overtook || attempts == 200 {
-                    true => Err(format!("overtook: {overtook}, attempts: {attempts}")),
-                    false => Ok(()),
-                }
-            })
-        });
-    }
+    with_each_kind_held(|kind, fleet, held| {
+        scope(|scope| {
+            let waiter = scope.spawn(|| kind.acquire(&fleet.first));
+            let home = fleet.queued(kind, 1);
+            fleet.proxies[home].both(Flow::delay(Duration::from_millis(5)));
+            held.release().expect("held");
+            let (mut attempts, mut overtook) = (0, false);
+            while !waiter.is_finished() && attempts < 200 {
+                attempts += 1;
+                overtook |= kind.try_acquire(&fleet.newcomer).is_some();
+            }
+            waiter.join().expect("no panic");
+            match overtook || attempts == 200 {
+                true => Err(format!("overtook: {overtook}, attempts: {attempts}")),
+                false => Ok(()),
+            }
+        })
+    });
 }
 
 /// With a node timeout of a minute, waiting for the hung node would fail the test by its limit.
@@ -254,8 +267,9 @@ fn an_uncontended_lock_does_not_wait_for_the_queue_node() {
                     kind.acquire(&fleet.newcomer).release().expect("held");
                 }
             });
-            eventually(LONG, "the calls return", || cycles.is_finished());
+            let has_returned = holds_within(LONG, || cycles.is_finished());
+            hung.pass();
+            assert!(has_returned, "a call waits for the hung node");
         });
-        hung.pass();
     }
 }
