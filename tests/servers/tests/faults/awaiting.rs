@@ -69,7 +69,8 @@ fn calls_are_polled_by_their_callers_on_a_runtime_without_timers_or_io() {
         }
     });
     let runtime = bare();
-    // On a busy machine the engine takes calls back.
+    // The engine takes over a call that lasts 4 to 8 ms, so either thread may finish any call. The rounds only have to
+    // reach the case in which the callers do. Every round asserts the result of every call.
     eventually(
         LONG,
         "a quarter of a round's calls end in their tasks",
