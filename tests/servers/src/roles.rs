@@ -78,10 +78,15 @@ pub fn lead(client: &Client, store: &PlainStore, steps: u64) -> Result<(), Strin
     election.resign().map(drop).map_err(text)
 }
 
-/// Comes for every one of so many jobs, in an order of its own. A job makes a file that nobody may have made.
+/// Tries each of `count` jobs in random order. A job creates a file that must not exist yet.
+///
+/// Prints a progress line every 100 jobs: near the end, other workers have completed most jobs and few new files appear.
 pub fn jobs(client: &Client, folder: &Path, count: u64, dice: &mut Dice) -> Result<(), String> {
     let mut left: Vec<u64> = (0..count).collect();
     while !left.is_empty() {
+        if left.len().is_multiple_of(100) {
+            crate::worker::say("progress");
+        }
         let name = format!("job-{}", left.swap_remove(dice.index(&left)));
         let begun = client.once(&name, RETENTION).begin(patience());
         let Some(guard) = begun.map_err(text)? else {

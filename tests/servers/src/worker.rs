@@ -1,8 +1,8 @@
 //! The worker: a client in a process of its own, driven by lines on standard input.
 //!
 //! `worker <nodes, by comma> <ttl ms> <renew> [password file]`, then one command per line; see [`Session::obey`].
-//! Each is answered by one line. It ends when its standard input closes. `upgrade` gives the same commands to the worker
-//! of the release before, so they keep their words.
+//! Each is answered by one line, which progress lines may precede. It ends when its standard input closes. `upgrade`
+//! gives the same commands to the worker of the previous release, so they must not change.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -393,7 +393,7 @@ fn refuse(error: &Error) {
 }
 
 /// One line at a time, also from several threads.
-fn say(line: &str) {
+pub(crate) fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     // Nobody listens any more: standard input will close as well.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());

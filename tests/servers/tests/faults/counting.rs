@@ -129,11 +129,12 @@ impl Counting {
     pub(crate) fn check(mut self) {
         let count = || (self.read)(&self.path);
         for worker in &mut self.workers {
-            // A busy machine may take its time, as long as it gets on.
+            // Keep waiting while the count grows or the worker reports progress.
             let is_done = loop {
-                let before = count();
+                let (before, lines) = (count(), worker.heard().len());
                 let is_done = worker.hear_within(self.done, LONG).is_some();
-                if is_done || count() < before + 100 {
+                let has_progressed = count() >= before + 100 || worker.heard().len() > lines;
+                if is_done || !has_progressed {
                     break is_done;
                 }
             };
