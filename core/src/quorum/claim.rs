@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::{Keys, Mode, OwnerToken, PlantedBug, Stance, Terms};
-use crate::error::{Error, FaultClass, NodeOutcome};
+use crate::error::{Error, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::Answered;
 use crate::protocol::{
     Claim, ClientId, Command, Grant, Place, Refusal, RefusalKind, Reply, Request, WaiterId,
@@ -70,6 +70,25 @@ pub struct NotWon {
     pub told: Told,
     /// What each node said.
     pub outcomes: Vec<NodeOutcome>,
+}
+
+impl NotWon {
+    /// If this attempt asked only the queue node, copies the other nodes' outcomes from the `earlier` attempt that
+    /// found no majority. An error can then name the fault of every node.
+    pub fn keep_outcomes_of(&mut self, earlier: &NotWon) {
+        let lacked_majority = matches!(
+            earlier.why,
+            Why::Defeat(Defeat::Unavailable) | Why::HomeFaulted
+        );
+        if !matches!(self.why, Why::HomeFaulted) || !lacked_majority {
+            return;
+        }
+        for (outcome, earlier) in self.outcomes.iter_mut().zip(&earlier.outcomes) {
+            if outcome.status == NodeStatus::NotAsked && outcome.node == earlier.node {
+                outcome.clone_from(earlier);
+            }
+        }
+    }
 }
 
 /// What the refusals of an attempt told.

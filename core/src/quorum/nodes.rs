@@ -148,6 +148,12 @@ impl Nodes {
             || votes >= self.quorum() && !self.all.iter().any(|node| node.is_unsettled())
     }
 
+    /// Returns true if the node at `address` votes by now, or if the restart guard has not decided about it yet.
+    pub(super) fn may_vote_soon(&self, address: &str) -> bool {
+        let mut nodes = self.all.iter();
+        nodes.any(|node| node.address() == address && (node.is_unsettled() || node.votes()))
+    }
+
     /// Waits until a majority is connected and votes, or can no longer, or `by`. A connection being made
     /// must not eat the time of a round; a node that cannot be reached, or may not vote for a while, must
     /// not delay the others.

@@ -41,17 +41,16 @@ impl SlowNodeRetry {
 
     /// Returns how long to sleep before retrying a round that found no majority, or `None` if the call must fail.
     pub fn next_pause(&mut self, nodes: &Nodes, outcomes: &[NodeOutcome]) -> Option<Duration> {
-        let failed = outcomes.iter().filter_map(|outcome| match &outcome.status {
-            NodeStatus::Faulted(fault) => Some(match fault.class {
-                FaultClass::Stalled | FaultClass::Timeout => Failure::Slow,
-                // A connection that was replaced for its silence reports this for the requests in flight.
-                FaultClass::Disconnected if fault.may_have_run => Failure::Slow,
-                _ => Failure::Broken,
-            }),
-            _ => None,
-        });
-        let broken = failed.clone().filter(|one| *one == Failure::Broken).count();
-        let majority_may_come = failed.count() > broken && nodes.size() - broken >= nodes.quorum();
+        let count = |kind: Failure| {
+            let failures = outcomes.iter().filter_map(|one| Failure::of(nodes, one));
+            failures.filter(|failure| *failure == kind).count()
+        };
+        let (mut slow, mut broken) = (count(Failure::Slow), count(Failure::Broken));
+        match broken {
+            0 => slow += count(Failure::Unsettled),
+            _ => broken += count(Failure::Unsettled),
+        }
+        let majority_may_come = slow > 0 && nodes.size() - broken >= nodes.quorum();
         let pause = self.pause / 2 + nodes.jitter(self.pause / 2);
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         (majority_may_come && Instant::now() + pause < self.deadline).then_some(pause)
@@ -84,5 +83,22 @@ pub async fn outlast_slow_nodes<T, E, R: Future<Output = Result<T, E>>>(
 #[derive(PartialEq, Eq)]
 enum Failure {
     Slow,
+    /// An empty node. It votes as soon as all other nodes have responded and are empty too.
+    Unsettled,
     Broken,
+}
+
+impl Failure {
+    fn of(nodes: &Nodes, outcome: &NodeOutcome) -> Option<Failure> {
+        let NodeStatus::Faulted(fault) = &outcome.status else {
+            return None;
+        };
+        Some(match fault.class {
+            FaultClass::Stalled | FaultClass::Timeout => Failure::Slow,
+            // A connection that was replaced for its silence reports this for the requests in flight.
+            FaultClass::Disconnected if fault.may_have_run => Failure::Slow,
+            FaultClass::Guarded if nodes.may_vote_soon(&outcome.node) => Failure::Unsettled,
+            _ => Failure::Broken,
+        })
+    }
 }

@@ -8,7 +8,9 @@ use quorlock::testing::config::{Clock, Keys, Moment, Planted, Settings};
 use quorlock::testing::node::{Answer, Link, Mailbox, MemoryNode, MemoryServer, Node, Submission};
 use quorlock::testing::protocol::{Abilities, Command};
 use quorlock::testing::quorum::Homes;
-use quorlock::{AcquireOptions, Client, ErrorKind, Fault, FaultClass, Released, TicketState};
+use quorlock::{
+    AcquireOptions, Client, ErrorKind, Fault, FaultClass, NodeStatus, Released, TicketState,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -121,9 +123,17 @@ impl Servers {
         &self,
         network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,
     ) -> Client {
+        self.client_with(Settings::default(), network)
+    }
+
+    fn client_with(
+        &self,
+        settings: Settings,
+        network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,
+    ) -> Client {
         let (servers, network) = (self.all.clone(), Arc::new(network));
         Client::from_parts(Parts {
-            settings: Settings::default(),
+            settings,
             nodes: Box::new(move |id, wake| {
                 let connect = |(index, server): (usize, &Arc<MemoryServer>)| -> Arc<dyn Node> {
                     Arc::new(FaultyNode {
@@ -280,5 +290,22 @@ async fn a_relock_outlasts_a_stall_while_it_registers_its_worker() {
         let second = other.adopt_with(&ticket, relock()).await.expect_err(&case);
         assert_eq!(second.ticket_state(), Some(TicketState::Adopted), "{case}");
         assert_eq!(guard.release().await.expect(&case), Released::Released);
+    }
+}
+
+/// Some of these waits end right after an attempt that asked only the queue node.
+#[tokio::test(start_paused = true)]
+async fn an_error_after_waiting_has_an_outcome_from_every_node() {
+    for wait_ms in (10..200).step_by(10) {
+        let mut settings = Settings::default();
+        settings.node_timeout = Some(Duration::from_millis(30));
+        let slow = |_, _: &Command| Delivery::LateReply(Duration::from_secs(1));
+        let client = Servers::start().client_with(settings, slow);
+        let options = AcquireOptions::new().wait(Duration::from_millis(wait_ms));
+        let acquired = client.mutex("a").acquire(options).await;
+        let error = acquired.expect_err("no node responds in time");
+        assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+        let mut statuses = error.outcomes().iter().map(|outcome| &outcome.status);
+        assert!(statuses.all(|one| *one != NodeStatus::NotAsked), "{error}");
     }
 }

@@ -541,7 +541,7 @@ impl Acquisition {
                     return Ok(won);
                 }
                 Err(not_won) => {
-                    let not_won = self.fatal(not_won)?;
+                    let mut not_won = self.fatal(not_won)?;
                     if Instant::now() >= self.limit
                         && self.can_do_without_queue_node(home, &not_won)
                     {
@@ -560,6 +560,9 @@ impl Acquisition {
                     waiter.doubt(home, &not_won, (called, doubts));
                     if doubts && picks {
                         waiter.require_poll();
+                    }
+                    if let Some(earlier) = &last {
+                        not_won.keep_outcomes_of(earlier);
                     }
                     last = Some(not_won);
                 }

@@ -109,7 +109,10 @@ impl Rented {
 #[track_caller]
 fn serves_every_lock(rented: &Rented, scheme: &str) {
     let urls = rented.urls(scheme);
-    let (ours, theirs) = (short_lived(&urls, TTL_MS), short_lived(&urls, TTL_MS));
+    let [ours, theirs] = [(); 2].map(|()| {
+        let builder = quorlock::Client::builder().ttl(Duration::from_millis(TTL_MS));
+        blocking::Client::from(builder.connect(&urls).expect("valid nodes"))
+    });
     let take = |&(what, acquire): &(_, Acquire)| {
         let guard = acquire(&ours, within(0)).unwrap_or_else(|error| panic!("{what}: {error}"));
         assert!(guard.fencing_token().is_some(), "{what} without a token");

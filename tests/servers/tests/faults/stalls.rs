@@ -7,7 +7,7 @@ use quorlock::blocking::Client;
 use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::Homes;
 use quorlock::{ErrorKind, FaultClass, Released};
-use quorlock_test_support::{Flow, ServerKind, Servers, eventually};
+use quorlock_test_support::{Flow, ServerKind, Servers, eventually, repeat_if_paused};
 
 use crate::rig::{LONG, is_unavailable, proxies, urls, within};
 
@@ -67,6 +67,28 @@ fn calls_outlast_a_stall_of_the_majority() {
         let pause = || majority.iter().for_each(|server| server.pause());
         every_call_succeeds(&client, pause, resume);
     }
+}
+
+/// New servers vote only after the restart guard has admitted them. Here that takes longer than the connect timeout.
+#[test]
+fn the_first_call_waits_until_new_servers_are_admitted() {
+    repeat_if_paused("the first call", || {
+        let servers = Servers::start(3, ServerKind::Valkey);
+        servers[2].pause();
+        let client = Client::connect(servers.urls()).expect("valid");
+        scope(|scope| {
+            let call = scope.spawn(|| client.mutex("a").try_acquire(()));
+            sleep(Duration::from_millis(500));
+            servers[..2].iter().for_each(|server| server.pause());
+            servers[2].resume();
+            sleep(Duration::from_millis(700));
+            servers[..2].iter().for_each(|server| server.resume());
+            match call.join().expect("no panic") {
+                Ok(Some(_)) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+    });
 }
 
 #[test]

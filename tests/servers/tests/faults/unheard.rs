@@ -113,28 +113,34 @@ fn waiters_without_a_channel_come_in_order_beside_others() {
 fn waiters_without_a_channel_ask_seldom_and_are_there_soon() {
     let servers = servers(3, ServerKind::Valkey);
     let clients = [deaf(&servers), deaf(&servers)];
-    let guard = clients[0].mutex("a").acquire(()).expect("free");
-    let waiter = clients[1].clone();
-    let waiting_long = thread::spawn(move || {
-        let guard = waiter.mutex("a").acquire(within(60_000));
-        guard.expect("its turn comes").release().expect("held");
+    // A pause stretches the measured second, and a waiter that lost its position starts again with short intervals.
+    repeat_if_paused("commands per second", || {
+        let guard = clients[0].mutex("a").acquire(()).expect("free");
+        let waiter = clients[1].clone();
+        let waiting_long = thread::spawn(move || {
+            let guard = waiter.mutex("a").acquire(within(60_000));
+            guard.expect("its turn comes").release().expect("held");
+        });
+        eventually(LONG, "it stands in the queue", || waiting(&clients[0]) == 1);
+        // Measurements over time: there is nothing to wait for.
+        let asked = |span: Duration| {
+            let all = || servers.iter().map(requests).sum::<u64>();
+            let before = all();
+            thread::sleep(span);
+            all() - before
+        };
+        let (early, late) = (asked(Duration::from_secs(1)), {
+            thread::sleep(Duration::from_secs(1));
+            asked(Duration::from_secs(1))
+        });
+        println!("one waiter: {early} commands in its first second, {late} in its third");
+        guard.release().expect("held");
+        waiting_long.join().expect("no panic");
+        match early < 100 && late < 40 {
+            true => Ok(()),
+            false => Err(format!("{early}, then {late}")),
+        }
     });
-    eventually(LONG, "it stands in the queue", || waiting(&clients[0]) == 1);
-    // Measurements over time: there is nothing to wait for.
-    let asked = |span: Duration| {
-        let all = || servers.iter().map(requests).sum::<u64>();
-        let before = all();
-        thread::sleep(span);
-        all() - before
-    };
-    let (early, late) = (asked(Duration::from_secs(1)), {
-        thread::sleep(Duration::from_secs(1));
-        asked(Duration::from_secs(1))
-    });
-    println!("one waiter: {early} commands in its first second, {late} in its third");
-    assert!(early < 100 && late < 40, "{early}, then {late}");
-    guard.release().expect("held");
-    waiting_long.join().expect("no panic");
 
     let hand_over = || {
         let guard = clients[0].mutex("a").acquire(()).expect("free");
