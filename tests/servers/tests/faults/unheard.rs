@@ -58,8 +58,10 @@ fn waiting(client: &blocking::Client) -> u64 {
     let slots = client.semaphore("a", 1).inspect().expect("open");
     let nodes = client.inspect("a").expect("open").nodes;
     let most = |counts: &mut dyn Iterator<Item = Option<u64>>| counts.flatten().max().unwrap_or(0);
+    // A writer registers on every node, but only the queue node gives it a position.
+    let writers = nodes.iter().map(|node| node.sharers_waiting.unwrap_or(0));
     most(&mut nodes.iter().map(|node| node.waiters))
-        .max(most(&mut nodes.iter().map(|node| node.sharers_waiting)))
+        .max(writers.min().unwrap_or(0))
         .max(most(&mut slots.nodes.iter().map(|node| node.waiters)))
 }
 
