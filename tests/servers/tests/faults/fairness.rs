@@ -1,56 +1,56 @@
 //! Nobody starves. Many contenders in many clients, and the longest wait of all.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorlock_test_support::{ServerKind, Servers, eventually};
+use tokio::task::JoinHandle;
 
-use crate::rig::{LONG, blocking, client, median, within};
+use crate::rig::{LONG, blocking, client, within};
 
 const CLIENTS: usize = 5;
 const CONTENDERS: usize = 50;
+const TURNS: usize = 60 * CONTENDERS;
 
+/// A wait is counted in turns that others take meanwhile, so a pause of the machine does not change it.
 #[tokio::test]
 async fn no_contender_waits_twenty_times_as_long_as_the_others() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let clients: Vec<_> = (0..CLIENTS).map(|_| client(&servers.urls())).collect();
     let over = Arc::new(AtomicBool::new(false));
+    let taken = Arc::new(AtomicUsize::new(0));
     let waits = Arc::new(Mutex::new(vec![Vec::new(); CONTENDERS]));
     let contenders: Vec<_> = (0..CONTENDERS)
         .map(|number| {
             let mutex = clients[number % CLIENTS].mutex("a");
             let (over, waits) = (Arc::clone(&over), Arc::clone(&waits));
+            let taken = Arc::clone(&taken);
             tokio::spawn(async move {
                 while !over.load(Ordering::Relaxed) {
-                    let began = Instant::now();
+                    let before = taken.load(Ordering::Relaxed);
                     let guard = mutex.acquire(within(60_000)).await.expect("its turn comes");
-                    waits.lock().expect("no panic")[number].push(began.elapsed());
+                    let waited = taken.fetch_add(1, Ordering::Relaxed) - before;
+                    waits.lock().expect("no panic")[number].push(waited);
                     guard.release().await.expect("held");
                 }
             })
         })
         .collect();
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    while taken.load(Ordering::Relaxed) < TURNS && !contenders.iter().any(JoinHandle::is_finished) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     over.store(true, Ordering::Relaxed);
     for contender in contenders {
         contender.await.expect("no panic");
     }
     let waits = waits.lock().expect("no panic");
     let turns: Vec<usize> = waits.iter().map(Vec::len).collect();
-    let all: Vec<Duration> = waits.iter().flatten().copied().collect();
-    let (most, middle) = (*all.iter().max().expect("some"), median(all.clone()));
-    println!(
-        "{} turns of {CONTENDERS}: wait {middle:?} in the middle, {most:?} at most; turns from {:?} to {:?}",
-        all.len(),
-        turns.iter().min().expect("some"),
-        turns.iter().max().expect("some")
-    );
+    let longest = *waits.iter().flatten().max().expect("some");
+    println!("longest wait: {longest} turns; turns of each contender: {turns:?}");
     assert!(turns.iter().all(|&turns| turns > 0), "{turns:?}");
-    // A machine with much else to do may stop everybody for a while.
-    let bound = (20 * middle).max(Duration::from_secs(2));
-    assert!(most <= bound, "{most:?}, in the middle {middle:?}");
+    assert!(longest <= 20 * CONTENDERS, "waited for {longest} turns");
 }
 
 /// A release looks for waiters at the home of the name: all clients must mean the same node by that.
