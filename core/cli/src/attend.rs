@@ -39,11 +39,8 @@ pub(crate) async fn attend(
     let hold = Hold::begin(guard, arguments);
     let mut terminal = Terminal::open();
     // Before the command, so that whoever signals that one signals both.
-    let mut companion = Companion::start();
-    let child = Child::start(&arguments.command, guard, &mut terminal)?;
-    if let Some(companion) = &mut companion {
-        companion.watch_over(child.group());
-    }
+    let companion = Companion::start();
+    let child = Child::start(&arguments.command, guard, &mut terminal, companion.as_ref())?;
     let mut attendant = Attendant {
         hold,
         companion,

@@ -17,6 +17,7 @@ use quorlock::Guard;
 use tokio::time::{Instant, sleep};
 
 use crate::command::{not_started, under};
+use crate::companion::Companion;
 use crate::exit;
 use crate::failure::Failure;
 use crate::terminal::{Terminal, give};
@@ -65,6 +66,7 @@ impl Child {
         command: &[OsString],
         guard: &Guard,
         terminal: &mut Terminal,
+        companion: Option<&Companion>,
     ) -> Result<Child, Failure> {
         // What the command has started comes to us when its own parent has ended, so that we know when it has, too.
         #[cfg(target_os = "linux")]
@@ -73,6 +75,11 @@ impl Child {
         let changes = unix::signal(Signal::SIGCHLD).map_err(Failure::system)?;
         let mut command = under(guard, command)?;
         command.process_group(0);
+        if let Some(companion) = companion {
+            companion
+                .watch_from_start(&mut command)
+                .map_err(Failure::system)?;
+        }
         if let Some(device) = terminal.for_a_new_group() {
             take_terminal(&mut command, device);
         }

@@ -4,13 +4,13 @@
 //! And where quorlock is killed, it ends the whole group of the command, of which the kernel ends only the
 //! first process: nobody renews the lock any more.
 
-use std::io::Write;
+use std::io::{self, Cursor, PipeReader, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{ChildStdin, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpid};
 
 /// Reads the number of the group, waits until quorlock's end of the pipe is closed, and then kills that group.
 const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; read -r _; kill -KILL "-$group""#;
@@ -19,7 +19,9 @@ const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; read -r _; kill -KIL
 pub(crate) struct Companion {
     /// Until it has ended.
     pid: Option<Pid>,
-    until_we_end: Option<ChildStdin>,
+    until_we_end: PipeWriter,
+    /// Kept open, so that writing to the pipe after the shell has exited raises no `SIGPIPE`.
+    _reader: PipeReader,
 }
 
 impl Companion {
@@ -29,6 +31,7 @@ impl Companion {
     /// command's reach. It is not called quorlock, and is no copy of our program, so that `killall` and
     /// `start-stop-daemon`, which do not reach the command, do not reach it either.
     pub(crate) fn start() -> Option<Companion> {
+        let (reader, writer) = io::pipe().ok()?;
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", SCRIPT])
@@ -36,22 +39,39 @@ impl Companion {
             // It needs no secrets, and keeps no file system busy.
             .env_clear()
             .current_dir("/")
-            .stdin(Stdio::piped())
+            .stdin(reader.try_clone().ok()?)
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        let mut child = shell.spawn().ok()?;
+        let child = shell.spawn().ok()?;
         Some(Companion {
             pid: Some(Pid::from_raw(i32::try_from(child.id()).ok()?)),
-            until_we_end: child.stdin.take(),
+            until_we_end: writer,
+            _reader: reader,
         })
     }
 
     /// From now on `group` ends with us.
     pub(crate) fn watch_over(&mut self, group: Pid) {
-        if let Some(pipe) = &mut self.until_we_end {
-            // It may have ended already, which its status will tell.
-            let _ = writeln!(pipe, "{group}");
+        // It may have ended already, which its status will tell.
+        let _ = writeln!(self.until_we_end, "{group}");
+    }
+
+    /// Makes `command` report its process group to the shell before it executes. If quorlock reported the group, a kill
+    /// right after the start would leave the command's children running without the lock.
+    pub(crate) fn watch_from_start(&self, command: &mut Command) -> io::Result<()> {
+        let mut pipe = self.until_we_end.try_clone()?;
+        let before_exec = move || {
+            let mut buffer = [0; 16];
+            let mut line = Cursor::new(&mut buffer[..]);
+            writeln!(line, "{}", getpid())?;
+            let length = usize::try_from(line.position()).unwrap_or_default();
+            pipe.write_all(&buffer[..length])
+        };
+        // SAFETY: between fork and exec it makes two system calls and allocates nothing.
+        unsafe {
+            command.pre_exec(before_exec);
         }
+        Ok(())
     }
 
     /// Whether a signal is about to end it: on a busy machine that takes its time.

@@ -260,6 +260,19 @@ fn nothing_of_the_command_outlives_a_killed_quorlock() {
     eventually(LONG, "the grandchild is gone", || !is_alive(grandchild));
 }
 
+/// The command kills quorlock as early as it can, often before quorlock has returned from starting it.
+#[test]
+#[cfg(target_os = "linux")]
+fn nothing_outlives_a_quorlock_that_is_killed_while_it_starts_the_command() {
+    let script = "sleep 60 >/dev/null 2>&1 & echo $!; kill -KILL $PPID; wait";
+    for round in 0..20 {
+        let name = format!("signals:killed-early:{round}");
+        let running = Running::start(&["run", &name, "--", "sh", "-c", script]);
+        let grandchild: u32 = running.line().parse().expect("a pid");
+        eventually(LONG, "the grandchild is gone", || !is_alive(grandchild));
+    }
+}
+
 /// A shell is gone at once; the program that it was waiting for writes its data first.
 #[test]
 fn the_lock_is_kept_until_all_that_was_asked_to_end_has_ended() {
