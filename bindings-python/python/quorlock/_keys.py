@@ -8,6 +8,7 @@ import re
 import string
 from typing import TYPE_CHECKING, Any
 
+from quorlock._signature import signature_of
 from quorlock.errors import invalid
 
 if TYPE_CHECKING:
@@ -177,7 +178,7 @@ def _signatures(function: Any) -> Iterator[inspect.Signature]:
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
         # What is written in C may be silent about it.
         with contextlib.suppress(TypeError, ValueError):
-            yield inspect.signature(link, follow_wrapped=is_followed)
+            yield signature_of(link, follow_wrapped=is_followed)
 
 
 def wrapped_by(function: Any) -> Sequence[Any]:

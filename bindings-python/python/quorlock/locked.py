@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from quorlock import _work
 from quorlock._keys import Template, made, wrapped_by
 from quorlock._outlasting import hold_for
+from quorlock._signature import signature_of
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
 from quorlock.lock import Multi, Mutex
@@ -246,6 +247,6 @@ def _is_plain(function: Any) -> bool:
         return False
     if any(_is(link, inspect.iscoroutinefunction) for link in wrapped_by(function)):
         return False
-    takes = inspect.signature(function, follow_wrapped=False).parameters.values()
+    takes = signature_of(function, follow_wrapped=False).parameters.values()
     kinds = {parameter.kind for parameter in takes}
     return not {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD} <= kinds
