@@ -8,6 +8,7 @@ import multiprocessing
 import pickle
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import quorlock
@@ -71,6 +72,16 @@ def test_exceptions_are_pickled_with_all_they_carry(kind: type[QuorlockError], p
         assert str(again) == "text"
         assert again.__dict__ == error.__dict__
         assert again.outcomes[0].fault == fault
+
+
+@pytest.mark.parametrize("kind", [QuorlockError, *classes().values()], ids=lambda kind: kind.__name__)
+def test_errors_can_be_raised_by_mocks(kind: type[QuorlockError]) -> None:
+    for effect, text in [(kind, ""), (kind("busy"), "busy"), (kind(message="busy"), "busy")]:
+        with pytest.raises(kind) as raised:
+            Mock(side_effect=effect)()
+        for error in (raised.value, pickle.loads(pickle.dumps(raised.value))):
+            assert type(error) is kind
+            assert (str(error), error.message, error.resource, error.outcomes) == (text, text, None, ())
 
 
 def contend(url: str) -> None:

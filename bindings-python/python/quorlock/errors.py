@@ -68,7 +68,10 @@ class NodeOutcome:
 
 
 class QuorlockError(Exception):
-    """What every error of Quorlock is.
+    """The base class of all Quorlock errors.
+
+    Every constructor argument is optional, so tests can raise ``LockTimeoutError("busy")`` or pass
+    the class as a mock's ``side_effect``.
 
     Attributes:
         code: The stable code, the same in all languages, such as ``QUORLOCK_TIMEOUT``.
@@ -90,7 +93,7 @@ class QuorlockError(Exception):
 
     def __init__(
         self,
-        text: str,
+        text: str = "",
         *,
         message: str | None = None,
         field: str | None = None,
@@ -102,7 +105,7 @@ class QuorlockError(Exception):
         argument: str | None = None,
         ticket_state: str | None = None,
     ) -> None:
-        super().__init__(text)
+        super().__init__(text or message or "")
         self.message = text if message is None else message
         self.field = field
         self.argument = field if argument is None else argument
