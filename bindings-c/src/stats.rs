@@ -56,9 +56,10 @@ unsafe impl Versioned for StatsGiven {
     const SIZE_MIN: usize = offset_of!(Self, nodes_lost);
 }
 
-/// What this client did so far, in this process. Local, no I/O.
+/// Reads this client's counters and timings for the current process. Does no I/O, and also works
+/// after `quorlock_client_close`.
 ///
-/// `QUORLOCK_CLOSED`. Threads: any.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_stats(
     client: *const ClientHandle,

@@ -476,11 +476,7 @@ export declare class Client {
      * @throws {ClientClosedError}
      */
     changeNodes(nodes: readonly string[], options?: ChangeNodesOptions): Promise<void>;
-    /**
-     * What this client did so far. Local, no I/O.
-     *
-     * @throws {ClientClosedError}
-     */
+    /** Returns this client's counters and timings. Does no I/O, and also works after `close()`. */
     stats(): Stats;
     /**
      * Closes: later calls fail with ClientClosedError, every lock of this client is released, and what

@@ -151,7 +151,8 @@ test('a guard and a client end with their scope', async () => {
   assert.equal(guard.isHeld, false)
   await client[Symbol.asyncDispose]()
   await assert.rejects(client.mutex('a').acquire(), { code: 'QUORLOCK_CLOSED' })
-  assert.throws(() => client.stats(), { code: 'QUORLOCK_CLOSED' })
+  const { acquired, released } = client.stats()
+  assert.deepEqual({ acquired, released }, { acquired: 1, released: 1 })
 })
 
 test('events, counts, health and inspection tell what happened', async () => {

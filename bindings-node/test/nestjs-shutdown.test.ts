@@ -253,7 +253,7 @@ test('modules with the same options have one client, others their own', async ()
   assert.equal(first, second)
   assert.notEqual(first, third)
   await app.close()
-  assert.throws(() => third?.stats(), { code: 'QUORLOCK_CLOSED' })
+  await assert.rejects(async () => third?.health(), { code: 'QUORLOCK_CLOSED' })
 })
 
 test('the modules of a test lock on one node, and its applications too if they share the module', async () => {

@@ -446,11 +446,7 @@ export class Client {
     )
   }
 
-  /**
-   * What this client did so far. Local, no I/O.
-   *
-   * @throws {ClientClosedError}
-   */
+  /** Returns this client's counters and timings. Does no I/O, and also works after `close()`. */
   stats(): Stats {
     const stats = this.#native.stats()
     if ('code' in stats) throw errorOf(stats)

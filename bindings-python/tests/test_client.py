@@ -374,8 +374,7 @@ def test_a_closed_client_says_so(client: Client) -> None:
     assert not guard.is_held
     with pytest.raises(ClientClosedError):
         client.mutex("a").acquire()
-    with pytest.raises(ClientClosedError):
-        client.stats()
+    assert client.stats().acquired == 1
 
 
 def test_health_and_inspect_are_read_only(five: Servers, name: str) -> None:

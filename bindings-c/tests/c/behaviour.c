@@ -573,7 +573,8 @@ static void a_closed_client_says_so(void) {
     CHECK(finished && !quorlock_guard_is_held(guard));
     OK(quorlock_mutex_try_acquire(other, "c:closing", NULL, &next));
     EXPECT(QUORLOCK_CLOSED, quorlock_mutex_acquire(client, "c:closing", NULL, &guard));
-    EXPECT(QUORLOCK_CLOSED, quorlock_client_stats(client, &stats));
+    OK(quorlock_client_stats(client, &stats));
+    CHECK(stats.acquired == 1);
     OK(quorlock_client_close(client, 0, NULL));
     OK(quorlock_guard_free(next));
     OK(quorlock_client_free(client));

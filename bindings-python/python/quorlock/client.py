@@ -238,10 +238,9 @@ class Client(_Closable):
         return Health._of(self._run(self._native.health))
 
     def stats(self) -> Stats:
-        """What this client did so far, in this process: counts and times. Local, no I/O.
+        """Returns this client's counters and timings for the current process.
 
-        Raises:
-            ClientClosedError: The client was closed.
+        Does no I/O, and also works after `close`.
         """
         return Stats._of(self._native.stats())
 

@@ -40,7 +40,7 @@ pub use waiting::guard::Guard;
 pub use waiting::guard::owner_of;
 
 use crate::config::{AcquireOptions, Keys, NodeAddress, Settings, Ticket};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use engine::{Engine, Host};
 use runtime::process::{Life, ProcessLocal, process_id};
 
@@ -150,15 +150,19 @@ impl Client {
         })
     }
 
-    /// What this client did so far, in this process: counts and times. Local, no I/O.
+    /// Returns this client's counters and timings for the current process. Does no I/O, and also
+    /// works after [`Client::close`].
     ///
     /// # Errors
-    /// `Closed`.
+    /// Fails only if the engine cannot be started in this process, for example after a fork.
     pub fn stats(&self) -> Result<Stats> {
-        let engine = self
-            .engine()
-            .map_err(|error| error.with_operation("stats"))?;
-        Ok(engine.events.stats())
+        let engine = match self.engine() {
+            Ok(engine) => Some(engine),
+            // A child that was forked from a closed client has no engine, and has counted nothing.
+            Err(error) if error.kind() == ErrorKind::Closed => self.shared.engine.get(),
+            Err(error) => return Err(error.with_operation("stats")),
+        };
+        Ok(engine.map_or_else(Stats::default, |engine| engine.events.stats()))
     }
 
     /// Shows, node by node, who holds `name`: read-only.

@@ -195,10 +195,10 @@ async fn a_client_closed_before_its_first_call_stays_closed() {
             .expect_err("closed"),
         client.inspect("a").await.map(drop).expect_err("closed"),
         client.health().await.map(drop).expect_err("closed"),
-        client.stats().map(drop).expect_err("closed"),
     ] {
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     }
+    assert_eq!(client.stats().expect("readable after close").acquired, 0);
 }
 
 #[tokio::test]
