@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from typing import Any
 from weakref import ref
@@ -10,6 +11,8 @@ from weakref import ref
 from quorlock._hearing import tell
 from quorlock._platform import after_fork, watch
 from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
+
+_SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 
 _threads = threading.local()
 # Of all threads: a loop that has ended is noticed by any other that runs.
@@ -86,9 +89,31 @@ def _give_back(value: object) -> None:
         value.abandon()
 
 
+def running_loop() -> asyncio.AbstractEventLoop:
+    """Returns the asyncio event loop that runs the caller.
+
+    Raises:
+        RuntimeError: The caller runs under Trio, or no asyncio event loop is running.
+    """
+    # Trio registers with sniffio. In guest mode an asyncio loop runs too, but a Trio task cannot
+    # await its futures.
+    sniffio = sys.modules.get("sniffio")
+    if sniffio is not None and getattr(getattr(sniffio, "thread_local", None), "name", None) == "trio":
+        raise RuntimeError(
+            f"AsyncClient does not support Trio. {_SUPPORTED} Under Trio, use the blocking Client "
+            "in a worker thread, with trio.to_thread.run_sync() or anyio.to_thread.run_sync()."
+        )
+    loop: asyncio.AbstractEventLoop | None = asyncio._get_running_loop()
+    if loop is None:
+        raise RuntimeError(
+            f"AsyncClient found no running event loop. {_SUPPORTED} In other code, use Client."
+        )
+    return loop
+
+
 def running_bridge() -> LoopBridge:
-    """The running loop's bridge."""
-    loop = asyncio.get_running_loop()
+    """Returns the bridge of the running event loop."""
+    loop = running_loop()
     bridge: LoopBridge | None = getattr(_threads, "bridge", None)
     if bridge is None or not bridge.serves(loop):
         bridge = _threads.bridge = _bridge_of(loop)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._hearing import Reporter
-from quorlock._loop import LoopBridge, running_bridge
+from quorlock._loop import LoopBridge, running_bridge, running_loop
 from quorlock._names import warn_of_none
 from quorlock._process import _Closable
 from quorlock.async_election import AsyncElection
@@ -56,7 +55,8 @@ class AsyncClient(_Closable):
     leaves nothing behind. *Loops*: a client may be made anywhere and used on any loop; callbacks run
     on the loop that called last. A loop that answers nothing for ``host_silence_max`` loses the locks
     of its clients, so that a dead-locked process does not keep them. *Fork*: a client made before
-    ``fork`` works in the child, on a loop made there.
+    ``fork`` works in the child, on a loop made there. *Trio* is not supported: calls raise
+    ``RuntimeError``. Use `Client` in a worker thread instead.
     """
 
     def __init__(
@@ -204,7 +204,7 @@ class AsyncClient(_Closable):
         return Health._of(await self._ready().run(self._native.health()))
 
     def stats(self) -> Stats:
-        """What this client did so far, in this process, as `Client.stats`. Local, no I/O."""
+        """Returns this client's counters and timings, like `Client.stats`. Works after `close`."""
         return Stats._of(self._native.stats())
 
     async def admit(self, node: str) -> None:
@@ -281,7 +281,7 @@ class AsyncClient(_Closable):
     def _ready(self) -> LoopBridge:
         """The running loop's bridge; what every call that waits asks for first."""
         bridge = self._bridge
-        if bridge is None or not bridge.serves(asyncio.get_running_loop()):
+        if bridge is None or not bridge.serves(running_loop()):
             bridge = self._bridge = running_bridge()
             self._native.attach(bridge.native)
         self._reporter.follow(self._native)
@@ -292,6 +292,8 @@ class AsyncClient(_Closable):
         return self._ready().native
 
     async def __aenter__(self) -> Self:
+        # Fail before the block runs: without an asyncio loop, `close` would fail after it.
+        running_loop()
         return self
 
     async def __aexit__(
