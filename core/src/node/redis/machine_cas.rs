@@ -9,6 +9,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::{self, PemObject};
 
 use crate::config::{LoadedCas, MachineCas};
+use crate::node::redis::limited_read::{PEM_BYTES_MAX, read_limited};
 
 /// Returns the machine's CAs. Reads them on the first call for a client, which blocks.
 pub(super) fn machine_cas(machine: &MachineCas) -> Arc<LoadedCas> {
@@ -83,7 +84,7 @@ fn add_directory(cas: &mut LoadedCas, variable: &str, path: &Path) {
 fn read(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option<usize> {
     let before = cas.certificates.len();
     let mut failure = None;
-    match fs::read(path) {
+    match fs::File::open(path).and_then(|file| read_limited(file, PEM_BYTES_MAX)) {
         Ok(bytes) => {
             let results: Vec<Result<_, pem::Error>> =
                 CertificateDer::pem_slice_iter(&bytes).collect();

@@ -16,6 +16,7 @@ mod guard;
 mod handshake;
 mod identity;
 mod late_renewals;
+mod limited_read;
 #[cfg(not(target_family = "wasm"))]
 mod machine_cas;
 mod owner;

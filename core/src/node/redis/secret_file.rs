@@ -1,14 +1,12 @@
 //! Files with a user, a password or certificates, as people and services save them.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 
 use crate::config::{SourceFile, is_blank};
 use crate::error::Error;
-
-/// More than any chain of certificates has.
-const BYTES_MAX: u64 = 4 * 1024 * 1024;
+use crate::node::redis::limited_read::{LOGIN_BYTES_MAX, PEM_BYTES_MAX, read_limited};
 
 impl SourceFile {
     /// Reads it for the first time. What can be read only once, as a shell's `<(command)`, is kept.
@@ -60,16 +58,19 @@ impl SourceFile {
 
     /// What is in it now, and whether it can be read once more.
     fn bytes(&self) -> Result<(Arc<[u8]>, bool), Error> {
+        let bytes_max = match self.option {
+            "user_file" | "password_file" => LOGIN_BYTES_MAX,
+            _ => PEM_BYTES_MAX,
+        };
         let read = || -> io::Result<_> {
             let file = File::open(&self.path)?;
             let is_regular = file.metadata()?.is_file();
-            let mut bytes = Vec::new();
-            file.take(BYTES_MAX).read_to_end(&mut bytes)?;
-            Ok((bytes.into(), is_regular))
+            Ok((read_limited(file, bytes_max)?.into(), is_regular))
         };
         read().map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => self.wrong("may not be read by this user"),
             io::ErrorKind::IsADirectory => self.wrong("is a folder"),
+            io::ErrorKind::FileTooLarge => self.wrong(&format!("cannot be used: {error}")),
             kind if self.path.exists() => self.wrong(&format!("cannot be read: {kind}")),
             _ if self.may_be_secret() => {
                 let why =
