@@ -42,6 +42,9 @@ pub struct InspectionInfo {
     pub node_count: usize,
     /// How many slots `quorlock_inspection_slot` can read: those of a semaphore that are taken.
     pub slot_count: usize,
+    /// `free` or `held` if a quorum of nodes confirms it, otherwise `unknown`. `holder` alone is NULL both for a
+    /// free lock and during an outage. For a semaphore, `held` means that at least one permit is held.
+    pub state: *const c_char,
 }
 
 /// What one node shows. Set `size` with `QUORLOCK_NODE_VIEW_INIT`.
@@ -121,6 +124,7 @@ unsafe impl Versioned for SharerViewGiven {
 static INSPECTIONS: Table<Inspected> = Table::new(5);
 
 struct Inspected {
+    state: CString,
     resource: CString,
     holder: Option<CString>,
     quorum: usize,
@@ -150,6 +154,7 @@ struct Sharer {
 impl From<Inspection> for Inspected {
     fn from(inspection: Inspection) -> Self {
         Inspected {
+            state: owned(inspection.state().name()),
             resource: owned(&inspection.resource),
             holder: inspection.holder.as_deref().map(owned),
             quorum: inspection.quorum,
@@ -247,6 +252,7 @@ pub unsafe extern "C" fn quorlock_inspection_read(
             quorum: inspected.quorum,
             node_count: inspected.nodes.len(),
             slot_count: inspected.slots.len(),
+            state: inspected.state.as_ptr(),
         });
         Ok(())
     })

@@ -1636,6 +1636,12 @@ export interface Inspection {
     readonly nodes: readonly NodeView[];
     /** The slots of a semaphore that a majority shows as taken, see `Semaphore.inspect`; else empty. */
     readonly slots: readonly HeldSlot[];
+    /**
+     * `free` or `held` if a quorum of nodes confirms it, otherwise `unknown`. `holder` alone is `null` both for a free
+     * lock and during an outage. `Client.inspect` covers the mutex and the read/write lock of the name. For
+     * `Semaphore.inspect`, `held` means that at least one permit is held.
+     */
+    readonly state: 'free' | 'held' | 'unknown';
 }
 /** A slot of a semaphore and who holds it, as `host/pid/language/text`. */
 export interface HeldSlot {

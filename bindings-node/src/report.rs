@@ -54,6 +54,7 @@ pub struct InspectionReport {
     pub quorum: u32,
     pub nodes: Vec<NodeViewReport>,
     pub slots: Vec<SlotReport>,
+    pub state: String,
 }
 
 /// A slot of a semaphore and who holds it.
@@ -122,6 +123,7 @@ impl From<NodeView> for NodeViewReport {
 impl From<Inspection> for InspectionReport {
     fn from(seen: Inspection) -> Self {
         InspectionReport {
+            state: seen.state().name().to_owned(),
             resource: seen.resource,
             holder: seen.holder,
             quorum: size(seen.quorum),

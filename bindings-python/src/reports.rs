@@ -108,6 +108,7 @@ fn inspection(py: Python<'_>, inspection: &Inspection) -> PyResult<Py<PyAny>> {
         inspection.quorum,
         nodes,
         slots.collect::<Vec<_>>(),
+        inspection.state().name(),
     )
         .into_py_any(py)
 }

@@ -43,9 +43,10 @@ pub mod testing;
 #[doc(hidden)]
 pub use client::lose_engine;
 pub use client::{
-    Canceller, Client, ClientBuilder, Election, Event, EventKind, Guard, Health, HeldSlot,
-    Inspection, Lock, ModeLock, Multi, Mutex, NodeHealth, NodeView, Once, Pending, Process, Pulse,
-    RwLock, Semaphore, SharerView, Stats, Warning, blocking, kind, span_from_ms, span_from_seconds,
+    Canceller, Client, ClientBuilder, Election, Event, EventKind, FullInspection, Guard, Health,
+    HeldSlot, Inspection, Lock, LockState, ModeLock, Multi, Mutex, NodeHealth, NodeView, Once,
+    Pending, Process, Pulse, RwLock, Semaphore, SharerView, Stats, Warning, blocking, kind,
+    span_from_ms, span_from_seconds,
 };
 #[doc(hidden)]
 pub use config::CredentialsReply;

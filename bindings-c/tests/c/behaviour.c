@@ -366,6 +366,7 @@ static void an_inspection_shows_the_holder_on_every_node(void) {
     OK(quorlock_client_inspect(client, "c:seen", &inspection));
     OK(quorlock_inspection_read(inspection, &info));
     CHECK(info.holder == NULL && same(info.resource, "c:seen"));
+    CHECK(same(info.state, "free"));
     CHECK(info.node_count == node_count && info.quorum == node_count / 2 + 1);
     OK(quorlock_inspection_node(inspection, 0, &view));
     CHECK(view.owner == NULL && view.remaining_ms == -1 && view.fault == NULL);
@@ -375,6 +376,7 @@ static void an_inspection_shows_the_holder_on_every_node(void) {
     OK(quorlock_client_inspect(client, "c:seen", &inspection));
     OK(quorlock_inspection_read(inspection, &info));
     CHECK(info.holder != NULL && strstr(info.holder, "/c/worker seven") != NULL);
+    CHECK(same(info.state, "held"));
     size_t shown = 0;
     for (size_t i = 0; i < info.node_count; i++) {
         OK(quorlock_inspection_node(inspection, i, &view));

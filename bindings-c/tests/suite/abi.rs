@@ -16,7 +16,7 @@ const SIZES: [(&str, usize); 14] = [
     ("error", 88),
     ("outcome", 48),
     ("ticket_info", 40),
-    ("inspection_info", 48),
+    ("inspection_info", 56),
     ("node_view", 96),
     ("slot_view", 24),
     ("sharer_view", 32),

@@ -131,21 +131,24 @@ class Inspection:
     """Each node, in the order of the configuration."""
     slots: tuple[HeldSlot, ...]
     """The slots of a semaphore that a majority shows as taken; empty for any other lock."""
+    state: Literal["free", "held", "unknown"] = "unknown"
+    """``free`` or ``held`` if a quorum of nodes confirms it, otherwise ``unknown``. ``holder`` alone is
+    ``None`` both for a free lock and during an outage. `Client.inspect` covers the mutex and the
+    read/write lock of the name. For `Semaphore.inspect`, ``held`` means that a permit is held."""
 
     @classmethod
     def _of(cls, parts: Any) -> Inspection:
-        resource, holder, quorum, nodes, slots = parts
+        resource, holder, quorum, nodes, slots, state = parts
         views = tuple(NodeView._of(node) for node in nodes)
-        return cls(resource, holder, quorum, views, tuple(HeldSlot(*slot) for slot in slots))
+        return cls(resource, holder, quorum, views, tuple(HeldSlot(*slot) for slot in slots), state)
 
     def _is_held(self) -> bool:
-        """True where somebody has it as a mutex.
+        """Returns True if the mutex is held.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered to tell.
+            QuorumUnavailableError: Too few nodes responded to decide.
         """
-        votes = sum(node.fault is None and node.not_voting is None for node in self.nodes)
-        if self.holder is None and votes < self.quorum:
+        if self.state == "unknown":
             message = f"too few nodes answered: it takes {self.quorum} of {len(self.nodes)}"
             raise QuorumUnavailableError(
                 f'locked "{self.resource}": {message}',

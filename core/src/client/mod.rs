@@ -27,8 +27,10 @@ pub use locks::once::Once;
 pub use locks::rwlock::{ModeLock, RwLock};
 pub use locks::semaphore::Semaphore;
 pub use report::events::{Event, EventKind};
+pub use report::full_inspection::FullInspection;
 pub use report::health::{Health, NodeHealth, Warning};
 pub use report::inspection::{HeldSlot, Inspection, NodeView, SharerView};
+pub use report::lock_state::LockState;
 pub use report::stats::Stats;
 pub use runtime::pending::{Canceller, Pending};
 pub use runtime::process::Process;
@@ -39,7 +41,7 @@ pub use waiting::guard::Guard;
 #[cfg(feature = "testing")]
 pub use waiting::guard::owner_of;
 
-use crate::config::{AcquireOptions, Keys, NodeAddress, Settings, Ticket};
+use crate::config::{AcquireOptions, Keys, NodeAddress, PERMITS_MAX, Settings, Ticket};
 use crate::error::{ErrorKind, Result};
 use engine::{Engine, Host};
 use runtime::process::{Life, ProcessLocal, process_id};
@@ -176,6 +178,29 @@ impl Client {
     /// Begins [`Client::inspect`].
     pub fn start_inspect(&self, name: &str) -> Pending<Inspection> {
         self.start_look(name, Keys::new(&self.settings().key_prefix, name))
+    }
+
+    /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the run-once job.
+    /// Writes nothing. It reads all 1,000 possible permits, so it costs the nodes more than [`Client::inspect`].
+    ///
+    /// # Errors
+    /// `InvalidArgument`, `Closed`. A node that does not respond is part of the result.
+    pub async fn inspect_all(&self, name: &str) -> Result<FullInspection> {
+        self.start_inspect_all(name).await
+    }
+
+    /// Begins [`Client::inspect_all`].
+    pub fn start_inspect_all(&self, name: &str) -> Pending<FullInspection> {
+        let prefix = &self.settings().key_prefix;
+        let keys = Keys::new(prefix, name)
+            .and_then(|mutex| Ok((mutex, Keys::semaphore(prefix, name, PERMITS_MAX, 1)?)));
+        let call = ("inspect", Some(name));
+        self.begin(call, keys, |engine, (mutex, semaphore)| {
+            let nodes = engine.nodes.list();
+            engine.calls.run(async move {
+                Ok(report::full_inspection::inspect_all(&nodes, &mutex, &semaphore).await)
+            })
+        })
     }
 
     /// Begins to look at what `keys` stand for.

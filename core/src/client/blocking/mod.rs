@@ -13,7 +13,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::client::runtime::thread::may_block;
-use crate::client::{ClientBuilder, Health, Inspection, Pending, Stats};
+use crate::client::{ClientBuilder, FullInspection, Health, Inspection, Pending, Stats};
 use crate::config::{AcquireOptions, Ticket};
 use crate::error::Result;
 
@@ -119,6 +119,14 @@ impl Client {
     /// Those of [`crate::Client::inspect`]; `InvalidArgument` inside an async runtime.
     pub fn inspect(&self, name: &str) -> Result<Inspection> {
         wait(|| self.inner.start_inspect(name))
+    }
+
+    /// See [`crate::Client::inspect_all`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::inspect_all`]; `InvalidArgument` inside an async runtime.
+    pub fn inspect_all(&self, name: &str) -> Result<FullInspection> {
+        wait(|| self.inner.start_inspect_all(name))
     }
 
     /// See [`crate::Client::health`].

@@ -89,6 +89,11 @@ pub struct SharerView {
 
 /// Asks every node. Waits one node timeout for the majority, and briefly for the other nodes after that.
 pub(crate) async fn inspect(nodes: &Arc<Nodes>, keys: &Keys) -> Inspection {
+    inspect_with_type(nodes, keys).await.0
+}
+
+/// Like [`inspect`]. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
+pub(super) async fn inspect_with_type(nodes: &Arc<Nodes>, keys: &Keys) -> (Inspection, bool) {
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     nodes
         .connected(tokio::time::Instant::now() + nodes.settings.connect_timeout)
@@ -129,6 +134,8 @@ pub(crate) async fn inspect(nodes: &Arc<Nodes>, keys: &Keys) -> Inspection {
         .filter(|_| count >= nodes.quorum())
         .map(|value| label(value));
     let slots = held_slots(keys, &votes, nodes.quorum());
+    let other_types = views.iter().flatten().filter(|view| view.other_type);
+    let is_other_type = other_types.count() > nodes.size() - nodes.quorum();
     let sharers = sharers(nodes, keys, timeout).await.into_iter();
     let seen = views.into_iter().zip(sharers).zip(round.outcomes());
     let seen = seen
@@ -137,13 +144,14 @@ pub(crate) async fn inspect(nodes: &Arc<Nodes>, keys: &Keys) -> Inspection {
             guarded,
             ..node_view(view, sharers, outcome)
         });
-    Inspection {
+    let inspection = Inspection {
         resource: keys.name().to_owned(),
         nodes: seen.collect(),
         holder,
         quorum: nodes.quorum(),
         slots,
-    }
+    };
+    (inspection, is_other_type)
 }
 
 /// The slots that so many nodes show in the same hands.
