@@ -17,9 +17,11 @@ export type ErrorCode =
   | 'QUORLOCK_PROTOCOL'
   | 'QUORLOCK_INTERNAL'
 
-/** What an error tells beside its message. */
+/** The fields of an error other than its message. */
 export interface ErrorDetails {
-  readonly code: ErrorCode
+  /** Default: the code of the error's class. */
+  readonly code?: ErrorCode
+  /** Default: the value that Quorlock reports for this code. */
   readonly isRetryable?: boolean
   readonly field?: string | null
   readonly argument?: string | null
@@ -28,12 +30,16 @@ export interface ErrorDetails {
   readonly attempts?: number
   readonly elapsedMs?: number
   readonly outcomes?: readonly NodeOutcome[]
+  /** Why a ticket was rejected. Used by `NotHeldError` and `InvalidArgumentError`. */
+  readonly ticketState?: string | null
   readonly cause?: unknown
 }
 
 /**
- * Every error of this package. Tell them apart by `code` or by class; the stack leads to whoever awaits
- * the call. Neither message nor fields hold a password, a token or a server's own text.
+ * The base class of all Quorlock errors. Distinguish errors by `code` or by class. Messages and fields never contain
+ * passwords, tokens or raw server replies.
+ *
+ * All constructor arguments are optional, so a mock can throw `new LockTimeoutError()`.
  */
 export class QuorlockError extends Error {
   /** The stable code of this kind of error. */
@@ -55,10 +61,14 @@ export class QuorlockError extends Error {
   /** What each node said in the last round; empty where no node was asked. */
   readonly outcomes: readonly NodeOutcome[]
 
-  constructor(message: string, details: ErrorDetails) {
-    super(message, details.cause === undefined ? undefined : { cause: details.cause })
-    this.code = details.code
-    this.isRetryable = details.isRetryable ?? false
+  constructor(message?: string, details: ErrorDetails = {}) {
+    const [code, defaultMessage] = defaultsOf(new.target)
+    super(
+      message ?? defaultMessage,
+      details.cause === undefined ? undefined : { cause: details.cause },
+    )
+    this.code = details.code ?? code
+    this.isRetryable = details.isRetryable ?? RETRYABLE.has(this.code)
     this.field = details.field ?? null
     this.argument = details.argument ?? this.field
     this.resource = details.resource ?? null
@@ -83,7 +93,10 @@ export class LeaseLostError extends QuorlockError {
   /** Why it was lost. */
   readonly loss: LossReason | null
 
-  constructor(message: string, details: ErrorDetails & { readonly loss?: LossReason | null }) {
+  constructor(
+    message?: string,
+    details: ErrorDetails & { readonly loss?: LossReason | null } = {},
+  ) {
     super(message, details)
     this.loss = details.loss ?? null
   }
@@ -94,6 +107,11 @@ const TICKET_STATES = new WeakMap<QuorlockError, string>()
 
 /** The caller does not hold what it wants to change: released, handed over, or a used ticket. */
 export class NotHeldError extends QuorlockError {
+  constructor(message?: string, details: ErrorDetails = {}) {
+    super(message, details)
+    if (details.ticketState) TICKET_STATES.set(this, details.ticketState)
+  }
+
   /**
    * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
    * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
@@ -116,7 +134,10 @@ export class InvalidArgumentError extends QuorlockError {
    */
   readonly ticketState: 'newer' | null
 
-  constructor(message: string, details: ErrorDetails & { readonly ticketState?: string | null }) {
+  constructor(
+    message?: string,
+    details: ErrorDetails & { readonly ticketState?: string | null } = {},
+  ) {
     super(message, details)
     this.ticketState = details.ticketState === 'newer' ? 'newer' : null
   }
@@ -133,6 +154,36 @@ export class ProtocolError extends QuorlockError {}
 
 /** A bug in Quorlock. */
 export class InternalError extends QuorlockError {}
+
+type Defaults = readonly [code: ErrorCode, message: string]
+
+/** The code and message of an error that is constructed without them. */
+const DEFAULTS = new Map<unknown, Defaults>([
+  [LockContendedError, ['QUORLOCK_CONTENDED', 'the lock is held by another client']],
+  [LockTimeoutError, ['QUORLOCK_TIMEOUT', 'timed out waiting for the lock']],
+  [QuorumUnavailableError, ['QUORLOCK_QUORUM_UNAVAILABLE', 'too few nodes responded']],
+  [LeaseLostError, ['QUORLOCK_LEASE_LOST', 'the lock was lost']],
+  [NotHeldError, ['QUORLOCK_NOT_HELD', 'the lock is not held']],
+  [AbortError, ['ABORT_ERR', 'the operation was aborted']],
+  [InvalidArgumentError, ['QUORLOCK_INVALID_ARGUMENT', 'an argument is invalid']],
+  [ConfigError, ['QUORLOCK_INVALID_CONFIG', 'the configuration is invalid']],
+  [ClientClosedError, ['QUORLOCK_CLOSED', 'the client is closed']],
+  [ProtocolError, ['QUORLOCK_PROTOCOL', 'a node sent an invalid reply']],
+])
+
+const RETRYABLE: ReadonlySet<ErrorCode> = new Set([
+  'QUORLOCK_CONTENDED',
+  'QUORLOCK_TIMEOUT',
+  'QUORLOCK_QUORUM_UNAVAILABLE',
+  'ABORT_ERR',
+  'QUORLOCK_PROTOCOL',
+])
+
+/** Returns the defaults of an error class, or of its nearest base class that has any. */
+function defaultsOf(type: unknown): Defaults {
+  if (type === null) return ['QUORLOCK_INTERNAL', 'internal error']
+  return DEFAULTS.get(type) ?? defaultsOf(Object.getPrototypeOf(type))
+}
 
 /** The class of each code of the engine's table. */
 export const CLASSES: Readonly<Record<string, typeof QuorlockError>> = {
@@ -164,9 +215,7 @@ export function errorOf(
   const kind = CLASSES[failure.code] ?? InternalError
   const code = failure.code === 'QUORLOCK_CANCELLED' ? 'ABORT_ERR' : failure.code
   const details = { ...failure, ...more, code: code as ErrorCode } as ErrorDetails
-  const error = new kind(failure.message, details)
-  if (failure.ticketState) TICKET_STATES.set(error, failure.ticketState)
-  return error
+  return new kind(failure.message, details)
 }
 
 /** A wrong argument, refused before the engine is asked; `typed` is its name where it was given by an older one. */

@@ -77,7 +77,8 @@ const WORD = /"[^"]*"/g
 
 /** True where `now` takes and gives what `then` did: it may be left out now, or has more words in a list. */
 function fits(then, now) {
-  if (now === then || now === `?${then}` || now === `?${then} | undefined`) return true
+  const optional = [`?${then}`, `?${then} | undefined`, `?(${then}) | undefined`]
+  if (now === then || optional.includes(now)) return true
   const [before, after] = [then, now].map((text) => text.replace(/("[^"]*"|[|\s])+/g, ''))
   const words = new Set(now.match(WORD))
   return before === after && (then.match(WORD) ?? []).every((word) => words.has(word))
