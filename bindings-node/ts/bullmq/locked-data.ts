@@ -29,6 +29,8 @@ export interface JobLock {
   readonly ttlMs?: number
   /** Set where the ticket is of a try that failed: its work is certainly not done. */
   readonly failed?: boolean
+  /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
+  readonly keyed?: boolean
   /** The names of a multi-resource lock. */
   readonly resources?: readonly string[]
   /** How a read/write lock was held. */

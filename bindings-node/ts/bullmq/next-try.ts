@@ -58,8 +58,10 @@ export async function restAfter(job: Job, error: unknown): Promise<number | null
   const { queue, discarded } = asked(job)
   const startsMax = queue?.opts?.maxStartedAttempts
   if (startsMax && startsMax <= job.attemptsStarted) return null
-  if (isMoved(error)) return nameOf(error) === 'DelayedError' ? job.delay : 0
-  const isLast = job.attemptsMade + 1 >= (job.opts.attempts ?? 1)
+  // A sandboxed job has no `delay`, and a mock job may have none of these fields.
+  const { delay = 0, attemptsMade = 0, opts } = job as Partial<Job>
+  if (isMoved(error)) return nameOf(error) === 'DelayedError' ? delay : 0
+  const isLast = attemptsMade + 1 >= (opts?.attempts ?? 1)
   if (isLast || discarded === true || isUnrecoverable(error)) return null
   return backoffOf(job, error)
 }

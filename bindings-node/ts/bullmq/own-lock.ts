@@ -1,6 +1,7 @@
 import type { Job, JobsOptions } from 'bullmq'
 
 import { InvalidArgumentError } from '../errors.js'
+import { saveData } from './delivery.js'
 import { isLocked, type JobLock, type Locked } from './locked-data.js'
 
 /**
@@ -53,7 +54,7 @@ export function bind(job: Job): void {
 
 /** Remembers, over all tries to come, that the lock in the job's data is of another job. */
 export async function disown<T>(job: Job<Locked<T>>): Promise<void> {
-  await job.updateData({ ...job.data, quorlock: { ...job.data.quorlock, queue: null } })
+  await saveData(job, { ...job.data, quorlock: { ...job.data.quorlock, queue: null } })
 }
 
 /** True for the first delivery of a job: whoever has used up its ticket did so for another job. */

@@ -1,6 +1,6 @@
 import { setTimeout as later } from 'node:timers/promises'
 
-import { DelayedError, UnrecoverableError, type Job } from 'bullmq'
+import { UnrecoverableError, type Job } from 'bullmq'
 
 import type { Client } from '../client.js'
 import { allDone } from '../consumed.js'
@@ -37,6 +37,11 @@ import {
   restAfter,
 } from './next-try.js'
 import { checkClient } from './arguments.js'
+import { saveData } from './delivery.js'
+import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
+import { note, warn } from './log.js'
+import { canRequeue, requeue, retryDelayMs } from './requeue.js'
+import { storable } from './result.js'
 import { bind, disown, isCopied, isFirstDelivery, lostLock, noLock } from './own-lock.js'
 
 /** A job's work. `signal` is aborted when the lock is lost, or BullMQ cancels the job. */
@@ -59,7 +64,10 @@ export interface LockedProcessorOptions {
    * UnrecoverableError whose `cause` is the NotHeldError; no retry helps then. `acquire` by default.
    */
   readonly whenExpired?: 'acquire' | 'fail' | undefined
-  /** How long a job whose lock another worker holds is put off before it is looked at again: 1 s. */
+  /**
+   * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, the delay starts at about
+   * 50 ms, doubles up to about 1 s, and has random jitter.
+   */
   readonly busyMs?: number | undefined
   /**
    * What to do with a job that was published without a lock, as those that were in the queue before locks were
@@ -67,7 +75,10 @@ export interface LockedProcessorOptions {
    * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
    */
   readonly whenUnlocked?: 'lock' | 'fail' | undefined
-  /** The resource of a job that was published without a lock, as its publisher would name it. */
+  /**
+   * Returns the lock name for a job, as its publisher would name it. A job that was published without a lock acquires
+   * this name. If a job changes its data so that the name changes, its next attempt acquires the new name.
+   */
   readonly key?: ((job: Job) => string) | undefined
 }
 
@@ -94,11 +105,6 @@ const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
   'whenUnlocked',
   'key',
 ])
-
-const BUSY_MS = 1_000
-
-/** How often the process is warned of the same trouble with its jobs. */
-const WARN_MS = 60_000
 
 /** What to do about a ticket that has run out. */
 const EXPIRED = "; publish with a longer ttlMs, or process with whenExpired: 'acquire'"
@@ -152,7 +158,12 @@ export function lockedProcessor<T extends object, R>(
   checkOptions(options)
   const anyWork = work as LockedWork<T, R, Guard | null>
   // All three arguments are named, because BullMQ counts them.
-  return async (job, token, signal) => deliver(client, anyWork, job, { token, signal }, options)
+  return async (job, token, signal) => {
+    // A wrapper or a subclass may pass on only the job.
+    const delivery = { token: token ?? job.token, signal }
+    const result = await deliver(client, anyWork, job, delivery, options)
+    return delivery.token === undefined ? result : storable(job, result)
+  }
 }
 
 /** Does the work of one delivery of a job, with its lock. */
@@ -177,6 +188,7 @@ async function deliver<T extends object, R>(
     if (isOwn && !hasLock(job, options)) return deliver(client, work, job, delivery, options)
     return earlierResult(job)
   }
+  if (isOwn) markKeyed(client, job, keyOf(options))
   const lock = isOwn ? job.data.quorlock : undefined
   const watched = signal === undefined ? [guard.signal] : [guard.signal, signal]
   const lost = (): void => {
@@ -191,9 +203,11 @@ async function deliver<T extends object, R>(
       if (guard.loss !== null) guard.check()
       return done
     } catch (error) {
-      const outcome = lock === undefined ? error : await failed(job, guard, lock, error)
+      const outcome = lock === undefined ? error : await failed(job, guard, lock, error, options)
       // The client was closed during the work, as by a shutdown: another worker does it.
-      if (guard.loss === 'closed' && isOrdinary(outcome)) await putOff(job, token, options)
+      if (guard.loss === 'closed' && isOrdinary(outcome) && canRequeue(job)) {
+        await requeue(job, token, retryDelayMs(job, options.busyMs))
+      }
       throw outcome
     } finally {
       guard.signal.removeEventListener('abort', lost)
@@ -220,11 +234,6 @@ function earlierResult<T, R>(job: Job<T, R>): R | undefined {
   // In a process of its own it is text.
   const isHere = (job as Partial<Job>).isCompleted !== undefined
   return isHere ? (job.returnvalue ?? undefined) : undefined
-}
-
-/** Writes to the job's log. That is for people: where it cannot be written, the job must not fail as well. */
-function note(job: Job, what: string): void {
-  ;(job as Partial<Job>).log?.(`quorlock: ${what}`).catch(() => undefined)
 }
 
 function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions): void {
@@ -258,8 +267,9 @@ async function take<T, R>(
   { token, signal }: Delivery,
   options: Options,
 ): Promise<Guard | undefined> {
-  for (;;) {
-    const guard = await tryTake(client, job, options, signal).catch((error: unknown) => {
+  for (let waits = 0; ; waits++) {
+    const guard = await tryTakeCurrent(client, job, options, signal).catch((error: unknown) => {
+      if (!canRequeue(job)) throw error
       if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
         const message = `jobs are put off for workers that are upgraded: ${error.message}`
         warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
@@ -275,10 +285,38 @@ async function take<T, R>(
       return null
     })
     if (guard !== null) return guard
-    if (!countsStarts(job) || isClosing(job)) await putOff(job, token, options)
-    await later(options.busyMs ?? BUSY_MS, undefined, { signal })
+    if (!canRequeue(job)) {
+      throw new LockContendedError(
+        "the job's lock is held, and the job cannot be requeued because it has no moveToDelayed()",
+      )
+    }
+    const delayMs = retryDelayMs(job, options.busyMs, waits)
+    if (!countsStarts(job) || isClosing(job)) await requeue(job, token, delayMs)
+    await later(delayMs, undefined, { signal })
     await refresh(job)
   }
+}
+
+/** Like {@link tryTake}, but first moves the job to a new lock if an earlier attempt changed its key. */
+async function tryTakeCurrent<T, R>(
+  client: Client,
+  job: Job<Locked<T>, R>,
+  options: Options,
+  signal: AbortSignal | undefined,
+): Promise<Guard | undefined | null> {
+  const key = keyOf(options)
+  if (key !== undefined && hasLock(job, options) && hasKeyChanged(job, key)) {
+    // Only the old ticket shows whether the earlier attempt has completed or is still running.
+    const old =
+      job.data.quorlock.ticket === null ? 'none' : await tryTake(client, job, options, signal)
+    if (old === undefined || old === null) return old
+    try {
+      await followKey(job, key)
+    } finally {
+      if (old !== 'none') await old[Symbol.asyncDispose]()
+    }
+  }
+  return tryTake(client, job, options, signal)
 }
 
 /**
@@ -288,22 +326,6 @@ async function take<T, R>(
 function isOfNodes(error: unknown): error is QuorumUnavailableError | ConfigError {
   if (error instanceof QuorumUnavailableError) return true
   return error instanceof ConfigError && error.outcomes.length > 0
-}
-
-async function putOff(job: Job, token: string | undefined, { busyMs }: Options): Promise<never> {
-  await job.moveToDelayed(Date.now() + (busyMs ?? BUSY_MS), token)
-  throw new DelayedError()
-}
-
-const warned = new WeakMap<Client, Map<string, number>>()
-
-/** Warns the process of something that concerns many jobs, once for all of them. */
-function warn(client: Client, code: string, message: string): void {
-  const now = Date.now()
-  const times = warned.get(client) ?? new Map<string, number>()
-  if (now - (times.get(code) ?? -Infinity) < WARN_MS) return
-  warned.set(client, times.set(code, now))
-  process.emitWarning(message, { type: 'QuorlockWarning', code })
 }
 
 /** Takes over what `ticket` is for, afresh where it has run out and the options do not say otherwise. */
@@ -405,7 +427,7 @@ async function unlessCompleted(
 /** `guard`, once the job does not say any more that its last try failed. */
 async function begun<T, R>(job: Job<Locked<T>, R>, guard: Guard, ticket: string): Promise<Guard> {
   try {
-    await job.updateData(withTicket(job.data, ticket))
+    await saveData(job, withTicket(job.data, ticket))
     return guard
   } catch (error) {
     guard.abandon()
@@ -446,9 +468,9 @@ async function takeFree(
 async function withNewTicket<T, R>(job: Job<Locked<T>, R>, guard: Guard): Promise<string> {
   // First without a ticket: handing over uses the old one up, and a worker that dies in between must
   // not leave a job that looks done.
-  await job.updateData(withTicket(job.data, null))
+  await saveData(job, withTicket(job.data, null))
   const ticket = (await guard.detach()).encode()
-  await job.updateData(withTicket(job.data, ticket))
+  await saveData(job, withTicket(job.data, ticket))
   return ticket
 }
 
@@ -461,7 +483,7 @@ async function keepForNextTry<T, R>(
   const wait = Math.max(job.data.quorlock.ttlMs ?? 0, LATE_MS)
   const ttlMs = Math.min(Math.ceil(restMs) + wait, TICKET_MS_MAX)
   const ticket = (await guard.detach({ ttlMs })).encode()
-  await job.updateData(withTicket(job.data, ticket, true))
+  await saveData(job, withTicket(job.data, ticket, true))
 }
 
 /** What the job has to fail with after its work ended with `error`; its lock stays with it if it comes again. */
@@ -470,6 +492,7 @@ async function failed<T, R>(
   guard: Guard,
   lock: JobLock,
   error: unknown,
+  options: Options,
 ): Promise<unknown> {
   // The work may have replaced the data, and the lock with it.
   if (!isLocked(job.data) || isCopied(job)) {
@@ -478,15 +501,19 @@ async function failed<T, R>(
   }
   try {
     // A release says that the ticket's work is done, so first the job must not have that ticket any more.
-    await job.updateData(withTicket(job.data, null))
+    await saveData(job, withTicket(job.data, null))
   } catch {
     return forGood(error)
   }
   // A strategy that throws does so again for BullMQ, which then takes the job for stalled and delivers it once more.
-  const restMs = guard.isHeld ? await restAfter(job, error).catch(() => 0) : null
+  const isKept = guard.isHeld && !hasKeyChanged(job, keyOf(options))
+  const restMs = isKept ? await restAfter(job, error).catch(() => 0) : null
   if (restMs !== null) {
     // Where that fails, the next try locks afresh.
     await keepForNextTry(job, guard, restMs).catch(() => undefined)
+  } else if (lock.permits !== undefined && (guard.isHeld || guard.loss !== null)) {
+    // Only the ticket records a semaphore's limit, so a retry needs it. The guard was not released, so it is unspent.
+    await saveData(job, withTicket(job.data, lock.ticket, true)).catch(() => undefined)
   }
   return error
 }

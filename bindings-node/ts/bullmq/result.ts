@@ -1,0 +1,30 @@
+import { isMainThread } from 'node:worker_threads'
+
+import type { Job } from 'bullmq'
+
+import { note, warn } from './log.js'
+
+/**
+ * Returns `result` if BullMQ can store it, and `undefined` otherwise. BullMQ fails and retries a job whose result is not
+ * serializable, such as the logger that winston's `logger.info()` returns, even though the work has completed.
+ */
+export function storable<R>(job: Job, result: R): R | undefined {
+  try {
+    const json = JSON.stringify(result) as string | undefined
+    // A processor in a worker thread sends its result by structured clone, which rejects functions.
+    const isCloned = !isMainThread && (job as Partial<Job>).isCompleted === undefined
+    if (!isCloned) return result
+    return json === undefined ? undefined : (JSON.parse(json) as R)
+  } catch {
+    // The error may quote the result, so it is not logged.
+    const message =
+      'the job completed, but its result was discarded because it is not JSON-serializable'
+    note(job, message)
+    warn(
+      storable,
+      'QUORLOCK_RESULT_DISCARDED',
+      `queue ${JSON.stringify(job.queueName)}: ${message}`,
+    )
+    return undefined
+  }
+}
