@@ -25,6 +25,7 @@ import { clientBeside } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
 import { shutdownOf } from '../nestjs/running.js'
 import { InjectQuorlock } from '../nestjs/tokens.js'
+import { lockOverrides, underProcessor } from './overrides.js'
 
 /** Where Nest puts the client of a host whose constructor has none. */
 const INJECTED = Symbol('quorlock.host')
@@ -49,6 +50,9 @@ const INJECTED = Symbol('quorlock.host')
  * }
  * ```
  *
+ * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the lock.
+ * If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ *
  * When the application shuts down, jobs that run are waited for before the client closes.
  */
 export abstract class LockedWorkerHost<T extends object, R>
@@ -68,6 +72,20 @@ export abstract class LockedWorkerHost<T extends object, R>
     if (client !== undefined) checkClient(client)
     this.#client = client
     this.#options = options
+    this.#lockOverrides()
+    // Class fields are defined after this constructor returns, and before Nest injects properties.
+    let injected: unknown
+    Object.defineProperty(this, INJECTED, {
+      get: () => injected,
+      set: (value: unknown) => {
+        injected = value
+        this.#lockOverrides()
+      },
+    })
+    // Nest injects nothing into the result of a factory.
+    queueMicrotask(() => {
+      this.#lockOverrides()
+    })
   }
 
   /** Does the work of one job while its lock is held. */
@@ -79,7 +97,7 @@ export abstract class LockedWorkerHost<T extends object, R>
     token?: string,
     signal?: AbortSignal,
   ): Promise<R | undefined> {
-    return this.#processor()(job, token, signal)
+    return underProcessor(() => this.#processor()(job, token, signal))
   }
 
   /** Has an application that lacks the client fail to start, and not each of its jobs. @internal */
@@ -90,6 +108,11 @@ export abstract class LockedWorkerHost<T extends object, R>
   /** Takes no more jobs, and waits for those that run: for `shutdownMs` at most, then they lose their locks. */
   async onModuleDestroy(): Promise<void> {
     await this.#worker()?.close()
+  }
+
+  #lockOverrides(): void {
+    const isOptional = this.#options?.whenUnlocked === 'run'
+    lockOverrides(this, LockedWorkerHost.prototype.process, isOptional)
   }
 
   #processor(): LockedProcessor<T, R> {
@@ -111,6 +134,9 @@ export abstract class LockedWorkerHost<T extends object, R>
         'has a constructor that Nest injects nothing into: set "emitDecoratorMetadata": true in tsconfig.json ' +
           '(esbuild cannot do that), or name each argument with @Inject()',
       )
+    }
+    if (typeof this.work !== 'function') {
+      throw wrong(this, 'has no work() method: move the body of process() into work()', 'work')
     }
     const work: LockedWork<T, R> = (job, guard, signal) => {
       const run = (): Promise<R> => this.work(job, guard, signal)
@@ -143,7 +169,6 @@ function lacksTypes(type: object): boolean {
   )
 }
 
-function wrong(host: object, why: string): ConfigError {
-  const details = { code: 'QUORLOCK_INVALID_CONFIG', field: 'client' } as const
-  return new ConfigError(`${host.constructor.name} ${why}`, details)
+function wrong(host: object, why: string, field = 'client'): ConfigError {
+  return new ConfigError(`${host.constructor.name} ${why}`, { field })
 }

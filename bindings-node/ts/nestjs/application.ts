@@ -14,6 +14,7 @@ import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 import { Client } from '../client.js'
 import { logWarnings } from '../warnings.js'
 import type { QuorlockOptions } from './options.js'
+import { OverrideCheck } from './overrides.js'
 import { SHUTDOWN_MS, shutdownOf } from './running.js'
 
 /** How often idle connections are closed once the time of a shutdown is up. */
@@ -197,7 +198,7 @@ function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
   return undefined
 }
 
-@Module({ providers: [Clients], exports: [Clients] })
+@Module({ providers: [Clients, OverrideCheck], exports: [Clients] })
 class ClientsModule {}
 
 /**

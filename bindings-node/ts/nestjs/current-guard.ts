@@ -9,16 +9,24 @@ const held = new AsyncLocalStorage<readonly Holder[]>()
 
 let last = 0
 
+/** A call of a `@Locked()` method. */
+export interface Doer {
+  readonly self: unknown
+  readonly property: string | symbol
+  /** The undecorated method. */
+  readonly method: unknown
+}
+
 /** Work under a lock. */
 export class Holder {
   readonly guard: Guard
-  /** What does the work, for whoever wants to know whether it calls itself. */
-  readonly doer: unknown
+  /** The method that holds the lock, used to detect recursion and `super` calls. `undefined` for a job. */
+  readonly doer: Doer | undefined
   /** The name of the work's function in stacks, which no other has. */
   readonly mark = `quorlock#${++last}`
   readonly #led: readonly Holder[]
 
-  constructor(guard: Guard, doer?: unknown) {
+  constructor(guard: Guard, doer?: Doer) {
     this.guard = guard
     this.doer = doer
     // Work that nobody waits for may start the next of its kind, and so on for ever.

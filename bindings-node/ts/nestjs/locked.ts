@@ -2,6 +2,8 @@ import 'reflect-metadata'
 
 import { types } from 'node:util'
 
+import { isDelivery, isRedelivered } from '../bullmq/delivery.js'
+import { storable } from '../bullmq/result.js'
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
@@ -12,6 +14,7 @@ import type { Mode } from '../reports.js'
 import { Holder, holdersOf } from './current-guard.js'
 import { checkMethod, injectedClient } from './injected.js'
 import { afterHolders, unlessHeldBy } from './nested.js'
+import { registerLocked, reenterOverride } from './overrides.js'
 import { shutdownOf } from './running.js'
 import { InjectQuorlock } from './tokens.js'
 
@@ -46,9 +49,15 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    *
    * A method that calls itself is skipped inside of itself. Where another method has the lock and waits for this one,
    * it would be skipped each time, so the call is refused.
+   *
+   * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the
+   * job's crashed worker.
    */
   readonly whenHeld?: 'wait' | 'skip' | undefined
 }
+
+/** How long a stalled job waits for its lock instead of being skipped: 24 h. */
+const STALLED_WAIT_MS = 86_400_000
 
 /** `{0}` or `{1.order.id}`. */
 const PLACEHOLDER = /\{(\d+)((?:\.[^.{}[\]?\s]+)*)\}/g
@@ -102,10 +111,16 @@ export function Locked<Args extends readonly any[]>(
       const names = namesOf(key, args)
       const lock = lockOf(owner, names, given)
       const holders = holdersOf(owner, kind, [names].flat())
-      const take = (): Promise<Guard | null> => {
+      const doer = { self, property, method }
+      const take = async (): Promise<Guard | null> => {
+        const inherited = await reenterOverride(holders, doer, [names].flat(), mode)
+        if (inherited !== undefined) return inherited
         if (whenHeld === 'skip') {
+          if (holders.length === 0 && args.some(isRedelivered)) {
+            return lock.acquire({ ...acquire, waitMs: STALLED_WAIT_MS })
+          }
           // A method that calls itself is left out. For any other the holder would wait in vain, each time.
-          const others = holders.filter(({ doer }) => doer !== method)
+          const others = holders.filter((holder) => holder.doer?.method !== method)
           return unlessHeldBy(others.length < (limit ?? 1) ? [] : others, lock, acquire)
         }
         return holders.length > 0 ? afterHolders(holders, lock, acquire) : lock.acquire(acquire)
@@ -115,11 +130,13 @@ export function Locked<Args extends readonly any[]>(
       return shutdown.run([names].flat().join(', '), async () => {
         const guard = await take()
         if (guard === null) return undefined
-        const holder = new Holder(guard, method)
+        const holder = new Holder(guard, doer)
         const field = `${target.constructor.name}.${String(property)}`
         const done = await hold(guard, holder.marked(work), { field, within: holder.within })
         shutdown.keep(guard)
-        return done
+        // BullMQ stores the result of a `@Processor()` class's `process` method.
+        const [job, token] = args as unknown[]
+        return property === 'process' && isDelivery(job, token) ? storable(job, done) : done
       })
     }
     const locked = types.isGeneratorFunction(method)
@@ -132,6 +149,10 @@ export function Locked<Args extends readonly any[]>(
         }
     keepFace(method, locked)
     descriptor.value = locked as unknown as NonNullable<typeof descriptor.value>
+    // TypeScript updates the prototype only after the last decorator has run. Until then, an outer decorator that
+    // reads `target[property]` instead of `descriptor.value` would wrap the unlocked method.
+    Object.defineProperty(target, property, descriptor)
+    registerLocked(target, property)
   }
 }
 
