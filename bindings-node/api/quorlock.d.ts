@@ -102,6 +102,8 @@ export interface JobLock {
     readonly ttlMs?: number;
     /** Set where the ticket is of a try that failed: its work is certainly not done. */
     readonly failed?: boolean;
+    /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
+    readonly keyed?: boolean;
     /** The names of a multi-resource lock. */
     readonly resources?: readonly string[];
     /** How a read/write lock was held. */
@@ -145,7 +147,10 @@ export interface LockedProcessorOptions {
      * UnrecoverableError whose `cause` is the NotHeldError; no retry helps then. `acquire` by default.
      */
     readonly whenExpired?: 'acquire' | 'fail' | undefined;
-    /** How long a job whose lock another worker holds is put off before it is looked at again: 1 s. */
+    /**
+     * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, the delay starts at about
+     * 50 ms, doubles up to about 1 s, and has random jitter.
+     */
     readonly busyMs?: number | undefined;
     /**
      * What to do with a job that was published without a lock, as those that were in the queue before locks were
@@ -153,7 +158,10 @@ export interface LockedProcessorOptions {
      * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
      */
     readonly whenUnlocked?: 'lock' | 'fail' | undefined;
-    /** The resource of a job that was published without a lock, as its publisher would name it. */
+    /**
+     * Returns the lock name for a job, as its publisher would name it. A job that was published without a lock acquires
+     * this name. If a job changes its data so that the name changes, its next attempt acquires the new name.
+     */
     readonly key?: ((job: Job) => string) | undefined;
 }
 /** How a job's lock is taken over, in a queue in which some jobs run without one. */
@@ -607,9 +615,11 @@ import type { Abortable } from './bridge.js';
 import type { LossReason, NodeOutcome } from './reports.js';
 /** The stable code of an error; `ABORT_ERR` is Node's own code for what an AbortSignal ended. */
 export type ErrorCode = 'QUORLOCK_CONTENDED' | 'QUORLOCK_TIMEOUT' | 'QUORLOCK_QUORUM_UNAVAILABLE' | 'QUORLOCK_LEASE_LOST' | 'QUORLOCK_NOT_HELD' | 'ABORT_ERR' | 'QUORLOCK_INVALID_ARGUMENT' | 'QUORLOCK_INVALID_CONFIG' | 'QUORLOCK_CLOSED' | 'QUORLOCK_FORKED' | 'QUORLOCK_PROTOCOL' | 'QUORLOCK_INTERNAL';
-/** What an error tells beside its message. */
+/** The fields of an error other than its message. */
 export interface ErrorDetails {
-    readonly code: ErrorCode;
+    /** Default: the code of the error's class. */
+    readonly code?: ErrorCode;
+    /** Default: the value that Quorlock reports for this code. */
     readonly isRetryable?: boolean;
     readonly field?: string | null;
     readonly argument?: string | null;
@@ -618,11 +628,15 @@ export interface ErrorDetails {
     readonly attempts?: number;
     readonly elapsedMs?: number;
     readonly outcomes?: readonly NodeOutcome[];
+    /** Why a ticket was rejected. Used by `NotHeldError` and `InvalidArgumentError`. */
+    readonly ticketState?: string | null;
     readonly cause?: unknown;
 }
 /**
- * Every error of this package. Tell them apart by `code` or by class; the stack leads to whoever awaits
- * the call. Neither message nor fields hold a password, a token or a server's own text.
+ * The base class of all Quorlock errors. Distinguish errors by `code` or by class. Messages and fields never contain
+ * passwords, tokens or raw server replies.
+ *
+ * All constructor arguments are optional, so a mock can throw `new LockTimeoutError()`.
  */
 export declare class QuorlockError extends Error {
     /** The stable code of this kind of error. */
@@ -643,7 +657,7 @@ export declare class QuorlockError extends Error {
     readonly elapsedMs: number;
     /** What each node said in the last round; empty where no node was asked. */
     readonly outcomes: readonly NodeOutcome[];
-    constructor(message: string, details: ErrorDetails);
+    constructor(message?: string, details?: ErrorDetails);
 }
 /** Somebody else holds the lock and the call did not wait. */
 export declare class LockContendedError extends QuorlockError {
@@ -658,12 +672,13 @@ export declare class QuorumUnavailableError extends QuorlockError {
 export declare class LeaseLostError extends QuorlockError {
     /** Why it was lost. */
     readonly loss: LossReason | null;
-    constructor(message: string, details: ErrorDetails & {
+    constructor(message?: string, details?: ErrorDetails & {
         readonly loss?: LossReason | null;
     });
 }
 /** The caller does not hold what it wants to change: released, handed over, or a used ticket. */
 export declare class NotHeldError extends QuorlockError {
+    constructor(message?: string, details?: ErrorDetails);
     /**
      * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
      * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
@@ -681,7 +696,7 @@ export declare class InvalidArgumentError extends QuorlockError {
      * upgraded does it.
      */
     readonly ticketState: 'newer' | null;
-    constructor(message: string, details: ErrorDetails & {
+    constructor(message?: string, details?: ErrorDetails & {
         readonly ticketState?: string | null;
     });
 }
@@ -1067,6 +1082,9 @@ import type { Guard } from '../guard.js';
  * }
  * ```
  *
+ * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the lock.
+ * If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ *
  * When the application shuts down, jobs that run are waited for before the client closes.
  */
 export declare abstract class LockedWorkerHost<T extends object, R> extends WorkerHost implements OnModuleDestroy {
@@ -1087,15 +1105,22 @@ export declare abstract class LockedWorkerHost<T extends object, R> extends Work
 // nestjs/current-guard.d.ts
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
+/** A call of a `@Locked()` method. */
+export interface Doer {
+    readonly self: unknown;
+    readonly property: string | symbol;
+    /** The undecorated method. */
+    readonly method: unknown;
+}
 /** Work under a lock. */
 export declare class Holder {
     #private;
     readonly guard: Guard;
-    /** What does the work, for whoever wants to know whether it calls itself. */
-    readonly doer: unknown;
+    /** The method that holds the lock, used to detect recursion and `super` calls. `undefined` for a job. */
+    readonly doer: Doer | undefined;
     /** The name of the work's function in stacks, which no other has. */
     readonly mark: string;
-    constructor(guard: Guard, doer?: unknown);
+    constructor(guard: Guard, doer?: Doer);
     /** Runs a part of the work, with its guard as the current one. */
     readonly within: <R>(part: () => R) => R;
     /** `work`, to be seen in the stacks of whatever it waits for. */
@@ -1150,6 +1175,34 @@ export declare function provideElection(name: string, options?: ElectionOptions)
 /** Injects the `Election` that {@link provideElection} provides under this name. */
 export declare function InjectElection(name: string): PropertyDecorator & ParameterDecorator;
 
+// nestjs/exception-filter.d.ts
+import { type ArgumentsHost, type ExceptionFilter, type HttpException } from '@nestjs/common';
+import { ApplicationConfig, HttpAdapterHost } from '@nestjs/core';
+/**
+ * Returns a 409 exception for a busy lock, a 503 exception for a missing quorum, and `undefined` for any other error.
+ * The response body is constant, so it never contains lock names or node addresses. `cause` is the original error.
+ *
+ * Use it in a catch-all exception filter: `super.catch(toHttpException(error) ?? error, host)`.
+ */
+export declare function toHttpException(error: unknown): HttpException | undefined;
+/**
+ * Responds with HTTP 409 if a lock is busy, and with 503 if too few nodes respond. Other transports keep Nest's default
+ * error handling.
+ *
+ * `QuorlockModule` registers this filter with the lowest priority, so your own filters still receive every error that
+ * they match. To give it priority over a global catch-all filter, add `@UseFilters(QuorlockExceptionFilter)`.
+ */
+export declare class QuorlockExceptionFilter implements ExceptionFilter {
+    #private;
+    /** @param adapterHost injected by Nest, or `app.get(HttpAdapterHost)` */
+    constructor(adapterHost: HttpAdapterHost);
+    catch(error: Error, host: ArgumentsHost): void;
+}
+/** Registers {@link QuorlockExceptionFilter} for the whole application. */
+export declare class DefaultFilter {
+    constructor(config: ApplicationConfig, adapterHost: HttpAdapterHost);
+}
+
 // nestjs/health.d.ts
 import { Client } from '../client.js';
 /** One entry of a health check's result, in the shape `@nestjs/terminus` takes. */
@@ -1185,12 +1238,13 @@ export declare class QuorlockHealthIndicator {
 
 // nestjs/index.d.ts
 /**
- * Quorlock for NestJS: a module, a decorator, a health indicator.
+ * Quorlock for NestJS: a module, a decorator, an exception filter and a health indicator.
  *
  * @packageDocumentation
  */
 export { currentGuard } from './current-guard.js';
 export { InjectElection, provideElection, type ElectionOptions } from './election.js';
+export { QuorlockExceptionFilter, toHttpException } from './exception-filter.js';
 export { QuorlockHealthIndicator, type QuorlockHealthResult } from './health.js';
 export { Locked, type LockedOptions, type LockKey } from './locked.js';
 export { QuorlockModule } from './module.js';
@@ -1228,6 +1282,9 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
      *
      * A method that calls itself is skipped inside of itself. Where another method has the lock and waits for this one,
      * it would be skipped each time, so the call is refused.
+     *
+     * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the
+     * job's crashed worker.
      */
     readonly whenHeld?: 'wait' | 'skip' | undefined;
 }

@@ -13,6 +13,7 @@ import { HttpAdapterHost, ModulesContainer } from '@nestjs/core'
 
 import { Client } from '../client.js'
 import { logWarnings } from '../warnings.js'
+import { DefaultFilter } from './exception-filter.js'
 import type { QuorlockOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
 import { SHUTDOWN_MS, shutdownOf } from './running.js'
@@ -198,7 +199,7 @@ function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
   return undefined
 }
 
-@Module({ providers: [Clients, OverrideCheck], exports: [Clients] })
+@Module({ providers: [Clients, DefaultFilter, OverrideCheck], exports: [Clients] })
 class ClientsModule {}
 
 /**

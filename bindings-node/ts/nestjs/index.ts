@@ -1,10 +1,11 @@
 /**
- * Quorlock for NestJS: a module, a decorator, a health indicator.
+ * Quorlock for NestJS: a module, a decorator, an exception filter and a health indicator.
  *
  * @packageDocumentation
  */
 export { currentGuard } from './current-guard.js'
 export { InjectElection, provideElection, type ElectionOptions } from './election.js'
+export { QuorlockExceptionFilter, toHttpException } from './exception-filter.js'
 export { QuorlockHealthIndicator, type QuorlockHealthResult } from './health.js'
 export { Locked, type LockedOptions, type LockKey } from './locked.js'
 export { QuorlockModule } from './module.js'
