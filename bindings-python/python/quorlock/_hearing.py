@@ -87,6 +87,8 @@ class Reporter:
     ) -> None:
         self.on_event = on_event
         self._asker = None if credentials is None else Asker(credentials)
+        # The client's `ttl` option. Queue adapters wait this long for a dead worker's lease.
+        self.ttl: Span | None = None
         self.key = enlist(self)
         self.level_min = _INFO if on_event is None else _EVERYTHING
 
@@ -95,6 +97,7 @@ class Reporter:
     ) -> NativeClient:
         """The engine's client, whose events are heard here."""
         check_names(options, has_loop=silence_max is not None)
+        self.ttl = options.get("ttl")
         return NativeClient(nodes, dict(options), self.key, self.level_min, silence_max, self.asks)
 
     @property

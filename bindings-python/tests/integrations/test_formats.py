@@ -83,7 +83,11 @@ KEYS = {
     "arq": [arq._noted_under("1"), arq._holder_of("door"), arq._kept_under(CTX, "first")],
     "rq": [rq._noted_under("1"), rq._holder_of("door")],
 }
-MORE = {"dramatiq": [_jobs.TRIED], "rq": [_jobs.TRIED, rq._TRIES, rq._BEGUN]}
+MORE = {
+    "celery": [_jobs.REQUEUES],
+    "dramatiq": [_jobs.TRIED, _jobs.REQUEUES],
+    "rq": [_jobs.TRIED, rq._TRIES, rq._BEGUN, _jobs.REQUEUES],
+}
 
 
 @pytest.mark.parametrize("queue", PUBLISH)

@@ -137,7 +137,7 @@ def test_a_job_that_may_not_come_back_is_told(
         job = own.enqueue(jobs.job, "put off", meta={"quorlock_ticket": ticket.encode()})
         work(own)
     assert job.get_status() == "scheduled"
-    told = "it comes back only where a worker runs with --with-scheduler, and none does now"
+    told = "No worker runs with --with-scheduler"
     assert (told in caplog.text) != is_scheduled
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from contextvars import ContextVar
@@ -11,9 +12,11 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias, TypeVar
 
 from quorlock import _work
 from quorlock._hearing import logger
+from quorlock._outlasting import hold_for
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
+from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.client import Client
 from quorlock.errors import (
     ConfigError,
@@ -26,6 +29,7 @@ from quorlock.errors import (
 )
 from quorlock.lock import Lock, Multi, Mutex
 from quorlock.locked import Locking
+from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
@@ -34,6 +38,7 @@ if TYPE_CHECKING:
     from quorlock.async_guard import AsyncGuard
     from quorlock.guard import Guard
     from quorlock.options import Span
+    from quorlock.reports import Inspection
 
 T = TypeVar("T")
 
@@ -47,6 +52,9 @@ FIELD = "quorlock_ticket"
 TRIED = f"{FIELD}_tried"
 """Under this name a job says that a try of it had the lock, where its queue counts others as well."""
 
+REQUEUES = f"{FIELD}_requeues"
+"""The job field that counts how many times in a row the job was requeued."""
+
 _TICKET_SECONDS_MAX = 86_400.0
 _TICKET_SECONDS_MIN = 0.01
 _REDELIVERY_SECONDS_MAX = 366 * 86_400.0
@@ -55,9 +63,11 @@ _REDELIVERY_SECONDS_MAX = 366 * 86_400.0
 _LONG_SECONDS = 3500.0
 _ENDING_SECONDS = 60.0
 
-# A lock that lives for longer unless it is renewed is no worker's, but waits with another job.
+# A lease that outlives both this and the client's TTL belongs to a queued job, not to a dead worker.
 _DEAD_SECONDS_MAX = 60.0
+_DEFAULT_TTL_SECONDS = 10.0
 _LATE_SECONDS = 0.05
+_POLL_SECONDS = 0.25
 
 
 @dataclass(frozen=True)
@@ -261,70 +271,88 @@ def _read(text: str, policy: Policy) -> Ticket:
         raise Refused(again=True) from error
 
 
-def take(client: Client, text: str, policy: Policy, delivery: Delivery = Delivery()) -> Guard:
-    """The lock of a job's ticket.
+def take(
+    client: Client,
+    text: str,
+    policy: Policy,
+    delivery: Delivery = Delivery(),
+    lock: Lock | None = None,
+) -> Guard:
+    """Adopts a job's ticket and returns its guard.
+
+    ``lock`` is the job's own lock, if known. A ticket does not show which kind of lock it is for.
 
     Raises:
         Refused: The job must not run now.
-        NotHeldError: The ticket has run out, and ``policy`` lets the job fail for it.
+        NotHeldError: The ticket has expired, and ``policy`` fails such jobs.
     """
     ticket = _read(text, policy)
     terms = delivery.terms(ticket)
+    if lock is None or ticket.resource not in (lock.name, *lock.names):
+        lock = client.mutex(ticket.resource)
+
+    def adopt() -> Guard:
+        with _nodes_answering(policy):
+            try:
+                return client.adopt(ticket, **terms)
+            except NotHeldError as error:
+                if not _relocks(error, policy):
+                    raise _late(error) from error
+            try:
+                return client.adopt(ticket, wait=0, relock=True, **terms)
+            except LockContendedError as error:
+                _refuse(error, policy)
+            except NotHeldError as error:
+                # Another delivery was first.
+                _relocks(error, policy)
+                raise
+
     while True:
         try:
-            with _nodes_answering(policy):
-                try:
-                    return client.adopt(ticket, **terms)
-                except NotHeldError as error:
-                    if not _relocks(error, policy):
-                        raise _late(error) from error
-                try:
-                    return client.adopt(ticket, wait=0, relock=True, **terms)
-                except LockContendedError as error:
-                    _refuse(error, policy)
-                except NotHeldError as error:
-                    # Another delivery was first.
-                    _relocks(error, policy)
-                    raise
-        except LeftOut:
-            if not _has_outlived(client, ticket.resource, policy):
-                raise
-            policy = policy.delivered(before=False)
+            return _outlast_dead_worker(adopt, lock, policy)
         except Held:
             if policy.when_held != "wait":
                 raise
-            # Then the ticket tells whether the work was done meanwhile.
-            with _nodes_answering(policy):
-                client.mutex(ticket.resource).acquire().abandon()
+        # After the wait, the ticket shows whether another delivery completed the job.
+        with _nodes_answering(policy):
+            lock.acquire().abandon()
+        if not isinstance(lock, (Mutex, Multi)):
+            # A shared lock can be available while the other delivery is still running.
+            time.sleep(_POLL_SECONDS)
 
 
 async def take_async(
     client: AsyncClient, text: str, policy: Policy, delivery: Delivery = Delivery()
 ) -> AsyncGuard:
-    """As `take`."""
+    """Adopts a job's ticket and returns its guard. Raises the same errors as `take`."""
     ticket = _read(text, policy)
     terms = delivery.terms(ticket)
+    lock = client.mutex(ticket.resource)
+
+    async def adopt() -> AsyncGuard:
+        with _nodes_answering(policy):
+            try:
+                return await client.adopt(ticket, **terms)
+            except NotHeldError as error:
+                if not _relocks(error, policy):
+                    raise _late(error) from error
+            try:
+                return await client.adopt(ticket, wait=0, relock=True, **terms)
+            except LockContendedError as error:
+                _refuse(error, policy)
+            except NotHeldError as error:
+                # Another delivery was first.
+                _relocks(error, policy)
+                raise
+
     while True:
         try:
-            with _nodes_answering(policy):
-                try:
-                    return await client.adopt(ticket, **terms)
-                except NotHeldError as error:
-                    if not _relocks(error, policy):
-                        raise _late(error) from error
-                try:
-                    return await client.adopt(ticket, wait=0, relock=True, **terms)
-                except LockContendedError as error:
-                    _refuse(error, policy)
-                except NotHeldError as error:
-                    # Another delivery was first.
-                    _relocks(error, policy)
-                    raise
+            return await _outlast_dead_worker_async(adopt, lock, policy)
         except Held:
             if policy.when_held != "wait":
                 raise
-            with _nodes_answering(policy):
-                (await client.mutex(ticket.resource).acquire()).abandon()
+        with _nodes_answering(policy):
+            (await lock.acquire()).abandon()
 
 
 def lock_of(client: Any, key: Any, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
@@ -366,35 +394,46 @@ def check_key(key: str, lock: Lock | AsyncLock) -> None:
 
 
 def lock_now(lock: Lock, policy: Policy, delivery: Delivery = Delivery()) -> Guard:
-    """The lock of a job that was published without one.
+    """Acquires the lock of a job that has no ticket.
 
     Raises:
         Refused: The job must not run now.
     """
     terms = delivery.terms()
-    with _nodes_answering(policy):
-        if policy.when_held == "wait":
-            return lock.acquire(**terms)
-        try:
-            return lock.acquire(wait=0, **terms)
-        except LockContendedError as error:
-            if not _has_outlived(lock._client, lock.names[0], policy):
+
+    def acquire() -> Guard:
+        with _nodes_answering(policy):
+            if policy.when_held == "wait":
+                return lock.acquire(**terms)
+            try:
+                return lock.acquire(wait=0, **terms)
+            except LockContendedError as error:
                 _refuse(error, policy)
-    return lock_now(lock, policy.delivered(before=False), delivery)
+
+    return _outlast_dead_worker(acquire, lock, policy)
 
 
 async def lock_now_async(
     lock: AsyncLock, policy: Policy, delivery: Delivery = Delivery()
 ) -> AsyncGuard:
-    """As `lock_now`."""
+    """Acquires the lock of a job that has no ticket. Raises the same errors as `lock_now`."""
     terms = delivery.terms()
-    with _nodes_answering(policy):
-        if policy.when_held == "wait":
-            return await lock.acquire(**terms)
-        try:
-            return await lock.acquire(wait=0, **terms)
-        except LockContendedError as error:
-            _refuse(error, policy)
+
+    async def acquire() -> AsyncGuard:
+        with _nodes_answering(policy):
+            if policy.when_held == "wait":
+                return await lock.acquire(**terms)
+            try:
+                return await lock.acquire(wait=0, **terms)
+            except LockContendedError as error:
+                _refuse(error, policy)
+
+    return await _outlast_dead_worker_async(acquire, lock, policy)
+
+
+def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy) -> None:
+    """Applies the rule for return values to the result of a job."""
+    hold_for(result, guard)
 
 
 def hand_on(guard: Guard, seconds: float) -> str | None:
@@ -467,19 +506,60 @@ def _nodes_answering(policy: Policy) -> Generator[None, None, None]:
         raise Refused(again=True) from error
 
 
-def _has_outlived(client: Client, name: str, policy: Policy) -> bool:
-    """Waits until a worker that died with this job has lost its lock; false where nobody may have.
+def _outlast_dead_worker(attempt: Callable[[], Guard], lock: Lock, policy: Policy) -> Guard:
+    """Repeats ``attempt`` for a redelivered job until the lease of its previous worker has expired.
 
-    The job would be left out for it, and lost.
+    Otherwise ``when_held="skip"`` would drop the job because its own dead worker holds the lock. A
+    live holder renews its lease in the meantime, and the job is skipped.
     """
-    if policy.when_held != "skip" or not policy.came_before:
-        return False
-    left = max(view.remaining or 0.0 for view in client.inspect(name).nodes)
-    if left > _DEAD_SECONDS_MAX:
-        return False
-    # A living worker renews it meanwhile.
-    time.sleep(left + _LATE_SECONDS)
-    return True
+    deadline = None
+    while True:
+        is_last = not policy.came_before or (deadline is not None and time.monotonic() >= deadline)
+        try:
+            return attempt()
+        except LeftOut:
+            if is_last:
+                raise
+        if deadline is None:
+            deadline = _expiry(lock, lock._client.inspect(lock.names[0]))
+        time.sleep(_pause_before(deadline))
+
+
+async def _outlast_dead_worker_async(
+    attempt: Callable[[], Awaitable[AsyncGuard]], lock: AsyncLock, policy: Policy
+) -> AsyncGuard:
+    """The asyncio version of `_outlast_dead_worker`."""
+    deadline = None
+    while True:
+        is_last = not policy.came_before or (deadline is not None and time.monotonic() >= deadline)
+        try:
+            return await attempt()
+        except LeftOut:
+            if is_last:
+                raise
+        if deadline is None:
+            deadline = _expiry(lock, await lock._client.inspect(lock.names[0]))
+        await asyncio.sleep(_pause_before(deadline))
+
+
+def _expiry(lock: Lock | AsyncLock, inspection: Inspection) -> float:
+    """Returns the monotonic time by which a dead worker's lease on ``lock`` has expired."""
+    option = lock._client._reporter.ttl
+    ttl = _DEFAULT_TTL_SECONDS if option is None else seconds_of("ttl", option)
+    if isinstance(lock, (Semaphore, AsyncSemaphore)):
+        # An inspection does not show when permits expire. Workers acquire them with the client's TTL.
+        leases = [ttl]
+    elif hasattr(lock, "mode"):
+        leases = [sharer.remaining for node in inspection.nodes for sharer in node.sharers]
+    else:
+        leases = [node.remaining or 0.0 for node in inspection.nodes]
+    longest = max(ttl, _DEAD_SECONDS_MAX)
+    left = max((lease for lease in leases if lease <= longest), default=0.0)
+    return time.monotonic() + left + _LATE_SECONDS
+
+
+def _pause_before(deadline: float) -> float:
+    return min(max(deadline - time.monotonic(), 0.0), _POLL_SECONDS)
 
 
 _job: ContextVar[object] = ContextVar("quorlock_job", default=None)
@@ -487,8 +567,8 @@ _job: ContextVar[object] = ContextVar("quorlock_job", default=None)
 
 @contextlib.contextmanager
 def under(guard: Any, job: object = None) -> Generator[None, None, None]:
-    """Makes ``guard`` the current one, and ``job`` the one whose lock it is."""
-    begun, job_before = _work.begin(guard), _job.set(job)
+    """Makes ``guard`` the current guard. If given, ``job`` becomes the current job."""
+    begun, job_before = _work.begin(guard), _job.set(_job.get() if job is None else job)
     try:
         yield
     finally:

@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import math
 import sys
 import time
@@ -35,8 +36,10 @@ from redis.exceptions import RedisError
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
+from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard
 from quorlock.integrations._jobs import (
     FIELD,
+    REQUEUES,
     Delivery,
     Expired,
     Policy,
@@ -47,6 +50,7 @@ from quorlock.integrations._jobs import (
     check_client,
     check_ticket,
     hand_on_async,
+    inspect_returned,
     is_under,
     lock_now_async,
     lock_of,
@@ -54,6 +58,7 @@ from quorlock.integrations._jobs import (
     take_async,
     under,
 )
+from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
@@ -72,6 +77,14 @@ __all__ = ["enqueue_locked", "give_back", "locked_job"]
 # As long as arq counts the tries of a job. The first ticket says that its work is done once there is a
 # newer one, which therefore has to be found though it has run out itself.
 _KEPT_SECONDS = 88_400
+
+# A job's requeue count expires this long after its last requeue.
+_REQUEUES_SECONDS = 60
+
+_TEST_ADVICE = (
+    "Publish the job with enqueue_locked(), with a Worker(burst=True) in tests, "
+    "or give locked_job() a key."
+)
 
 
 class _NotEnqueued(Exception):
@@ -208,32 +221,32 @@ def locked_job(
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
-    busy_delay: float = 5.0,
+    busy_delay: float = BACKOFF,
     retry_ttl: float = 600.0,
 ) -> Callable[[Callable[..., Coroutine[Any, Any, Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
-    """Decorates a job coroutine that adopts the lock its job comes with.
+    """Decorates a job coroutine so that it runs under its lock.
 
     Args:
-        client: Adopts the locks.
-        key: What a job locks that was published without a lock, as by ``enqueue_job()``: a template
-            over its arguments, a lock or a callable, as for `AsyncClient.locked`.
-        when_held: What a job does while others have its lock, or another delivery of it works:
-            ``"retry"`` puts it off, ``"skip"`` leaves it out, ``"wait"`` waits in the worker for as
-            long as the client's ``wait``, ``"fail"`` fails it. ``"retry"`` by default.
-        busy: An older name of ``when_held``.
-        expired: What a job does whose ticket has run out in the queue: ``"relock"`` takes the lock
-            afresh, ``"fail"`` raises `NotHeldError`, ``"skip"`` leaves it out.
-        unlocked: What a job does that was published without a lock: ``"lock"`` takes the lock of
-            ``key`` when it runs, ``"fail"`` raises `NotHeldError`, ``"run"`` runs it unlocked.
-            ``"lock"`` where there is a ``key``, else ``"fail"``. Called directly, with a ``ctx`` that
-            is not the worker's, the function always runs.
-        busy_delay: Seconds after which a job that was put off is looked at again, which uses up none of
-            its tries. A worker with ``retry_jobs=False`` puts nothing off: there the job waits in it.
-        retry_ttl: Seconds the lock of a job that is to be tried again is kept for its next try at most:
-            ``busy_delay`` longer than the job is deferred. A later try takes it afresh.
+        client: Acquires and adopts the locks.
+        key: The lock that the function acquires whenever it runs without a ticket, also in a direct
+            call: a template over its arguments, a lock or a callable, as for `AsyncClient.locked`.
+        when_held: What a job does if its lock is held. ``"retry"`` (default) requeues the job,
+            ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's ``wait``, and
+            ``"fail"`` fails it. A direct call cannot be requeued, so it waits instead.
+        busy: Deprecated alias of ``when_held``.
+        expired: What a job does if its ticket expired in the queue. ``"relock"`` acquires the lock
+            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the job.
+        unlocked: What a job does if it was published without a ticket. ``"lock"`` acquires ``key``,
+            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
+            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        busy_delay: A fixed delay in seconds for requeued jobs. By default, the delay has jitter and
+            grows from 0.2 s to 5 s. A requeue does not count as a try. With ``retry_jobs=False``, the
+            job waits in the worker instead.
+        retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
+            for the retry's delay plus ``busy_delay``. A later attempt acquires the lock again.
     """
     check_client(client, AsyncClient)
-    delay = seconds_of("busy_delay", busy_delay)
+    delay = check_delay(busy_delay)
     longest = seconds_of("retry_ttl", retry_ttl)
     policy = Policy.of(when_held, busy, expired, unlocked, key)
 
@@ -246,18 +259,35 @@ def locked_job(
 
         async def taken(ctx: dict[str, Any], first: str | None, call: Any) -> AsyncGuard:
             """The lock of a job: that of its newest ticket, or of the key that its arguments make."""
+            # arq does not distinguish a redelivery from a retry.
+            delivered = policy.delivered(ctx.get("job_try", 1) > 1)
             if first is None and lock is not None:
-                return await lock_now_async(lock(*call), policy, await _delivery(ctx))
+                return await lock_now_async(lock(*call), delivered, await _delivery(ctx))
             ticket = await _newest_ticket(ctx, first or "")
-            tried = policy.after(ctx["job_try"] - 1)
+            tried = delivered.after(ctx["job_try"] - 1)
             return await take_async(client, ticket, tried, await _delivery(ctx))
+
+        async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
+            """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
+            if lock is None:
+                with explain_missing_guard(_TEST_ADVICE):
+                    return await function(ctx, *args, **kwargs)
+            guard = await acquire_for_call_async(lock((ctx, *args), kwargs), policy)
+            if guard is None:
+                return None
+            async with guard:
+                with under(guard):
+                    result = await function(ctx, *args, **kwargs)
+                    inspect_returned(result, guard, policy)
+                    return result
 
         @functools.wraps(function)
         async def under_lock(ctx: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
             first = kwargs.pop(FIELD, None)
             job = (ctx or {}).get("job_id")
-            if first is None and (job is None or is_under(job)):
-                return await function(ctx, *args, **kwargs)
+            is_direct = job is None or is_under(job) or (lock is not None and "redis" not in ctx)
+            if first is None and is_direct:
+                return await call_directly(ctx, args, kwargs)
             if first is None and lock is None:
                 policy.without_lock(
                     "this job has no lock: publish it with enqueue_locked(), not enqueue_job(), "
@@ -278,6 +308,7 @@ def locked_job(
                 raise
 
         async def run_locked(ctx: dict[str, Any], first: str | None, args: Any, kwargs: Any) -> Any:
+            attempts = itertools.count()
             while True:
                 try:
                     guard = await taken(ctx, first, ((ctx, *args), kwargs))
@@ -286,19 +317,22 @@ def locked_job(
                     if not refused.again:
                         return await _result_of(ctx)
                     if _run_of(ctx).retries:
-                        # As often as it takes: the try that arq has counted is given back.
+                        defer = requeue_delay(delay, await _count_requeue(ctx))
+                        # A requeue must not consume the try that arq has counted.
                         await ctx["redis"].decr(retry_key_prefix + ctx["job_id"])
-                        raise Retry(defer=delay) from None
-                await asyncio.sleep(delay)
+                        raise Retry(defer=defer) from None
+                await asyncio.sleep(requeue_delay(delay, next(attempts)))
             async with guard:
                 with under(guard, ctx["job_id"]):
                     try:
-                        return await function(ctx, *args, **kwargs)
+                        result = await function(ctx, *args, **kwargs)
                     except (Retry, RetryJob, asyncio.CancelledError) as error:
                         if first is not None and _run_of(ctx).comes_again(error):
                             defer = (getattr(error, "defer_score", None) or 0) / 1000
                             await _finish(_keep(ctx, guard, first, min(defer + delay, longest)))
                         raise
+                    inspect_returned(result, guard, policy)
+                    return result
 
         return under_lock
 
@@ -312,6 +346,16 @@ async def _check_ticket(client: AsyncClient, ticket: str, own: Callable[[], Asyn
     except Exception:
         await abandon_async(client, ticket)
         raise
+
+
+async def _count_requeue(ctx: dict[str, Any]) -> int:
+    """Counts a requeue and returns the previous count. arq cannot store it in the job."""
+    name = f"arq:{REQUEUES}:{ctx['job_id']}"
+    async with ctx["redis"].pipeline(transaction=True) as pipe:
+        pipe.incr(name)
+        pipe.expire(name, _REQUEUES_SECONDS)
+        count, _ = await pipe.execute()
+    return int(count) - 1
 
 
 def _kept_under(ctx: dict[str, Any], first: str) -> str:

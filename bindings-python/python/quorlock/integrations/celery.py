@@ -1,4 +1,4 @@
-"""Celery tasks that come with their lock; see `quorlock.integrations`.
+"""Locked Celery tasks. See ``docs/celery.md`` and `quorlock.integrations`.
 
 >>> from celery import Celery
 >>> from quorlock import Client, Guard
@@ -8,11 +8,11 @@
 >>> @app.task(base=locked_task(client), acks_late=True, reject_on_worker_lost=True)
 ... def charge(invoice: int) -> None:
 ...     Guard.current().check()
->>> result = charge.lock_and_apply("invoice:42", args=(42,))  # None: it is scheduled already
+>>> result = charge.lock_and_apply("invoice:42", args=(42,))  # None if already scheduled
 
-With the two options a task outlives its worker; without them Celery forgets it as soon as it begins.
+With these two options, Celery redelivers the task if its worker dies.
 
-An ordinary task, sent by ``delay()`` or by Celery beat, takes its lock when it runs:
+A task with a ``key`` acquires its lock whenever its body runs, for example after ``delay()``:
 
 >>> @app.task(base=locked_task(client, key="report:{day}", when_held="skip"))
 ... def report(day: str) -> str:
@@ -30,9 +30,13 @@ tasks in processes, threads or greenlets of their own.
 from __future__ import annotations
 
 import contextlib
+import inspect
+import itertools
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 from celery import Task, signals
 from celery.backends.base import BaseKeyValueStoreBackend
@@ -40,12 +44,28 @@ from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from quorlock._hearing import logger
-from quorlock._outlasting import hold_for
-from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
+from quorlock.integrations._calls import (
+    acquire_for_call,
+    covers,
+    enclosing_guard,
+    explain_missing_guard,
+)
+from quorlock.integrations._celery_calls import (
+    Call,
+    batch_request,
+    calling,
+    class_run,
+    current_call,
+    inherit_app_task_class,
+    intercepted,
+    is_error_callback,
+    without_wrappers,
+)
 from quorlock.integrations._jobs import (
     FIELD,
+    REQUEUES,
     Delivery,
     Expired,
     Policy,
@@ -56,12 +76,14 @@ from quorlock.integrations._jobs import (
     check_client,
     check_key,
     hand_on,
+    inspect_returned,
     lock_now,
     lock_of,
     publish,
     take,
     under,
 )
+from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -82,12 +104,28 @@ _VISIBLE_SECONDS = 3600.0
 _LOOK_SECONDS, _LOOK_EVERY = 10.0, 10.0
 
 
-# Says that an eager task was sent, as by `delay()`, and not called by `apply()`.
+# Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 _SENT = f"{FIELD}_sent"
+
+_TEST_ADVICE = (
+    "Publish the task with lock_and_apply(), test it with apply(args, lock_key=...), "
+    "or give locked_task() a key."
+)
+
+_RETRY_PARAMETERS = ("args", "kwargs", "exc", "throw", "eta", "countdown", "max_retries")
+
+# Requests whose body has started. Celery copies a request's attributes into headers, so the request
+# itself cannot store this.
+_started: WeakSet[Any] = WeakSet()
 
 
 class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
-    """The base of tasks that come with their lock; made by `locked_task`."""
+    """The base class of locked tasks. Create it with `locked_task`.
+
+    ``__call__`` acquires the lock, so the lock also covers the application's task class. If a subclass
+    skips that ``__call__``, ``run`` acquires the lock. The instance holds the wrapper of ``run``, which
+    a subclass cannot override.
+    """
 
     abstract = True
     quorlock_client: Client
@@ -95,12 +133,33 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     quorlock_busy_delay: float
     quorlock_key: Any = None
 
+    def __new__(cls, *_args: Any, **_kwargs: Any) -> LockedTask:
+        """Creates the task with the application's task class and a locked ``run``."""
+        inherit_app_task_class(cls)
+        task: LockedTask = super().__new__(cls)
+        task.run = class_run(task)
+        return task
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        # `autoretry_for` and tracing libraries replace `run` on the instance.
+        if name == "run" and inspect.isroutine(value):
+            value = intercepted(value, self._run_locked)
+        super().__setattr__(name, value)
+
     @classmethod
     def on_bound(cls, app: Celery) -> None:
-        """Checks the key as soon as the task is defined."""
+        """Validates the key when the task is defined."""
         super().on_bound(app)
         if cls.quorlock_key is not None and cls.run is not Task.run:
-            lock_of(cls.quorlock_client, cls.quorlock_key, cls().run)
+            lock_of(cls.quorlock_client, cls.quorlock_key, without_wrappers(cls.__new__(cls).run))
+
+    def _lock_for(self, args: Any, kwargs: Any) -> Lock | None:
+        """Returns the lock for these arguments, or ``None`` if the task has no key."""
+        if self.quorlock_key is None:
+            return None
+        run = without_wrappers(self.run)
+        lock: Lock = lock_of(self.quorlock_client, self.quorlock_key, run)(tuple(args), kwargs)
+        return lock
 
     def lock_and_apply(
         self,
@@ -126,9 +185,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         Raises:
             InvalidArgumentError: The task's own key makes another one of the arguments.
         """
-        if self.quorlock_key is not None:
-            own = lock_of(self.quorlock_client, self.quorlock_key, self.run)
-            check_key(key, own(tuple(args or ()), kwargs or {}))
+        if (lock := self._lock_for(args or (), kwargs or {})) is not None:
+            check_key(key, lock)
 
         def send(ticket: str) -> AsyncResult:
             headers = {**(options.pop("headers", None) or {}), FIELD: ticket}
@@ -204,111 +262,224 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         at = maybe_make_aware(at, self.app.conf.timezone)
         return float((at - self.app.now()).total_seconds())
 
-    def _delivery(self) -> Delivery:
-        """When the broker has delivered the task again if its worker died, and its time limit."""
+    def _delivery(self, request: Any) -> Delivery:
+        """Returns the broker's redelivery time and the time limit of ``request``."""
         options = self.app.conf.broker_transport_options or {}
         looks = float(options.get("unacked_restore_interval") or _LOOK_SECONDS)
         looks *= float(options.get("unacked_restore_throttle") or _LOOK_EVERY)
         visible = float(options.get("visibility_timeout") or _VISIBLE_SECONDS)
-        hard, soft = self.request.timelimit or (None, None)
+        hard, soft = request.timelimit or (None, None)
         return Delivery(visible + looks, hard or self.time_limit or soft or self.soft_time_limit)
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
-        """As Celery's. An eager task is to fail where it would fail in a worker."""
+        """Sends the task. An eager task fails in the same cases as a task in a worker."""
         if self.app.conf.task_always_eager:
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
         return super().apply_async(*args, **options)
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Runs the task under its lock; called directly, as it is.
+    def apply(self, *args: Any, lock_key: str | None = None, **options: Any) -> Any:
+        """Runs the task in this process, like Celery's ``apply``.
+
+        Args:
+            *args: Passed to Celery's ``apply``.
+            lock_key: The resource to lock, for a task that is normally sent with `lock_and_apply`.
+            **options: Passed to Celery's ``apply``.
 
         Raises:
-            NotHeldError: It was published without a lock, or its ticket has run out, and the options of
-                `locked_task` let it fail for that.
+            InvalidArgumentError: ``lock_key`` is given, but the task has its own key.
+            LockTimeoutError: ``lock_key`` was held for longer than the client's ``wait``.
         """
+        if lock_key is None:
+            return super().apply(*args, **options)
+        if self.quorlock_key is not None:
+            raise invalid("lock_key", "is only for tasks without a key. This task locks its own key")
+        with self.quorlock_client.mutex(lock_key).acquire() as guard:
+            ticket = guard.detach().encode()
+        options["headers"] = {**(options.get("headers") or {}), FIELD: ticket}
+        try:
+            return super().apply(*args, **options)
+        except BaseException:
+            _leave_out(self, ticket)
+            raise
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Runs the task under its lock.
+
+        Raises:
+            NotHeldError: The task has no ticket or an expired ticket, and the options of `locked_task`
+                fail such tasks.
+        """
+        call = super().__call__
+        if self._is_message() and getattr(call, "__func__", None) is Task.__call__:
+            # Outside `celery worker`, `Task.__call__` pushes a request that can hide the message.
+            call = self.run
+        return self._invoke(call, args, kwargs, is_run=False)
+
+    def _run_locked(self, run: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+        """Calls ``run``, and acquires the lock unless an outer layer of this call holds it."""
+        outer = current_call(self)
+        if outer is None or not outer.continues_with(args, kwargs):
+            return self._invoke(run, args, kwargs, is_run=True)
+        with calling(self, replace(outer, arguments=(args, kwargs))):
+            return run(*args, **kwargs)
+
+    def _is_message(self) -> bool:
+        """Returns True if this call runs the current request, and False for a direct call."""
+        request, outer = self.request, current_call(self)
+        if request.called_directly or (outer is not None and outer.request_id == request.id):
+            return False
+        # Handlers such as `on_failure` can call the task again. Without a key, only the ticket can
+        # protect such a call.
+        return request not in _started or self.quorlock_key is None
+
+    def _invoke(self, body: Callable[..., Any], args: Any, kwargs: Any, *, is_run: bool) -> Any:
+        """Acquires the lock for one call of the task, and runs ``body``."""
+        request, outer, is_message = self.request, current_call(self), self._is_message()
+        lock = self._lock_for(args, kwargs)
+        guard = None
+        message_guard = None if is_message or outer is None else outer.message_guard
+        has_ticket = is_message and _ticket_of(request) is not None
+        if lock is None and not has_ticket:
+            self._check_unlocked(is_message)
+        else:
+            is_nested = request.is_eager and lock is not None and enclosing_guard(lock) is not None
+            if lock is None or has_ticket or (is_message and not is_nested):
+                guard = message_guard = self._acquire_for_message(lock)
+            else:
+                guard = self._acquire_for_call(lock)
+            if guard is None:
+                return None
+        if is_message:
+            _started.add(request)
+        call = Call(request.id, guard, message_guard, (args, kwargs) if is_run else None)
+        if guard is None:
+            with calling(self, call), explain_missing_guard(_TEST_ADVICE):
+                return body(*args, **kwargs)
+        with guard, under(guard), calling(self, call):
+            result = body(*args, **kwargs)
+            inspect_returned(result, guard, self.quorlock_policy)
+            return result
+
+    def _check_unlocked(self, is_message: bool) -> None:
+        """Applies ``unlocked`` if Celery runs a task that has neither a ticket nor a key."""
         request = self.request
-        # With a guard, the task works already and calls itself.
-        if request.called_directly or self._guard() is not None:
-            return super().__call__(*args, **kwargs)
-        run = super().__call__
-        if request.is_eager and getattr(run, "__func__", None) is Task.__call__:
-            # Outside of a worker, that one hides the task's id, its tries and its lock from it.
-            run = self.run
-        ticket, policy = _ticket_of(request), self.quorlock_policy.after(request.retries)
-        is_again = bool((request.delivery_info or {}).get("redelivered"))
-        policy = policy.in_place() if request.is_eager else policy.delivered(is_again)
-        if ticket is None and policy.unlocked != "lock":
-            # `apply()` is a direct call as well.
+        if is_message:
+            # `apply()` counts as a direct call.
             if not request.is_eager or _SENT in (request.headers or {}):
-                policy.without_lock(
+                self.quorlock_policy.without_lock(
                     "this task has no lock: publish it with lock_and_apply(), not delay(), "
                     "or give locked_task() a key"
                 )
-            return run(*args, **kwargs)
+        elif current_call(self) is None and (batch_request(self) or is_error_callback(self)):
+            self.quorlock_policy.without_lock(
+                "this task has no lock: chunks(), map(), starmap() and link_error cannot carry a "
+                "ticket. Give locked_task() a key"
+            )
+
+    def _acquire_for_call(self, lock: Lock) -> Guard | None:
+        """Returns the guard for a call that has no message, or ``None`` to skip the call."""
+        batch = batch_request(self) if current_call(self) is None else None
+        if batch is None or batch.is_eager:
+            return acquire_for_call(lock, self.quorlock_policy, self._delivery(self.request))
+        # Requeueing a batch would repeat its completed items, so the item retries in the worker.
+        policy = self.quorlock_policy.delivered(_is_redelivered(batch))
+        attempts = itertools.count()
         while True:
             try:
-                if ticket is None:
-                    lock = lock_of(self.quorlock_client, self.quorlock_key, self.run)
-                    guard = lock_now(lock(args, kwargs), policy, self._delivery())
-                else:
-                    guard = take(self.quorlock_client, ticket, policy, self._delivery())
-                break
+                return lock_now(lock, policy, self._delivery(batch))
             except Refused as refused:
-                if refused.again:
-                    if self._is_put_back():
-                        raise Ignore from None
-                    time.sleep(self.quorlock_busy_delay)
-                elif ticket is None and not is_again:
+                if not refused.again:
                     return None
-                else:
-                    # The result is that of another delivery.
-                    raise Ignore from None
-        request.quorlock_guard = guard
-        with guard, under(guard):
-            result = run(*args, **kwargs)
-            hold_for(result, guard)
-            return result
+            time.sleep(requeue_delay(self.quorlock_busy_delay, next(attempts)))
 
-    def _is_put_back(self) -> bool:
-        """Sends a task again whose lock is in use: as it is, so that it uses up none of its own tries.
+    def _acquire_for_message(self, lock: Lock | None) -> Guard | None:
+        """Returns the guard for the current request, or ``None`` to skip the task.
 
-        False where the broker does not take it: the task would be lost.
+        Raises:
+            Ignore: The task was requeued, or another delivery provides its result.
         """
+        request, client = self.request, self.quorlock_client
+        ticket, delivery = _ticket_of(request), self._delivery(request)
+        requeues = requeue_count(_header(request, REQUEUES))
+        # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
+        was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
+        policy = self.quorlock_policy.after(request.retries)
+        if request.is_eager:
+            policy = policy.in_place()
+        else:
+            policy = policy.delivered(_is_redelivered(request) or bool(was_resent))
+        while True:
+            try:
+                if ticket is not None:
+                    guard = take(client, ticket, policy, delivery, lock)
+                    if lock is None or covers(guard, lock):
+                        return guard
+                    # The ticket was issued for other arguments.
+                    guard.abandon()
+                    ticket = None
+                assert lock is not None
+                return lock_now(lock, policy, delivery)
+            except Refused as refused:
+                if not refused.again:
+                    if ticket is None and not _is_redelivered(request):
+                        return None
+                    raise Ignore from None
+            delay = requeue_delay(self.quorlock_busy_delay, requeues)
+            requeues += 1
+            if self._requeue(delay, _headers(request, {FIELD: ticket, REQUEUES: requeues})):
+                raise Ignore
+            time.sleep(delay)
+
+    def _requeue(self, delay: float, headers: dict[str, Any]) -> bool:
+        """Resends the current task without counting a retry. Returns False if the broker fails."""
         same: Any = self.signature_from_request(
-            countdown=self.quorlock_busy_delay, retries=self.request.retries
+            countdown=delay, retries=self.request.retries, headers=headers
         )
         try:
             same.apply_async()
         except Exception as error:
-            text = "task %s waits here for its lock, not in its queue: %s"
+            text = "task %s could not be requeued and waits for its lock in the worker: %s"
             logger.warning(text, self.request.id, error)
             return False
         return True
 
     def retry(self, *args: Any, **options: Any) -> Any:
-        """As Celery's, with the lock kept for the next try."""
-        guard = self._guard()
-        if guard is None or not guard.is_held:
-            return super().retry(*args, **options)
-        return self._retry_under(guard, *args, **options)
+        """Retries the task, and keeps the lock for the next attempt.
 
-    def _guard(self) -> Guard | None:
-        """This task's, which need not be the innermost of all: a helper may have a lock of its own."""
-        return getattr(self.request, "quorlock_guard", None)
-
-    def _retry_under(self, guard: Guard, *args: Any, **options: Any) -> Any:
-        limit = options.get("max_retries")
-        limit = self.max_retries if limit is None else limit
-        if limit is not None and self.request.retries >= limit:
+        If new ``args`` or ``kwargs`` change the task's key, the next attempt acquires its own lock.
+        """
+        call, request = current_call(self), self.request
+        guard = None if call is None else call.message_guard
+        given = {**dict(zip(_RETRY_PARAMETERS, args, strict=False)), **options}
+        limit = self.max_retries if given.get("max_retries") is None else given["max_retries"]
+        is_last = limit is not None and request.retries >= limit
+        if guard is None or not guard.is_held or is_last or request.called_directly:
             return super().retry(*args, **options)
-        is_said = options.get("eta") or options.get("countdown") is not None
-        delay = max(0.0, self._delay_of(options)) if is_said else self.default_retry_delay
-        headers = {**(self.request.headers or {}), **(options.get("headers") or {})}
-        ticket = hand_on(guard, delay + self.quorlock_busy_delay)
-        if ticket is not None:
-            headers[FIELD] = ticket
-            self._note(self.request, ticket)
-        return super().retry(*args, **{**options, "headers": headers})
+        ticket = None
+        if self._keeps_key(guard, given.get("args"), given.get("kwargs")):
+            has_delay = given.get("eta") or given.get("countdown") is not None
+            delay = max(0.0, self._delay_of(given)) if has_delay else self.default_retry_delay
+            ticket = hand_on(guard, delay + self.quorlock_busy_delay)
+            if ticket is None:
+                ticket = _ticket_of(request)
+            else:
+                self._note(request, ticket)
+        changes = {**(options.get("headers") or {}), FIELD: ticket, REQUEUES: None}
+        return super().retry(*args, **{**options, "headers": _headers(request, changes)})
+
+    def _keeps_key(self, guard: Guard, args: Any, kwargs: Any) -> bool:
+        """Returns True if ``guard`` covers a retry with these arguments."""
+        if args is None and kwargs is None:
+            return True
+        request = self.request
+        try:
+            lock = self._lock_for(
+                request.args if args is None else args, request.kwargs if kwargs is None else kwargs
+            )
+        except Exception:
+            # The next attempt computes the key from the final arguments, and reports any error.
+            return False
+        return lock is None or covers(guard, lock)
 
 
 def locked_task(
@@ -319,32 +490,32 @@ def locked_task(
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
-    busy_delay: float = 5.0,
+    busy_delay: float = BACKOFF,
 ) -> type[LockedTask]:
-    """The ``base`` of tasks whose locks are those of ``client``.
+    """Returns a ``base`` for tasks that lock with ``client``. Tasks keep the application's task class.
 
     Args:
-        client: Takes and adopts the locks.
-        key: What a task locks that was published without a lock, as by ``delay()``: a template over its
-            arguments, a lock or a callable, as for `Client.locked`.
-        when_held: What a task does while others have its lock, or another delivery of it works:
-            ``"retry"`` puts it back and looks again later, ``"skip"`` leaves it out, ``"wait"`` waits
-            in the worker for as long as the client's ``wait``, ``"fail"`` fails it. ``"retry"`` by
-            default.
-        busy: An older name of ``when_held``.
-        expired: What a task does whose ticket has run out in the queue: ``"relock"`` takes the lock
-            afresh, ``"fail"`` raises `NotHeldError`, ``"skip"`` leaves it out.
-        unlocked: What a task does that was published without a lock: ``"lock"`` takes the lock of
-            ``key`` when it runs, ``"fail"`` raises `NotHeldError`, ``"run"`` runs it unlocked.
-            ``"lock"`` where there is a ``key``, else ``"fail"``. A direct call always runs.
-        busy_delay: Seconds after which a task that was put back is looked at again.
+        client: Acquires and adopts the locks.
+        key: The lock that the task acquires whenever its body runs without a ticket: a template over
+            its arguments, a lock or a callable, as for `Client.locked`.
+        when_held: What a task does if its lock is held. ``"retry"`` (default) requeues the task,
+            ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's ``wait``, and
+            ``"fail"`` fails it. A direct call cannot be requeued, so it waits instead.
+        busy: Deprecated alias of ``when_held``.
+        expired: What a task does if its ticket expired in the queue. ``"relock"`` acquires the lock
+            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the task.
+        unlocked: What a task does if it was published without a ticket. ``"lock"`` acquires ``key``,
+            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
+            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        busy_delay: A fixed delay in seconds for requeued tasks. By default, the delay has jitter and
+            grows from 0.2 s to 5 s.
     """
     check_client(client, Client)
     settings = {
         "abstract": True,
         "quorlock_client": client,
         "quorlock_policy": Policy.of(when_held, busy, expired, unlocked, key),
-        "quorlock_busy_delay": seconds_of("busy_delay", busy_delay),
+        "quorlock_busy_delay": check_delay(busy_delay),
         # A function in a class would be a method.
         "quorlock_key": staticmethod(key) if callable(key) else key,
     }
@@ -379,8 +550,8 @@ def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
 
 
 def _failed(sender: Any = None, **_: object) -> None:
-    """A task has failed, perhaps before it took its lock over: ``before_start`` may raise."""
-    if isinstance(sender, LockedTask) and sender._guard() is None:
+    """Releases the lock of a task that failed before it adopted its ticket, as in ``before_start``."""
+    if isinstance(sender, LockedTask) and sender.request not in _started:
         _leave_out(sender, _ticket_of(sender.request))
 
 
@@ -396,6 +567,24 @@ def _leave_out(task: Any, ticket: str | None) -> None:
 
 
 def _ticket_of(request: Any) -> str | None:
-    """The ticket in the headers of a request, which Celery keeps apart or not."""
-    ticket: str | None = (request.headers or {}).get(FIELD) or request.get(FIELD)
+    ticket: str | None = _header(request, FIELD)
     return ticket
+
+
+def _header(request: Any, name: str) -> Any:
+    """Returns a custom header, which Celery stores in ``headers`` or as an attribute."""
+    return (request.headers or {}).get(name) or request.get(name)
+
+
+def _headers(request: Any, changes: dict[str, Any]) -> dict[str, Any]:
+    """Returns the headers for resending ``request``. ``None`` removes a Quorlock header."""
+    headers = {**(request.as_execution_options().get("headers") or {}), **changes}
+    return {
+        name: value
+        for name, value in headers.items()
+        if value is not None or not name.startswith(FIELD)
+    }
+
+
+def _is_redelivered(request: Any) -> bool:
+    return bool((request.delivery_info or {}).get("redelivered"))

@@ -28,6 +28,7 @@ An ordinary message, sent by ``send()``, takes a lock when it runs where its act
 
 from __future__ import annotations
 
+import functools
 import gc
 import math
 import time
@@ -36,7 +37,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 import dramatiq
-from dramatiq import Message
+from dramatiq import GenericActor, Message
 from dramatiq.common import dq_name
 from dramatiq.middleware import (
     AgeLimit,
@@ -53,8 +54,10 @@ from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.guard import lost_in_block
+from quorlock.integrations._calls import call_locked, covers
 from quorlock.integrations._jobs import (
     FIELD,
+    REQUEUES,
     TRIED,
     Delivery,
     Expired,
@@ -65,11 +68,13 @@ from quorlock.integrations._jobs import (
     check_client,
     check_key,
     hand_on,
+    inspect_returned,
     lock_now,
     lock_of,
     publish,
     take,
 )
+from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
 
 if TYPE_CHECKING:
     from contextvars import Token
@@ -87,6 +92,9 @@ _brokers: WeakSet[Broker] = WeakSet()
 
 # Says that this middleware has skipped a message, and not another one.
 _LEFT_OUT = f"{FIELD}_left_out"
+
+# The attribute of an actor's wrapper that holds the original function.
+_BODY = "quorlock_body"
 
 # RabbitMQ waits for so long for a worker that is silent.
 _SILENT_SECONDS = 1800.0
@@ -125,7 +133,7 @@ def send_locked(
         raise invalid("broker", "has no QuorlockMiddleware: nobody would take over the lock")
     actor = to.actors.get(message.actor_name)
     if actor is not None and actor.options.get("lock_key") is not None:
-        own = lock_of(client, actor.options["lock_key"], actor.fn)
+        own = lock_of(client, actor.options["lock_key"], _body(actor))
         check_key(key, own(message.args, message.kwargs))
 
     def send(ticket: str) -> Message[Any]:
@@ -195,7 +203,7 @@ class QuorlockMiddleware(Middleware):
         when_held: WhenHeld | None = None,
         busy: WhenHeld | None = None,
         expired: Expired = "relock",
-        busy_delay: float = 5.0,
+        busy_delay: float = BACKOFF,
         retry_ttl: Span = 600.0,
     ) -> None:
         """Locks are those of ``client``.
@@ -209,14 +217,15 @@ class QuorlockMiddleware(Middleware):
             busy: An older name of ``when_held``.
             expired: What a message does whose ticket has run out in the queue: ``"relock"`` takes the
                 lock afresh, ``"fail"`` fails it, ``"skip"`` leaves it out.
-            busy_delay: Seconds after which a message that was put back is looked at again.
+            busy_delay: A fixed delay in seconds for requeued messages. By default, the delay has
+                jitter and grows from 0.2 s to 5 s.
             retry_ttl: How long the lock of a message that failed is kept for its next try, 24 h at
                 most. A later try takes it afresh.
         """
         check_client(client, Client)
         self._client = client
         self._policy = Policy.of(when_held, busy, expired)
-        self._busy_delay = seconds_of("busy_delay", busy_delay)
+        self._busy_delay = check_delay(busy_delay)
         self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
         # By thread as well: a message may be delivered again while it works.
         self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
@@ -237,15 +246,38 @@ class QuorlockMiddleware(Middleware):
         try:
             self._policy_of(actor)
             if actor.options.get("lock_key") is not None:
-                lock_of(self._client, actor.options["lock_key"], actor.fn)
+                lock_of(self._client, actor.options["lock_key"], _body(actor))
         except InvalidArgumentError as error:
             field = "lock_key" if error.field == "key" else error.field
             text = f"{field}: {error.message}"
             raise _WrongOptionError(text, message=error.message, field=field) from None
 
     def after_declare_actor(self, broker: Broker, actor: Actor[..., Any]) -> None:
-        """Remembers where messages of its actors are to be sent."""
+        """Remembers the actor's broker, and makes direct calls of the actor acquire its lock."""
         _brokers.add(broker)
+        if actor.options.get("lock_key") is not None:
+            self._lock_body(actor)
+
+    def _lock_body(self, actor: Actor[..., Any]) -> None:
+        """Wraps the actor's function, so that no call runs without the lock for its arguments."""
+        body, policy = _body(actor), self._policy_of(actor)
+        lock_for = lock_of(self._client, actor.options["lock_key"], body)
+
+        @functools.wraps(body)
+        def locked_body(*args: Any, **kwargs: Any) -> Any:
+            lock, guard = lock_for(args, kwargs), _work.current()
+            is_message = any(guard is running for running, _ in list(self._running.values()))
+            if is_message and covers(guard, lock):
+                return body(*args, **kwargs)
+            return call_locked(lock, policy, functools.partial(body, *args, **kwargs))
+
+        # For an async actor, `fn.__wrapped__` must remain the coroutine function.
+        vars(locked_body).update(getattr(body, "__dict__", {}))
+        setattr(locked_body, _BODY, body)
+        if isinstance(actor.fn, GenericActor):
+            vars(actor.fn)["perform"] = locked_body
+        else:
+            actor.fn = locked_body
 
     def before_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
         """Refuses a message without the lock that its actor needs."""
@@ -264,9 +296,13 @@ class QuorlockMiddleware(Middleware):
                 guard = self._take(broker, message, actor)
                 break
             except Refused as refused:
-                if refused.again and not self._is_put_back(broker, message):
-                    time.sleep(self._busy_delay)
-                    continue
+                if refused.again:
+                    requeues = requeue_count(message.options.get(REQUEUES))
+                    message.options[REQUEUES] = requeues + 1
+                    delay = requeue_delay(self._busy_delay, requeues)
+                    if not self._requeue(broker, message, delay):
+                        time.sleep(delay)
+                        continue
                 message.options[_LEFT_OUT] = True
                 # Else `Results` would store `None`, also over the result of another delivery.
                 message.options["store_results"] = False
@@ -274,6 +310,7 @@ class QuorlockMiddleware(Middleware):
             except Exception as error:
                 # Dramatiq logs any other exception here and runs the message all the same.
                 raise NotLockedError(str(error)) from error
+        message.options.pop(REQUEUES, None)
         self._running[get_ident(), message.message_id] = (guard, _work.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
@@ -285,21 +322,23 @@ class QuorlockMiddleware(Middleware):
         return Policy.of(when_held, None, self._policy.expired, unlocked, key)
 
     def _take(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
-        # RabbitMQ tells; Redis brings it long after the lock of a dead worker has run out.
-        policy = self._policy_of(actor).delivered(getattr(message, "redelivered", False))
+        # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
+        # heartbeat timeout, when the dead worker's lease has normally expired.
+        came_before = getattr(message, "redelivered", False) or REQUEUES in message.options
+        policy = self._policy_of(actor).delivered(came_before)
         delivery = Delivery(_redelivery(broker), _limit_of(broker, message))
         if FIELD not in message.options and actor is not None:
-            lock = lock_of(self._client, actor.options["lock_key"], actor.fn)
+            lock = lock_of(self._client, actor.options["lock_key"], _body(actor))
             return lock_now(lock(message.args, message.kwargs), policy, delivery)
         policy = policy.after(message.options.get(TRIED, 0))
         return take(self._client, message.options[FIELD], policy, delivery)
 
-    def _is_put_back(self, broker: Broker, message: MessageProxy) -> bool:
-        """False where the broker does not take the message again: it would be lost."""
+    def _requeue(self, broker: Broker, message: MessageProxy, delay: float) -> bool:
+        """Resends the message after ``delay`` seconds. Returns False if the broker fails."""
         try:
-            broker.enqueue(message.copy(), delay=int(self._busy_delay * 1000))
+            broker.enqueue(message.copy(), delay=int(delay * 1000))
         except Exception as error:
-            text = "message %s waits here for its lock, not in its queue: %s"
+            text = "message %s could not be requeued and waits for its lock in the worker: %s"
             logger.warning(text, message.message_id, error)
             return False
         return True
@@ -317,7 +356,10 @@ class QuorlockMiddleware(Middleware):
         if guard is None:
             return
         if exception is None:
-            guard.release()
+            try:
+                inspect_returned(result, guard, self._policy_of(broker.actors.get(message.actor_name)))
+            finally:
+                guard.release()
             if guard.loss is not None:
                 # The message ran and cannot fail any more; Dramatiq logs this as critical.
                 raise lost_in_block(guard)
@@ -358,6 +400,14 @@ def _leave_out(client: Client, message: MessageProxy) -> None:
             abandon(client, ticket)
         except QuorlockError:
             return
+
+
+def _body(actor: Actor[..., Any]) -> Any:
+    """Returns the user's function of an actor. For a class-based actor, this is ``perform``."""
+    function = actor.fn.perform if isinstance(actor.fn, GenericActor) else actor.fn
+    original = getattr(function, _BODY, None)
+    # A decorator on top of the wrapper copies the attribute, and must not be skipped.
+    return original if getattr(function, "__globals__", None) is globals() else function
 
 
 def _check_unlocked(broker: Broker, name: str) -> None:

@@ -32,17 +32,18 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from redis.exceptions import RedisError
 from rq import Retry, get_current_job
 from rq.exceptions import NoSuchJobError
-from rq.job import JobStatus
+from rq.job import Job, JobStatus
 from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
 from quorlock._hearing import logger
-from quorlock._outlasting import hold_for
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
+from quorlock.integrations._calls import acquire_for_call, call_locked, explain_missing_guard
 from quorlock.integrations._jobs import (
     FIELD,
+    REQUEUES,
     TRIED,
     Delivery,
     Expired,
@@ -55,6 +56,7 @@ from quorlock.integrations._jobs import (
     check_key,
     check_ticket,
     hand_on,
+    inspect_returned,
     is_under,
     lock_now,
     lock_of,
@@ -62,14 +64,19 @@ from quorlock.integrations._jobs import (
     take,
     under,
 )
+from quorlock.integrations._requeue import (
+    BACKOFF_WHOLE_SECONDS,
+    check_delay,
+    requeue_count,
+    requeue_delay,
+)
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from redis import Redis
     from rq import Queue
-    from rq.job import Job
 
     from quorlock.guard import Guard
     from quorlock.lock import Lock
@@ -97,6 +104,14 @@ _ENDED = (JobStatus.FINISHED, JobStatus.FAILED, JobStatus.STOPPED, JobStatus.CAN
 
 # RQ takes a job for abandoned when its worker was silent for up to 90 s, and looks every 10 minutes.
 _ABANDONED_SECONDS = 900
+
+# RQ schedules in whole seconds. With jitter, this makes the first delay 1 or 2 s.
+_FIRST_DELAY_SECONDS = 1.5
+
+_TEST_ADVICE = (
+    "Publish the job with enqueue_locked(), on a Queue(is_async=False) in tests, "
+    "or give locked_job() a key."
+)
 
 
 def enqueue_locked(
@@ -215,31 +230,33 @@ def locked_job(
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
-    busy_delay: int = 5,
+    busy_delay: int = BACKOFF_WHOLE_SECONDS,
     retry_ttl: Span = 600.0,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Retry | None]]:
-    """Decorates a job function that adopts the lock its job comes with.
+    """Decorates a job function so that it runs under its lock.
 
     Args:
-        client: Adopts the locks.
-        key: What a job locks that was published without a lock, as by ``enqueue()``: a template over
-            its arguments, a lock or a callable, as for `Client.locked`.
-        when_held: What a job does while others have its lock, or another delivery of it works:
-            ``"retry"`` puts it off, for ever unless a worker runs with ``--with-scheduler``; ``"skip"``
-            leaves it out; ``"wait"`` waits in the worker for as long as the client's ``wait``;
-            ``"fail"`` fails it. ``"retry"`` by default.
-        busy: An older name of ``when_held``.
-        expired: What a job does whose ticket has run out in the queue: ``"relock"`` takes the lock
-            afresh, ``"fail"`` raises `NotHeldError`, ``"skip"`` leaves it out.
-        unlocked: What a job does that was published without a lock: ``"lock"`` takes the lock of
-            ``key`` when it runs, ``"fail"`` raises `NotHeldError`, ``"run"`` runs it unlocked.
-            ``"lock"`` where there is a ``key``, else ``"fail"``. A direct call always runs.
-        busy_delay: Seconds, rounded up, after which a job that was put off is looked at again.
-        retry_ttl: How long the lock of a job that failed is kept for its next try, 24 h at most. A
-            later try takes it afresh.
+        client: Acquires and adopts the locks.
+        key: The lock that the function acquires whenever it runs without a ticket, also in a direct
+            call or as a callback: a template over its arguments, a lock or a callable, as for
+            `Client.locked`.
+        when_held: What a job does if its lock is held. ``"retry"`` (default) requeues the job, which
+            requires a worker with ``--with-scheduler``. ``"skip"`` drops it, ``"wait"`` waits in the
+            worker for up to the client's ``wait``, and ``"fail"`` fails it. A direct call cannot be
+            requeued, so it waits instead.
+        busy: Deprecated alias of ``when_held``.
+        expired: What a job does if its ticket expired in the queue. ``"relock"`` acquires the lock
+            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the job.
+        unlocked: What a job does if it was published without a ticket. ``"lock"`` acquires ``key``,
+            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
+            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, the delay has
+            jitter and grows from 1 s to 5 s.
+        retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. A later
+            attempt acquires the lock again.
     """
     check_client(client, Client)
-    delay = math.ceil(seconds_of("busy_delay", busy_delay))
+    delay = check_delay(busy_delay)
     declared = Policy.of(when_held, busy, expired, unlocked, key)
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
@@ -255,19 +272,35 @@ def locked_job(
     def decorated(function: Callable[P, R]) -> Callable[P, R | Retry | None]:
         lock = None if key is None else lock_of(client, key, function)
 
+        def call_directly(args: Any, kwargs: Any) -> Any:
+            """Runs a call that is not the current job: a callback, or a call from other code."""
+            call: Callable[[], Any] = functools.partial(function, *args, **kwargs)
+            if lock is None:
+                if len(args) > 1 and isinstance(args[0], Job) and args[1] is args[0].connection:
+                    declared.without_lock(
+                        "this callback has no lock: callbacks cannot carry a ticket. "
+                        "Give locked_job() a key"
+                    )
+                with explain_missing_guard(_TEST_ADVICE):
+                    return call()
+            if inspect.iscoroutinefunction(function):
+                return _await_locked(lock(args, kwargs), declared, call)
+            return call_locked(lock(args, kwargs), declared, call)
+
         @functools.wraps(function)
         def under_lock(*args: P.args, **kwargs: P.kwargs) -> R | Retry | None:
             job = get_current_job()
             if job is None or is_under(job.id):
-                return function(*args, **kwargs)
+                return cast("R | None", call_directly(args, kwargs))
             ticket = job.meta.get(FIELD)
+            if ticket is None and getattr(job.func, _LOCKED, None) is not function:
+                # The job runs another function, or a wrapper, which calls this function.
+                return cast("R | None", call_directly(args, kwargs))
             # A queue with is_async=False runs its jobs itself, and none a second time.
             is_in_place = getattr(job, "worker_name", None) == "sync"
             policy = declared.in_place() if is_in_place else declared
             policy = policy.delivered(job.meta.get(_BEGUN, False))
             _count_on(job)
-            # A job of another function may call this one directly.
-            is_called = getattr(job.func, _LOCKED, None) is not function
             try:
                 if ticket is not None:
                     if lock is not None:
@@ -275,8 +308,6 @@ def locked_job(
                         _check_ticket(client, ticket, functools.partial(lock, args, kwargs))
                     policy = policy.after(job.meta.get(TRIED, 0))
                     guard = take(client, ticket, policy, _delivery(job))
-                elif is_called:
-                    return function(*args, **kwargs)
                 elif lock is None:
                     policy.without_lock(
                         "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
@@ -292,13 +323,15 @@ def locked_job(
                 done: R | None = job.return_value()
                 return done
             with guard, under(guard, job.id):
+                if job.meta.pop(REQUEUES, None) is not None:
+                    job.save_meta()  # type: ignore[no-untyped-call]
                 if policy.when_held == "skip" and not policy.came_before:
                     job.meta[_BEGUN] = True
                     job.save_meta()  # type: ignore[no-untyped-call]
                 if ticket is None:
-                    return _ended(function(*args, **kwargs), guard)
+                    return _ended(function(*args, **kwargs), guard, policy)
                 try:
-                    result = _ended(function(*args, **kwargs), guard)
+                    result = _ended(function(*args, **kwargs), guard, policy)
                 except Exception:
                     if job.retries_left:
                         keep(job, guard, ticket)
@@ -330,11 +363,27 @@ def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
         raise
 
 
-def _ended(result: R, guard: Guard) -> R:
-    """What a job ends with, whose work may go on after the call: RQ runs coroutines after it."""
+async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Awaitable[Any]]) -> Any:
+    """Awaits ``call`` under ``lock``. The blocking client's I/O runs outside the event loop."""
+    guard = await asyncio.to_thread(acquire_for_call, lock, policy)
+    if guard is None:
+        return None
+    try:
+        with under(guard):
+            result = await call()
+            inspect_returned(result, guard, policy)
+    except BaseException:
+        guard.abandon()
+        raise
+    await asyncio.to_thread(guard.__exit__, None, None, None)
+    return result
+
+
+def _ended(result: R, guard: Guard, policy: Policy) -> R:
+    """Returns a job's final result. Runs a coroutine now, because RQ would run it without the lock."""
     if asyncio.iscoroutine(result):
         result = cast("R", asyncio.run(result))
-    hold_for(result, guard)
+    inspect_returned(result, guard, policy)
     return result
 
 
@@ -346,13 +395,16 @@ def _delivery(job: Job) -> Delivery:
     return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None)
 
 
-def _later(job: Job, delay: int) -> Retry:
-    """Has a busy job looked at again, as often as it takes, without using up a try of its own."""
-    text = "job %s was put off for %s s because its lock cannot be had"
+def _later(job: Job, busy_delay: float) -> Retry:
+    """Requeues a job whose lock is held, without consuming one of the job's retries."""
+    requeues = requeue_count(job.meta.get(REQUEUES))
+    job.meta[REQUEUES] = requeues + 1
+    delay = math.ceil(requeue_delay(busy_delay, requeues, _FIRST_DELAY_SECONDS))
+    text = "job %s was delayed by %s s because its lock could not be acquired"
     if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
         logger.info(text, job.id, delay)
     else:
-        text += "; it comes back only where a worker runs with --with-scheduler, and none does now"
+        text += ". No worker runs with --with-scheduler, so the job will not return until one does"
         logger.warning(text, job.id, delay)
     # RQ counts what is returned here from version 2.8 on, and did not before.
     tries = job.number_of_retries or 0

@@ -1,0 +1,105 @@
+"""Locks for job functions that are called directly, without a message that could be requeued."""
+
+from __future__ import annotations
+
+import contextlib
+import traceback
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from quorlock import _work
+from quorlock._holding import Holding
+from quorlock.async_semaphore import AsyncSemaphore
+from quorlock.integrations._jobs import (
+    Delivery,
+    LeftOut,
+    Policy,
+    inspect_returned,
+    lock_now,
+    lock_now_async,
+    under,
+)
+from quorlock.semaphore import Semaphore
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from quorlock.async_guard import AsyncGuard
+    from quorlock.async_lock import AsyncLock
+    from quorlock.guard import Guard
+    from quorlock.lock import Lock
+
+T = TypeVar("T")
+
+_MODE_STRENGTH = {"read": 1, "upgradeable": 2, "write": 3}
+
+
+def covers(guard: Holding, lock: Lock | AsyncLock) -> bool:
+    """Returns True if holding ``guard`` excludes every caller that holding ``lock`` would exclude."""
+    if not set(lock.names) <= set(guard.resources):
+        return False
+    mode = getattr(lock, "mode", None)
+    if mode is not None:
+        return _MODE_STRENGTH.get(guard.mode or "", 0) >= _MODE_STRENGTH[mode]
+    return guard.mode is None and bool(guard.slots) == isinstance(lock, (Semaphore, AsyncSemaphore))
+
+
+def enclosing_guard(lock: Lock | AsyncLock) -> Any:
+    """Returns the guard of an enclosing job or locked function that covers ``lock``, or ``None``.
+
+    A lost guard is returned too, so that re-entering it raises `LeaseLostError`.
+    """
+    work = _work._work.get()
+    while work is not None:
+        guard = work.guard
+        is_released = not guard.is_held and guard.loss is None
+        if guard._client is lock._client and not is_released and covers(guard, lock):
+            return guard
+        work = work.outer
+    return None
+
+
+def acquire_for_call(lock: Lock, policy: Policy, delivery: Delivery | None = None) -> Guard | None:
+    """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
+    enclosing: Guard | None = enclosing_guard(lock)
+    if enclosing is not None:
+        return enclosing.reenter()
+    try:
+        return lock_now(lock, policy.in_place(), delivery or Delivery())
+    except LeftOut:
+        return None
+
+
+async def acquire_for_call_async(lock: AsyncLock, policy: Policy) -> AsyncGuard | None:
+    """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
+    enclosing: AsyncGuard | None = enclosing_guard(lock)
+    if enclosing is not None:
+        return enclosing.reenter()
+    try:
+        return await lock_now_async(lock, policy.in_place())
+    except LeftOut:
+        return None
+
+
+def call_locked(lock: Lock, policy: Policy, call: Callable[[], T]) -> T | None:
+    """Runs ``call`` under ``lock``. Returns ``None`` if the call is skipped."""
+    guard = acquire_for_call(lock, policy)
+    if guard is None:
+        return None
+    with guard, under(guard):
+        result = call()
+        inspect_returned(result, guard, policy)
+        return result
+
+
+@contextlib.contextmanager
+def explain_missing_guard(advice: str) -> Generator[None, None, None]:
+    """Adds ``advice`` to the error that ``Guard.current()`` raises in a call that has no lock."""
+    try:
+        yield
+    except LookupError as error:
+        *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+        if frame.f_code is not Holding.current.__code__:
+            raise
+        raise LookupError(
+            f"this call has no lock, because the job has no key or ticket. {advice}"
+        ) from error

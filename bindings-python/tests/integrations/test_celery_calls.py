@@ -1,0 +1,397 @@
+"""Every way in which Celery can run a task's body holds the task's lock."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+from unittest import mock
+
+import pytest
+from celery import Celery, Task, chord, group, shared_task
+from celery.contrib.testing.worker import start_worker
+from celery.exceptions import Ignore
+from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
+from quorlock.integrations.celery import locked_task
+from servers import eventually
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+pytestmark = pytest.mark.filterwarnings("default")
+
+KEY = "account:{account}"
+CONTEXT: ContextVar[str | None] = ContextVar("context", default=None)
+# The account of each call in the worker, and the resource that was locked for it.
+CALLS: list[tuple[str, str | None]] = []
+ACCOUNTS = (f"a{number}" for number in itertools.count())
+
+
+def held() -> str | None:
+    try:
+        guard = Guard.current()
+    except LookupError:
+        return None
+    return guard.resource if guard.is_held else None
+
+
+def debit(account: str) -> str | None:
+    CALLS.append((account, held()))
+    return held()
+
+
+def locks_of(account: str) -> list[str | None]:
+    return [resource for called, resource in CALLS if called == account]
+
+
+class InContext(Task):  # type: ignore[misc]
+    """The task class from Flask's guide, which skips the `__call__` of its bases."""
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        token = CONTEXT.set("application")
+        try:
+            return self.run(*args, **kwargs)
+        finally:
+            CONTEXT.reset(token)
+
+
+class Cooperative(Task):  # type: ignore[misc]
+    """A task class that calls the `__call__` of its bases."""
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        token = CONTEXT.set("application")
+        try:
+            return super().__call__(*args, **kwargs)
+        finally:
+            CONTEXT.reset(token)
+
+
+def new_app(**options: Any) -> Celery:
+    return Celery(broker="memory://", set_as_current=False, **options)
+
+
+@pytest.fixture(scope="module")
+def locks() -> Iterator[Client]:
+    with Client(["memory://celery-calls"], wait=0.05) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def worker(locks: Client) -> Iterator[Celery]:
+    """An application with a test worker."""
+    app = new_app(backend="cache+memory://")
+    app.conf.broker_transport_options = {"polling_interval": 0.01}
+    app.conf.update(result_chord_retry_interval=0.05, worker_prefetch_multiplier=100)
+    app.conf.task_default_queue = "calls"
+    keyed = locked_task(locks, key=KEY)
+
+    def fail() -> None:
+        raise ValueError
+
+    def echo(value: Any) -> Any:
+        return value
+
+    def call(account: str) -> None:
+        app.tasks["debit"](account)
+
+    def run(account: str) -> None:
+        app.tasks["debit"].run(account)
+
+    def on_error(request: Any, error: Any, traceback: Any, account: str) -> None:
+        debit(account)
+
+    def move(self: Any, account: str, to: str = "", how: str = "") -> str | None:
+        debit(account)
+        if self.request.retries or not to:
+            return held()
+        if how == "replace":
+            return self.replace(self.si(to))  # type: ignore[no-any-return]
+        if how == "positional":
+            raise self.retry((to,), {}, None, True, None, 0)
+        if how == "kwargs":
+            raise self.retry(kwargs={"account": to}, countdown=0)
+        raise self.retry(args=(to,), kwargs={}, countdown=0)
+
+    task = functools.partial(app.task, shared=False)
+    task(debit, name="debit", base=keyed)
+    task(debit, name="overridden", base=type("Both", (InContext, keyed), {}))
+    task(debit, name="keyless", base=locked_task(locks))
+    task(on_error, name="on_error", base=keyed)
+    task(on_error, name="keyless_on_error", base=locked_task(locks))
+    task(move, name="move", base=keyed, bind=True)
+    task(fail, name="fail")
+    for function in (echo, call, run):
+        task(function, name=function.__name__)
+    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="FATAL"):
+        yield app
+
+
+@pytest.fixture
+def account() -> str:
+    return next(ACCOUNTS)
+
+
+def result_of(result: Any) -> Any:
+    return result.get(timeout=30, interval=0.01, propagate=False)
+
+
+IN_WORKER: dict[str, Callable[[Any, str], Any]] = {
+    "delay": lambda t, a: t["debit"].delay(a),
+    "send_task": lambda t, a: t["debit"].app.send_task("debit", (a,)),
+    "overridden __call__": lambda t, a: t["overridden"].delay(a),
+    "chain": lambda t, a: (t["echo"].s(a) | t["debit"].s()).delay(),
+    "group": lambda t, a: group([t["debit"].s(a)]).delay(),
+    "chord header": lambda t, a: chord([t["debit"].s(a)], t["echo"].s()).delay(),
+    "chord body": lambda t, a: chord([t["echo"].s(1)], t["debit"].si(a)).delay(),
+    "link": lambda t, a: t["echo"].apply_async((a,), link=t["debit"].s()),
+    "link_error as a message": lambda t, a: t["fail"].apply_async(link_error=t["debit"].si(a)),
+    "link_error": lambda t, a: t["fail"].apply_async(link_error=t["on_error"].s(a)),
+    "map": lambda t, a: t["debit"].map([a]).delay(),
+    "starmap": lambda t, a: t["debit"].starmap([(a,)]).delay(),
+    "chunks": lambda t, a: t["debit"].chunks([(a,)], 1).apply_async(),
+    "map with overridden __call__": lambda t, a: t["overridden"].map([a]).delay(),
+    "call from a task": lambda t, a: t["call"].delay(a),
+    "run from a task": lambda t, a: t["run"].delay(a),
+    "replace": lambda t, a: t["move"].delay("origin", a, "replace"),
+}
+
+
+@pytest.mark.parametrize("way", IN_WORKER)
+def test_a_body_in_a_worker_holds_its_lock(way: str, worker: Celery, account: str) -> None:
+    IN_WORKER[way](worker.tasks, account)
+    eventually(lambda: locks_of(account), 30)
+    assert locks_of(account) == [f"account:{account}"]
+
+
+IN_PROCESS: dict[str, Callable[[Any], Any]] = {
+    "call": lambda task: task("7"),
+    "run": lambda task: task.run(account="7"),
+    "signature": lambda task: task.s("7")(),
+    "apply": lambda task: task.apply(("7",)).get(),
+    "chain": lambda task: (task.si("7") | task.si("7")).apply().get(),
+    "group": lambda task: group([task.s("7")], app=task.app).apply().get()[0],
+    "map": lambda task: task.map(["7"]).apply().get()[0],
+}
+
+
+@pytest.mark.parametrize("options", [{}, {"autoretry_for": (OSError,)}], ids=["plain", "autoretry"])
+@pytest.mark.parametrize("way", IN_PROCESS)
+def test_a_body_in_this_process_holds_its_lock(way: str, options: Any, locks: Client) -> None:
+    task = new_app().task(debit, base=locked_task(locks, key=KEY), shared=False, **options)
+    assert IN_PROCESS[way](task) == "account:7"
+    with locks.mutex("account:7"), pytest.raises(LockTimeoutError):
+        IN_PROCESS[way](task)
+
+
+def test_a_batch_waits_for_longer_than_the_clients_wait(worker: Celery, locks: Client) -> None:
+    delay = mock.patch("quorlock.integrations.celery.requeue_delay", return_value=0.05)
+    with locks.mutex("account:busy"), delay as delayed:
+        result = worker.tasks["debit"].map(["free", "busy"]).delay()
+        eventually(lambda: delayed.call_count >= 3, 30)
+        assert not locks_of("busy")
+    assert result_of(result) == ["account:free", "account:busy"]
+
+
+def test_a_task_without_a_key_is_rejected_in_a_batch(worker: Celery, account: str) -> None:
+    task = worker.tasks["keyless"]
+    for batch in (task.map([account]), task.starmap([(account,)])):
+        error = result_of(batch.delay())
+        assert isinstance(error, NotHeldError)
+        assert "Give locked_task() a key" in str(error)
+    assert not locks_of(account)
+
+
+def test_a_task_without_a_key_is_rejected_as_an_error_callback(worker: Celery, account: str) -> None:
+    tasks = worker.tasks
+    callbacks = [tasks["keyless_on_error"].s(account), tasks["on_error"].s(account)]
+    tasks["fail"].apply_async(link_error=callbacks)
+    eventually(lambda: f"account:{account}" in locks_of(account), 30)
+    assert None not in locks_of(account)
+
+
+@pytest.mark.parametrize("how", ["args", "kwargs", "positional"])
+def test_a_retry_locks_its_own_arguments(how: str, worker: Celery, account: str) -> None:
+    kwargs = {"account": f"from-{account}", "to": account, "how": how}
+    result = worker.tasks["move"].lock_and_apply(f"account:from-{account}", kwargs=kwargs)
+    assert result_of(result) == f"account:{account}"
+
+
+def test_a_retry_with_another_key_releases_the_old_lock(locks: Client) -> None:
+    def work(self: Any, account: str, page: int) -> Any:
+        if page == 0:
+            raise self.retry(args=(account, 1))
+        if page == 1:
+            adopted.append(Guard.current().is_adopted)
+            raise self.retry(args=("new", 2))
+        return self.request.headers, locks.mutex("account:old").locked()
+
+    adopted: list[bool] = []
+    task = new_app().task(work, base=locked_task(locks, key=KEY), bind=True, shared=False)
+    headers, is_locked = task.apply(("old", 0)).get()
+    assert adopted == [True]
+    assert not headers
+    assert not is_locked
+
+
+@pytest.mark.parametrize("kind", ["mutex", "semaphore"])
+def test_a_ticket_for_another_lock_is_replaced(
+    kind: str, worker: Celery, locks: Client, account: str
+) -> None:
+    # Workers of earlier releases send such messages.
+    other = locks.mutex("other") if kind == "mutex" else locks.semaphore(f"account:{account}", 1)
+    headers = {"quorlock_ticket": other.acquire().detach(600).encode()}
+    with locks.mutex(f"account:{account}"):
+        result = worker.tasks["debit"].apply_async((account,), headers=headers)
+        other.acquire(wait=30).release()
+        assert not locks_of(account)
+    assert result_of(result) == f"account:{account}"
+
+
+def in_context(account: str) -> tuple[str | None, str | None]:
+    return CONTEXT.get(), held()
+
+
+@pytest.mark.parametrize("custom", [InContext, Cooperative])
+@pytest.mark.parametrize("how", ["task_cls", "app.Task", "shared", "first", "last", "subclass", "all"])
+def test_a_custom_task_class_is_kept_and_locked(how: str, custom: Any, locks: Client) -> None:
+    base: Any = locked_task(locks, key=KEY)
+    app = new_app(task_cls=custom if how in ("task_cls", "shared", "all") else None)
+    if how == "app.Task":
+        app.Task = custom
+    elif how == "subclass":
+
+        class Subclass(base):  # type: ignore[misc]
+            def __call__(self, *args: Any, **kwargs: Any) -> Any:
+                return InContext.__call__(self, *args, **kwargs)
+
+        base = Subclass
+    elif how in ("first", "last", "all"):
+        base = type("Both", (base, custom) if how == "last" else (custom, base), {})
+    name = f"{how}.{custom.__name__}"
+    if how == "shared":
+        shared_task(base=base, name=name)(in_context)
+    else:
+        app.task(in_context, base=base, name=name, shared=False)
+    task = app.tasks[name]
+    assert task.apply(("7",)).get() == task("7") == ("application", "account:7")
+
+
+def test_the_lock_covers_the_applications_task_class(locks: Client) -> None:
+    class Commits(Task):  # type: ignore[misc]
+        def __call__(self, *args: Any) -> Any:
+            return self.run(*args), held()
+
+    task = new_app(task_cls=Commits).task(debit, base=locked_task(locks, key=KEY), shared=False)
+    assert task.apply(("7",)).get() == ("account:7", "account:7")
+
+
+@pytest.mark.parametrize("how", ["override", "mixin", "annotation", "instance"])
+def test_a_replaced_run_is_locked(how: str, locks: Client) -> None:
+    class Mixin:
+        def run(self, account: str) -> Any:
+            return held()
+
+    class Parent(InContext, locked_task(locks, key=KEY)):  # type: ignore[misc]
+        name = "class-based"
+
+        def run(self, account: str) -> Any:
+            return "parent"
+
+    class Child(Parent):
+        def run(self, account: str) -> Any:
+            return super().run(account) and held()
+
+    app = new_app()
+    if how == "annotation":
+        app.conf.task_annotations = {"class-based": {"run": Mixin.run}}
+    classes = {"override": Child, "mixin": type("Mixed", (Mixin, Parent), {})}
+    task = app.register_task(classes.get(how, Parent))
+    if how == "instance":
+        task.run = debit
+    assert task.apply(("7",)).get() == "account:7"
+
+
+def test_autoretry_keeps_the_lock_if_call_is_overridden(locks: Client) -> None:
+    def work() -> None:
+        adopted.append(Guard.current().is_adopted)
+        if len(adopted) == 1:
+            raise OSError
+
+    adopted: list[bool] = []
+    base = type("Both", (InContext, locked_task(locks, key="flaky")), {})
+    assert new_app().task(work, base=base, autoretry_for=(OSError,), shared=False).apply().successful()
+    assert adopted == [False, True]
+
+
+@pytest.mark.parametrize("way", ["call", "run", "apply"])
+def test_a_nested_call_reenters_its_lock_or_acquires_another(way: str, locks: Client) -> None:
+    def work(account: str, inner: list[str]) -> list[str | None]:
+        if not inner:
+            return [held()]
+        call = {"call": task, "run": task.run, "apply": lambda *args: task.apply(args).result}[way]
+        return [*call(inner[0], inner[1:]), held()]
+
+    task: Any = new_app().task(work, base=locked_task(locks, key=KEY), shared=False)
+    assert task.apply(("1", ["2", "1"])).get() == ["account:1", "account:2", "account:1"]
+
+
+def test_a_handler_that_calls_its_task_acquires_the_lock(locks: Client, account: str) -> None:
+    def on_success(self: Any, *_: object) -> None:
+        self(account)
+
+    app = new_app(task_cls=type("Handles", (Task,), {"on_success": on_success}))
+    app.conf.task_always_eager = True
+    task = app.task(debit, base=locked_task(locks, key=KEY), shared=False)
+    assert task.lock_and_apply("account:7", ("7",)).successful()
+    assert locks_of(account) == [f"account:{account}"]
+
+
+def test_a_task_without_a_key_can_be_tested(locks: Client) -> None:
+    def look_up() -> None:
+        raise KeyError
+
+    def charge() -> str:
+        return Guard.current().resource
+
+    app = new_app()
+    task = app.task(charge, base=locked_task(locks), shared=False)
+    assert task.apply(lock_key="invoice:42").get() == "invoice:42"
+    assert not locks.mutex("invoice:42").locked()
+    for call in (task, lambda: task.apply().get()):
+        with pytest.raises(LookupError, match=r"apply\(args, lock_key=\.\.\.\)"):
+            call()
+    with pytest.raises(KeyError):
+        app.task(look_up, base=locked_task(locks), shared=False)()
+    with pytest.raises(InvalidArgumentError, match="lock_key"):
+        app.task(debit, base=locked_task(locks, key=KEY), shared=False).apply(("7",), lock_key="a")
+
+
+def test_run_can_be_mocked(locks: Client) -> None:
+    task = new_app().task(debit, base=locked_task(locks, key=KEY), shared=False, lazy=False)
+    with mock.patch.object(task, "run", return_value="mocked"):
+        assert task(account="7") == "mocked"
+        task.run.assert_called_once_with(account="7")
+    assert task.run("7") == "account:7"
+
+
+@pytest.mark.parametrize("options", [{}, {"busy_delay": 5}], ids=["default", "explicit"])
+def test_the_requeue_delay_follows_the_count_in_the_message(options: Any, locks: Client) -> None:
+    task = new_app().task(debit, base=locked_task(locks, key=KEY, **options), shared=False, lazy=False)
+    sent: dict[str, Any] = {"headers": {"trace": "kept"}}
+    delays = []
+    with locks.mutex("account:7"), mock.patch.object(Task, "apply_async") as send:
+        for _ in range(12):
+            task.push_request(id="1", called_directly=False, args=("7",), headers=sent["headers"])
+            with pytest.raises(Ignore):
+                task("7")
+            task.pop_request()
+            sent = dict(send.call_args.kwargs)
+            delays.append(sent["countdown"])
+    assert (sent["retries"], sent["headers"]["trace"]) == (0, "kept")
+    if options:
+        assert set(delays) == {5}
+    else:
+        assert delays[0] <= 0.2
+        assert 2.5 <= delays[-1] <= 5
+        assert len(set(delays)) == len(delays)
