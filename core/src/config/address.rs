@@ -19,6 +19,17 @@ pub struct NodeAddress {
     pub tls_server_name: Option<String>,
     /// The name to expect of the sentinels. Default: `tls_server_name`.
     pub sentinel_tls_server_name: Option<String>,
+    /// False accepts a trusted certificate for any name, from servers and from sentinels.
+    pub tls_check_hostname: bool,
+}
+
+/// The name of the server in a TLS handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TlsName<'a> {
+    /// The host name or IP address. A host name is sent as SNI.
+    pub host: &'a str,
+    /// Whether the certificate must be valid for `host`.
+    pub is_checked: bool,
 }
 
 /// The kind of place a node is at.
@@ -97,11 +108,12 @@ impl NodeAddress {
             min_replicas: 0,
             tls_server_name: None,
             sentinel_tls_server_name: None,
+            tls_check_hostname: true,
         }
     }
 
     /// Returns the TLS server name for a connection to `at`.
-    pub fn tls_name<'a>(&'a self, at: &'a Endpoint) -> &'a str {
+    pub fn tls_name<'a>(&'a self, at: &'a Endpoint) -> TlsName<'a> {
         let is_sentinel =
             matches!(&self.target, Target::Sentinel { sentinels, .. } if sentinels.contains(at));
         let of_sentinel = self
@@ -109,7 +121,10 @@ impl NodeAddress {
             .as_ref()
             .filter(|_| is_sentinel);
         let name = of_sentinel.or(self.tls_server_name.as_ref());
-        name.unwrap_or(&at.host)
+        TlsName {
+            host: name.unwrap_or(&at.host),
+            is_checked: self.tls_check_hostname,
+        }
     }
 
     /// True where several servers have this one vote, of which one can take another's place.

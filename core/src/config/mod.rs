@@ -22,7 +22,7 @@ mod url;
 mod url_options;
 mod validity;
 
-pub use address::{Endpoint, Login, NodeAddress, Target};
+pub use address::{Endpoint, Login, NodeAddress, Target, TlsName};
 pub use credentials::{
     Credentials, CredentialsReply, CredentialsRequest, Provider, SourceFile, Sources,
 };

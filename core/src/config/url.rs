@@ -205,6 +205,7 @@ fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
     Ok(NodeAddress {
         tls_server_name: options.tls_server_name,
         sentinel_tls_server_name: options.sentinel_tls_server_name,
+        tls_check_hostname: options.tls_check_hostname.unwrap_or(true),
         login: login(parts.login, options.login)?,
         sentinel_login: options.sentinel_login,
         db: db.unwrap_or(0),

@@ -13,6 +13,7 @@ pub(super) struct Options {
     pub(super) min_replicas: Option<u8>,
     pub(super) tls_server_name: Option<String>,
     pub(super) sentinel_tls_server_name: Option<String>,
+    pub(super) tls_check_hostname: Option<bool>,
 }
 
 /// What an option is about, whichever client it was written for.
@@ -25,6 +26,8 @@ enum Subject {
     SentinelPassword,
     ServerName,
     SentinelServerName,
+    /// Whether a certificate must be for the server's name.
+    CheckHostname,
     /// Whether TLS is spoken, which the scheme says here.
     Tls,
     /// Whether a server's certificate is checked.
@@ -91,6 +94,7 @@ fn subject(name: &str) -> Option<Subject> {
         "sentinelpassword" => Subject::SentinelPassword,
         "tlsservername" | "sslservername" | "servername" => Subject::ServerName,
         "sentineltlsservername" => Subject::SentinelServerName,
+        "tlscheckhostname" => Subject::CheckHostname,
         "ssl" | "tls" => Subject::Tls,
         "sslcertreqs" | "sslcheckhostname" | "rejectunauthorized" => Subject::Check,
         "family" => Subject::Nothing(&["0", "4", "6"]),
@@ -133,12 +137,22 @@ impl Options {
                 Subject::SentinelPassword => {
                     put(&mut options.sentinel_login.password, value, "passwords")?;
                 }
-                Subject::ServerName | Subject::SentinelServerName if !is_tls => {
+                Subject::ServerName | Subject::SentinelServerName | Subject::CheckHostname
+                    if !is_tls =>
+                {
                     return Err(USE_TLS.to_owned());
                 }
                 Subject::ServerName => put_server_name(&mut options.tls_server_name, value)?,
                 Subject::SentinelServerName => {
                     put_server_name(&mut options.sentinel_tls_server_name, value)?;
+                }
+                Subject::CheckHostname => {
+                    let check = checks_hostname(&word)?;
+                    put(
+                        &mut options.tls_check_hostname,
+                        check,
+                        "values of tls_check_hostname",
+                    )?;
                 }
                 Subject::Tls if is_on == is_tls => {}
                 Subject::Tls if is_on => return Err(USE_TLS.to_owned()),
@@ -196,6 +210,18 @@ fn put_server_name(place: &mut Option<String>, name: String) -> Result<(), Strin
         return Err(why.to_owned());
     }
     put(place, name, "TLS server names")
+}
+
+/// Parses `tls_check_hostname`. Only an explicit `false` turns the check off.
+fn checks_hostname(word: &str) -> Result<bool, String> {
+    match word {
+        "true" => Ok(true),
+        "false" if cfg!(target_family = "wasm") => {
+            Err("has tls_check_hostname=false, which WebAssembly does not support".to_owned())
+        }
+        "false" => Ok(false),
+        _ => Err("has an invalid tls_check_hostname: use true or false".to_owned()),
+    }
 }
 
 fn number<T: std::str::FromStr>(value: &str, what: &str) -> Result<T, String> {

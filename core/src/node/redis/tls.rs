@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::config::{LoadedCas, MachineCas, TlsSettings};
+use crate::config::{LoadedCas, MachineCas, TlsName, TlsSettings};
 use crate::error::{Error, Fault, FaultClass, Result};
 use crate::node::redis::machine_cas::machine_cas;
 use crate::node::redis::pem;
@@ -40,7 +40,11 @@ pub(super) fn preload(machine: &MachineCas) {
 
 /// Opens TLS sessions to one node.
 #[derive(Clone)]
-pub(super) struct Tls(TlsConnector);
+pub(super) struct Tls {
+    connector: TlsConnector,
+    /// The connector's verifier, or `None` if certificates are not verified.
+    verifier: Option<Arc<AcceptNamed>>,
+}
 
 impl Tls {
     /// Trusts the bundled CAs, the machine's and those of the settings, or any if nothing is verified. A certificate
@@ -58,7 +62,7 @@ impl Tls {
         let unfit = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
         let mut roots = roots(settings).map_err(unfit)?;
         let identity = identity(settings, &provider).map_err(unfit)?;
-        let builder = if settings.verify {
+        let verifier = if settings.verify {
             let machine = machine_cas(machine);
             // System stores contain old certificates that cannot be parsed.
             let borrowed = machine
@@ -66,7 +70,8 @@ impl Tls {
                 .iter()
                 .map(|der| CertificateDer::from(&der[..]));
             roots.add_parsable_certificates(borrowed);
-            let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+            let usual =
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
             let usual = usual
                 .build()
                 .map_err(|_| fault("no authority is trusted"))?;
@@ -75,36 +80,62 @@ impl Tls {
                 .filter_map(|host| ServerName::try_from(host.clone()).ok());
             let given = settings.ca_pem.as_deref();
             let given = given.map(|text| pem::certificates("tls_ca_pem", text));
-            let verifier = AcceptNamed {
+            Some(Arc::new(AcceptNamed {
                 usual,
+                checks_name: true,
                 names: names.collect(),
                 given: given.transpose().map_err(unfit)?.unwrap_or_default(),
                 machine,
-            };
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier))
+            }))
         } else {
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AcceptAny(provider)))
+            None
         };
+        let custom: Arc<dyn ServerCertVerifier> = match verifier.clone() {
+            Some(verifier) => verifier,
+            None => Arc::new(AcceptAny(provider)),
+        };
+        let builder = builder.dangerous().with_custom_certificate_verifier(custom);
         let config = match identity {
             Some(identity) => builder.with_client_cert_resolver(identity),
             None => builder.with_no_client_auth(),
         };
-        Ok(Tls(TlsConnector::from(Arc::new(config))))
+        Ok(Tls {
+            connector: TlsConnector::from(Arc::new(config)),
+            verifier,
+        })
     }
 
-    /// The handshake with the server that calls itself `host`.
+    /// Returns a connector that verifies everything about a certificate except its name.
+    fn connector_for_any_name(&self) -> TlsConnector {
+        let Some(verifier) = &self.verifier else {
+            return self.connector.clone();
+        };
+        let verifier = AcceptNamed {
+            checks_name: false,
+            ..AcceptNamed::clone(verifier)
+        };
+        let mut config = ClientConfig::clone(self.connector.config());
+        // A resumed session is not verified again, so the other connector must not find these sessions.
+        config.resumption = Resumption::disabled();
+        config
+            .dangerous()
+            .set_certificate_verifier(Arc::new(verifier));
+        TlsConnector::from(Arc::new(config))
+    }
+
+    /// Runs the handshake with the server `name`.
     pub(super) async fn handshake(
         &self,
-        host: &str,
+        name: TlsName<'_>,
         stream: TcpStream,
     ) -> Result<TlsStream<Unsignalled>, Fault> {
-        let name = ServerName::try_from(host.to_owned())
+        let connector = match name.is_checked {
+            true => self.connector.clone(),
+            false => self.connector_for_any_name(),
+        };
+        let name = ServerName::try_from(name.host.to_owned())
             .map_err(|_| fault("the host's name cannot stand in a certificate"))?;
-        self.0
+        connector
             .connect(name, Unsignalled(stream))
             .await
             .map_err(|error| describe(&error))
@@ -113,7 +144,7 @@ impl Tls {
     /// True where the server knows TLS, whatever it thinks of this client; nothing where the host cannot be asked.
     pub(super) async fn is_spoken(&self, host: &str, stream: TcpStream) -> Option<bool> {
         let name = ServerName::try_from(host.to_owned()).ok()?;
-        let Err(error) = self.0.connect(name, Unsignalled(stream)).await else {
+        let Err(error) = self.connector.connect(name, Unsignalled(stream)).await else {
             return Some(true);
         };
         let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
@@ -258,9 +289,11 @@ fn alerted(alert: AlertDescription) -> TlsFailure {
 }
 
 /// Accepts what the usual checks accept for the server that is asked, or for one of the names.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct AcceptNamed {
     usual: Arc<WebPkiServerVerifier>,
+    /// False accepts a certificate whose only fault is its name.
+    checks_name: bool,
     names: Vec<ServerName<'static>>,
     /// What the user gave to be trusted. A server may show just that: one that signed its certificate itself, which
     /// then often says that it is an authority's.
@@ -311,6 +344,8 @@ impl ServerCertVerifier for AcceptNamed {
         );
         let named = |name: &ServerName<'_>| verify(name).ok();
         match is_for_another {
+            // The name is verified last, after the chain and the validity period.
+            true if !self.checks_name => Ok(ServerCertVerified::assertion()),
             true => self.names.iter().find_map(named).map_or(verified, Ok),
             false => verified,
         }

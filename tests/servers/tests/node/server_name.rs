@@ -48,7 +48,7 @@ fn cluster_members_inherit_the_server_name() {
     let cluster = NodeAddress::parse("node", "rediss+cluster://a,b?tls_server_name=c.test");
     let cluster = cluster.expect("valid");
     let at = &cluster.target.seeds()[1];
-    assert_eq!(cluster.server(at.clone()).tls_name(at), "c.test");
+    assert_eq!(cluster.server(at.clone()).tls_name(at).host, "c.test");
 }
 
 #[test]
@@ -59,6 +59,8 @@ fn invalid_server_names_are_rejected() {
         ("rediss://h?tls_server_name=a:1", "invalid TLS server name"),
         ("rediss://h?tls_server_name=*.a", "invalid TLS server name"),
         ("rediss://h?tls_server_name=a&servername=b", "names two"),
+        ("redis://h?tls_check_hostname=false", "rediss://"),
+        ("rediss://h?tls_check_hostname=flase", "true or false"),
         ("rediss://h?sentinel_tls_server_name=a", "rediss+sentinel"),
     ] {
         let error = NodeAddress::parse("node", url).expect_err(url);

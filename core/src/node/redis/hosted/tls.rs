@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{MachineCas, TlsSettings, pem_of};
+use crate::config::{MachineCas, TlsName, TlsSettings, pem_of};
 use crate::error::{Error, Fault, FaultClass, Result};
 use crate::node::redis::pem;
 use crate::node::redis::tcp::TcpStream;
@@ -59,13 +59,13 @@ impl Tls {
         Ok(Tls(Arc::new(terms(settings, hosts))))
     }
 
-    /// The handshake with the server that calls itself `host`.
+    /// The handshake with the server `name`. The name is always checked: URLs cannot turn that off in WebAssembly.
     pub(super) async fn handshake(
         &self,
-        host: &str,
+        name: TlsName<'_>,
         stream: TcpStream,
     ) -> Result<TcpStream, Fault> {
-        let secured = self.secure(host, stream).await;
+        let secured = self.secure(name.host, stream).await;
         secured.map_err(|error| {
             let failure = failure(&error).unwrap_or(TlsFailure::Ended);
             Fault::refused(FaultClass::Tls, failure.words())
