@@ -58,6 +58,12 @@ Example:
   ticket=$(quorlock ticket invoice:42 --ticket-ttl 10m)  # lock here …
   QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # … and go on there, without a gap";
 
+const HEALTH_HELP: &str = "\
+Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits with 69.
+
+Example:
+  quorlock health --all --wait 15m    # after a restart, wait until the server votes again";
+
 const ADMIT_HELP: &str = "\
 A node that lost its data forgot which locks are held, so it does not vote until the longest ttl of all
 clients has passed. Admit it earlier only if no lock from before can be held any more, or none matters:
@@ -235,7 +241,14 @@ pub(crate) struct Inspect {
 
 /// Arguments of `health`.
 #[derive(Args, Debug)]
+#[command(after_help = HEALTH_HELP)]
 pub(crate) struct Health {
+    /// Require every node to vote, not only a quorum
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Repeat the check until it passes, for at most this long
+    #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "0")]
+    pub(crate) wait: Duration,
     /// As JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -336,6 +349,8 @@ mod tests {
         assert!(methods.contains(&"ttl"), "the list of the API has changed");
         let variables: BTreeMap<String, Option<String>> = Arguments::command()
             .get_subcommands()
+            // `health --wait` is not the client's `wait`, and must not read QUORLOCK_WAIT.
+            .filter(|command| command.get_name() != "health")
             .flat_map(|command| command.get_arguments())
             .filter_map(|option| {
                 let variable = option.get_env().map(|name| name.to_string_lossy().into());

@@ -1,7 +1,10 @@
 //! `quorlock health`: are the nodes fit to keep locks?
 
+use std::time::Duration;
+
 use quorlock::NodeHealth;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use crate::arguments::Health;
 use crate::exit;
@@ -11,20 +14,51 @@ use crate::output;
 use crate::span::{short, whole_ms};
 use crate::table::{row, table};
 
-/// Shows the report; the exit code tells whether locks can be had.
+/// The interval between checks with `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Checks the nodes until they pass or `--wait` expires, and prints the last report.
 pub(crate) async fn run(arguments: Health) -> Result<u8, Failure> {
     let client = arguments.nodes.connect(|builder| builder)?;
-    let health = client.health().await?;
-    if arguments.json {
-        output::write_json(&Report::from(&health), false)?;
-    } else {
-        output::write(&shown(&health))?;
+    let passes =
+        |health: &quorlock::Health| health.has_quorum() && (!arguments.all || all_vote(health));
+    let started = Instant::now();
+    let mut health = client.health().await?;
+    while !passes(&health) && started.elapsed() < arguments.wait {
+        sleep(POLL_INTERVAL.min(arguments.wait.saturating_sub(started.elapsed()))).await;
+        health = client.health().await?;
     }
-    Ok(if health.has_quorum() {
-        exit::OK
+    let written = if arguments.json {
+        output::write_json(&Report::from(&health), false)
     } else {
-        exit::NO_QUORUM
-    })
+        output::write(&shown(&health))
+    };
+    // A closed pipe, as with `| head -1`, must not turn a failed check into exit code 0.
+    if passes(&health) {
+        written.map(|()| exit::OK)
+    } else if arguments.all || !arguments.wait.is_zero() {
+        Err(not_voting(&health, arguments.wait))
+    } else {
+        Ok(exit::NO_QUORUM)
+    }
+}
+
+fn all_vote(health: &quorlock::Health) -> bool {
+    health.nodes.iter().all(NodeHealth::votes)
+}
+
+/// Returns the error that names the nodes without a vote.
+fn not_voting(health: &quorlock::Health, waited: Duration) -> Failure {
+    let nodes = health.nodes.iter().filter(|node| !node.votes());
+    let nodes: Vec<&str> = nodes.map(|node| &*node.node).collect();
+    let mut message = format!("not voting: {}", nodes.join(", "));
+    if !waited.is_zero() {
+        message = format!(
+            "timed out after {}; {message}",
+            humantime::format_duration(waited)
+        );
+    }
+    Failure::new(exit::NO_QUORUM, message)
 }
 
 /// Each warning once, with all the nodes that it is about, in the words of this command.
@@ -121,6 +155,7 @@ fn ms(node: &NodeHealth) -> f64 {
 #[derive(Serialize)]
 struct Report<'a> {
     has_quorum: bool,
+    all_voting: bool,
     quorum: usize,
     nodes: Vec<NodeJson<'a>>,
     warnings: Vec<String>,
@@ -147,6 +182,7 @@ impl<'a> From<&'a quorlock::Health> for Report<'a> {
     fn from(health: &'a quorlock::Health) -> Report<'a> {
         Report {
             has_quorum: health.has_quorum(),
+            all_voting: all_vote(health),
             quorum: health.quorum,
             nodes: health.nodes.iter().map(NodeJson::from).collect(),
             warnings: health.warnings.iter().map(ToString::to_string).collect(),

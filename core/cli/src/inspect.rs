@@ -1,6 +1,6 @@
 //! `quorlock inspect`: who holds a lock, node by node.
 
-use quorlock::{Fault, FencingToken, Inspection, NodeView, SharerView};
+use quorlock::{Fault, FencingToken, FullInspection, Inspection, NodeView, SharerView};
 use serde::Serialize;
 
 use crate::arguments::Inspect;
@@ -8,86 +8,23 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::output;
 use crate::span::{short, whole_ms};
+use crate::summary::{all_waiters, sharers, state, summary, voters, waiters};
 use crate::table::{row, table};
 
-/// Shows it; the exit code tells whether a majority answered.
+/// Prints the inspection. Exits with 69 if fewer than a quorum of nodes responded.
 pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
     let client = arguments.nodes.connect(|builder| builder)?;
-    let inspection = client.inspect(&arguments.key).await?;
+    let all = client.inspect_all(&arguments.key).await?;
     if arguments.json {
-        output::write_json(&View::from(&inspection), false)?;
+        output::write_json(&View::from(&all), false)?;
     } else {
-        output::write(&shown(&inspection))?;
+        output::write(&shown(&all))?;
     }
-    Ok(if answering(&inspection) < inspection.quorum {
+    Ok(if voters(&all.lock) < all.lock.quorum {
         exit::NO_QUORUM
     } else {
         exit::OK
     })
-}
-
-/// One line of a person's words on who holds it.
-pub(crate) fn state(inspection: &Inspection) -> String {
-    let (answering, all) = (answering(inspection), inspection.nodes.len());
-    let keys = inspection
-        .nodes
-        .iter()
-        .filter(|node| node.owner.is_some() && node.not_voting().is_none())
-        .count();
-    match &inspection.holder {
-        Some(holder) => format!("held by {holder}, {} left", left(inspection)),
-        None if answering < inspection.quorum => {
-            format!(
-                "unknown: {answering} of {all} nodes answer, {} are needed",
-                inspection.quorum
-            )
-        }
-        None if keys == 0 => match &sharers(inspection)[..] {
-            [] => "free".to_owned(),
-            [one] => format!("held to {} by {}", verb(one.mode), one.owner),
-            all => format!("held by {} that read: {}", all.len(), owners(all)),
-        },
-        None => format!(
-            "free: {keys} of {all} nodes have a key, {} are needed",
-            inspection.quorum
-        ),
-    }
-}
-
-/// The most waiters that a node knows of, for the mutex and for the read/write lock of the name.
-pub(crate) fn waiters(inspection: &Inspection) -> u64 {
-    let nodes = inspection.nodes.iter();
-    let waiters = nodes.map(|node| node.waiters.unwrap_or(0) + node.sharers_waiting.unwrap_or(0));
-    waiters.max().unwrap_or(0)
-}
-
-/// Who has the read/write lock of the name, as a majority of the nodes shows.
-fn sharers(inspection: &Inspection) -> Vec<Sharer<'_>> {
-    let shown = |node: &NodeView, sharer: &Sharer<'_>| {
-        let mut sharers = node.sharers.iter().map(Sharer::from);
-        sharers.any(|one| one == *sharer)
-    };
-    let mut found = Vec::new();
-    for sharer in inspection.nodes.iter().flat_map(|node| &node.sharers) {
-        let sharer = Sharer::from(sharer);
-        let nodes = inspection.nodes.iter().filter(|node| shown(node, &sharer));
-        if nodes.count() >= inspection.quorum && !found.contains(&sharer) {
-            found.push(sharer);
-        }
-    }
-    found
-}
-
-fn verb(mode: &str) -> &str {
-    match mode {
-        "write" => "write",
-        _ => "read",
-    }
-}
-
-fn owners(sharers: &[Sharer<'_>]) -> String {
-    let owners: Vec<&str> = sharers.iter().map(|sharer| sharer.owner).collect();
-    owners.join(", ")
 }
 
 /// The current holder's fencing token.
@@ -100,28 +37,8 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
     counters.map(FencingToken::get).max()
 }
 
-/// How long the lock lives if nobody renews it: until the majority ends.
-fn left(inspection: &Inspection) -> String {
-    let mut left: Vec<_> = inspection
-        .nodes
-        .iter()
-        .filter(|node| node.owner == inspection.holder)
-        .filter_map(|node| node.remaining)
-        .collect();
-    left.sort_unstable_by(|a, b| b.cmp(a));
-    let deciding = left.get(inspection.quorum - 1).or(left.last());
-    deciding.map_or_else(|| "an unknown time".to_owned(), |left| short(*left))
-}
-
-fn answering(inspection: &Inspection) -> usize {
-    let nodes = inspection.nodes.iter();
-    nodes
-        .filter(|node| node.not_voting().is_none())
-        .filter(|node| node.fault.is_none() || node.owner.is_some())
-        .count()
-}
-
-fn shown(inspection: &Inspection) -> String {
+fn shown(all: &FullInspection) -> String {
+    let inspection = &all.lock;
     let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
     let dash = || "-".to_owned();
     for node in &inspection.nodes {
@@ -129,7 +46,13 @@ fn shown(inspection: &Inspection) -> String {
             _ if node.not_voting().is_some() => "! does not vote".to_owned(),
             (Some(owner), _) => owner.clone(),
             (None, Some(fault)) => format!("! {fault}"),
-            (None, None) => dash(),
+            (None, None) => node.sharers.first().map_or_else(dash, |first| {
+                let mode = first.mode.name();
+                match node.sharers.len() - 1 {
+                    0 => format!("{} ({mode})", first.owner),
+                    more => format!("{} ({mode}) and {more} more", first.owner),
+                }
+            }),
         };
         rows.push(vec![
             node.node.clone(),
@@ -144,8 +67,8 @@ fn shown(inspection: &Inspection) -> String {
     format!(
         "{}: {}, {} waiting\n\n{}",
         inspection.resource,
-        state(inspection),
-        waiters(inspection),
+        summary(all),
+        all_waiters(all),
         table(&rows)
     )
 }
@@ -154,16 +77,27 @@ fn shown(inspection: &Inspection) -> String {
 #[derive(Serialize)]
 pub(crate) struct View<'a> {
     resource: &'a str,
+    state: &'static str,
     holder: Option<&'a str>,
     fencing_token: Option<u64>,
     sharers: Vec<Sharer<'a>>,
     waiters: u64,
     quorum: usize,
     nodes: Vec<NodeJson<'a>>,
+    slots: Vec<Slot<'a>>,
+    semaphore_waiters: u64,
+    done_for_ms: Option<u64>,
+}
+
+/// A held permit of the semaphore.
+#[derive(Serialize)]
+struct Slot<'a> {
+    slot: u32,
+    holder: &'a str,
 }
 
 /// A holder of the read/write lock of the name.
-#[derive(Serialize, PartialEq)]
+#[derive(Serialize)]
 struct Sharer<'a> {
     owner: &'a str,
     mode: &'static str,
@@ -198,13 +132,22 @@ impl<'a> From<&'a SharerView> for Sharer<'a> {
     }
 }
 
-impl<'a> From<&'a Inspection> for View<'a> {
-    fn from(inspection: &'a Inspection) -> View<'a> {
+impl<'a> From<&'a FullInspection> for View<'a> {
+    fn from(all: &'a FullInspection) -> View<'a> {
+        let inspection = &all.lock;
+        let slots = all.semaphore.slots.iter().map(|held| Slot {
+            slot: held.slot,
+            holder: &held.holder,
+        });
         View {
+            state: state(all),
+            slots: slots.collect(),
+            semaphore_waiters: waiters(&all.semaphore),
+            done_for_ms: all.done_for.map(whole_ms),
             resource: &inspection.resource,
             holder: inspection.holder.as_deref(),
             fencing_token: fencing_token(inspection),
-            sharers: sharers(inspection),
+            sharers: sharers(inspection).into_iter().map(Sharer::from).collect(),
             waiters: waiters(inspection),
             quorum: inspection.quorum,
             nodes: inspection.nodes.iter().map(NodeJson::from).collect(),

@@ -20,6 +20,7 @@ mod output;
 mod password_command;
 mod run;
 mod span;
+mod summary;
 mod table;
 mod text;
 mod watch;

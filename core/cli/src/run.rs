@@ -17,10 +17,9 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::health::together;
 use crate::hold::tells_what_is_done;
-use crate::inspect::state;
 use crate::output;
 use crate::signals::{Signals, end_by};
-use crate::span::short;
+use crate::summary::obstacle;
 use crate::terminal::Terminal;
 use crate::text::bare;
 
@@ -100,6 +99,10 @@ async fn locked(
         }
     };
     let Some(guard) = guard else {
+        // Not under cron, which sends mail for any output.
+        if !arguments.taking.quiet && io::stderr().is_terminal() {
+            output::tell("skipped: the run-once job is already done");
+        }
         return Ok(Ended::with(exit::OK));
     };
     if arguments.detach {
@@ -264,7 +267,10 @@ async fn take(
             let job = client.once(key, retention);
             match arguments.taking.wait {
                 Some(_) => job.begin(()).await,
-                None => as_long_as_somebody_works(async || job.begin(()).await, Error::kind).await,
+                None => {
+                    reject_permanent_data_key(client, key).await?;
+                    as_long_as_somebody_works(async || job.begin(()).await, Error::kind).await
+                }
             }
         }
         None => client.mutex(key).acquire(()).await.map(Some),
@@ -276,14 +282,29 @@ async fn take(
             if failure.code() != exit::NOT_ACQUIRED {
                 return Err(failure);
             }
-            // Whoever was in the way may be gone by now; then it was still too late.
-            let held = client.inspect(key).await;
-            let held = held.map_or_else(|_| "in use".to_owned(), |inspection| state(&inspection));
-            let waited = short(arguments.taking.wait.unwrap_or(WAIT));
-            let message = format!("{key:?} was not to be had within {waited}; now {held}");
+            let reason = client.inspect_all(key).await;
+            let reason = reason.map_or_else(|_| "it is in use".to_owned(), |all| obstacle(&all));
+            let message = match arguments.taking.wait.unwrap_or(WAIT) {
+                Duration::ZERO => format!("could not acquire lock {key:?}; {reason}"),
+                waited => {
+                    let waited = humantime::format_duration(waited);
+                    format!("timed out after {waited} waiting for lock {key:?}; {reason}")
+                }
+            };
             Err(Failure::new(exit::NOT_ACQUIRED, message))
         }
     }
+}
+
+/// Fails if `key` holds data of another type that never expires. `--once` would otherwise wait for it without a limit.
+async fn reject_permanent_data_key(client: &Client, key: &str) -> Result<(), Failure> {
+    let all = client.inspect_all(key).await?;
+    let expires = all.lock.nodes.iter().any(|node| node.remaining.is_some());
+    if !all.is_other_type || expires || all.done_for.is_some() {
+        return Ok(());
+    }
+    let message = format!("could not acquire lock {key:?}; {}", obstacle(&all));
+    Err(Failure::new(exit::NOT_ACQUIRED, message))
 }
 
 /// Begins a job as soon as that is settled: here if it is left undone, nowhere once it is done. Somebody

@@ -3,16 +3,17 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use quorlock::{Client, Inspection};
+use quorlock::{Client, FullInspection};
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::arguments::Watch;
 use crate::exit;
 use crate::failure::Failure;
-use crate::inspect::{View, fencing_token, state, waiters};
+use crate::inspect::{View, fencing_token};
 use crate::output;
 use crate::span::short;
+use crate::summary::{all_waiters, summary};
 use crate::table::{row, table};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -51,7 +52,7 @@ pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
 /// One resource and what is known of it.
 struct Subject {
     key: String,
-    seen: Option<Inspection>,
+    seen: Option<FullInspection>,
     /// The holder, and since when it is seen.
     holding: Option<(Holding, Instant)>,
 }
@@ -72,10 +73,10 @@ impl Subject {
         }
     }
 
-    fn see(&mut self, inspection: Inspection, at: Instant) {
-        let holding = inspection.holder.clone().map(|holder| Holding {
+    fn see(&mut self, inspection: FullInspection, at: Instant) {
+        let holding = inspection.lock.holder.clone().map(|holder| Holding {
             holder,
-            fencing_token: fencing_token(&inspection),
+            fencing_token: fencing_token(&inspection.lock),
         });
         self.holding = holding.map(|holding| match self.holding.take() {
             Some((before, since)) if before == holding => (before, since),
@@ -85,7 +86,7 @@ impl Subject {
     }
 
     fn state(&self) -> String {
-        self.seen.as_ref().map_or_else(String::new, state)
+        self.seen.as_ref().map_or_else(String::new, summary)
     }
 
     fn since(&self) -> String {
@@ -94,7 +95,7 @@ impl Subject {
     }
 
     fn waiters(&self) -> u64 {
-        self.seen.as_ref().map_or(0, waiters)
+        self.seen.as_ref().map_or(0, all_waiters)
     }
 }
 
@@ -104,7 +105,7 @@ async fn look(client: &Client, subjects: &mut [Subject]) -> Result<(), Failure> 
         .iter()
         .map(|subject| {
             let (client, key) = (client.clone(), subject.key.clone());
-            tokio::spawn(async move { client.inspect(&key).await })
+            tokio::spawn(async move { client.inspect_all(&key).await })
         })
         .collect();
     let at = Instant::now();

@@ -58,7 +58,7 @@ fn inspect_shows_who_writes_and_who_reads() {
     let writer = lock.write().acquire(()).expect("free");
     let ran = run(&["inspect", "looking:shared"]);
     assert!(
-        ran.out.starts_with("looking:shared: held to write by "),
+        ran.out.starts_with("looking:shared: write lock held by "),
         "{ran:?}"
     );
     writer.downgrade().expect("held");
@@ -97,9 +97,12 @@ fn inspect_tells_free_and_foreign_from_held() {
 
 #[test]
 fn without_a_majority_nothing_is_claimed() {
+    let closed = [(); 2].map(|()| quorlock_test_support::PortReservation::new().expect("a port"));
     let nodes = format!(
-        "{},redis://127.0.0.1:1,redis://u:hunter2@127.0.0.1:2",
-        servers()[0].url()
+        "{},redis://{},redis://u:hunter2@{}",
+        servers()[0].url(),
+        closed[0].addr(),
+        closed[1].addr()
     );
     let of = |args: &[&str]| {
         ran(quorlock()

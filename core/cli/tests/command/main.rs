@@ -2,9 +2,11 @@
 
 mod admitting;
 mod holding;
+mod lock_kinds;
 mod looking;
 mod losing;
 mod rig;
+mod rolling_restart;
 mod running;
 mod signals;
 mod terminal;

@@ -1,0 +1,205 @@
+//! Describes in one line what a name is used for. `inspect`, `watch` and `run` print this line.
+
+use quorlock::{FaultClass, FullInspection, Inspection, LockState, Mode, NodeView, SharerView};
+
+use crate::span::short;
+
+/// The maximum number of owners in one list. The JSON output has all of them.
+const OWNERS_MAX: usize = 5;
+
+/// Returns `other_type`, `held`, `unknown`, `done` or `free`: the first state that applies to any use of the name.
+pub(crate) fn state(all: &FullInspection) -> &'static str {
+    let states = [all.lock.state(), semaphore_state(all)];
+    if all.is_other_type {
+        "other_type"
+    } else if states.contains(&LockState::Held) {
+        LockState::Held.name()
+    } else if states.contains(&LockState::Unknown) {
+        LockState::Unknown.name()
+    } else if all.done_for.is_some() {
+        "done"
+    } else {
+        LockState::Free.name()
+    }
+}
+
+/// Describes every use of the name.
+pub(crate) fn summary(all: &FullInspection) -> String {
+    let lock = &all.lock;
+    let uses = [mutex(all), rwlock(lock), semaphore(all), job(all)];
+    let mut parts: Vec<String> = uses.into_iter().flatten().collect();
+    if lock.state() == LockState::Unknown {
+        parts.insert(0, unknown(lock));
+    } else if semaphore_state(all) == LockState::Unknown {
+        parts.push(format!("semaphore {}", unknown(&all.semaphore)));
+    }
+    match (parts.is_empty(), keys(lock)) {
+        (false, _) => parts.join("; "),
+        (true, 0) => "free".to_owned(),
+        (true, keys) => format!(
+            "free: {keys} of {} nodes have a key, {} are needed",
+            lock.nodes.len(),
+            lock.quorum
+        ),
+    }
+}
+
+/// Explains why the mutex could not be acquired. Locks of other kinds do not block it.
+pub(crate) fn obstacle(all: &FullInspection) -> String {
+    let lock = &all.lock;
+    match (mutex(all), job(all)) {
+        (Some(mutex), _) => format!("it is {mutex}"),
+        _ if lock.state() == LockState::Unknown => format!("its state is {}", unknown(lock)),
+        (None, Some(job)) => format!("it is now {job}"),
+        _ if waiters(lock) > 0 => "other clients were ahead in the queue".to_owned(),
+        _ => "it has been released since".to_owned(),
+    }
+}
+
+/// Returns the longest queue on any node, for the mutex and the read/write lock together.
+pub(crate) fn waiters(inspection: &Inspection) -> u64 {
+    let nodes = inspection.nodes.iter();
+    let waiters = nodes.map(|node| node.waiters.unwrap_or(0) + node.sharers_waiting.unwrap_or(0));
+    waiters.max().unwrap_or(0)
+}
+
+/// Returns the number of waiters for all kinds of locks.
+pub(crate) fn all_waiters(all: &FullInspection) -> u64 {
+    waiters(&all.lock) + waiters(&all.semaphore)
+}
+
+/// Returns the number of nodes whose responses count.
+pub(crate) fn voters(inspection: &Inspection) -> usize {
+    inspection.nodes.iter().filter(|node| node.votes()).count()
+}
+
+/// Returns the holders of the read/write lock that a quorum of nodes reports. Guards of one process share a label, so
+/// a label can appear several times.
+pub(crate) fn sharers(inspection: &Inspection) -> Vec<&SharerView> {
+    fn count<'a>(list: impl IntoIterator<Item = &'a SharerView>, wanted: &SharerView) -> usize {
+        let is_same = |one: &&SharerView| one.owner == wanted.owner && one.mode == wanted.mode;
+        list.into_iter().filter(is_same).count()
+    }
+    let voters = || inspection.nodes.iter().filter(|node| node.votes());
+    let mut found: Vec<&SharerView> = Vec::new();
+    for sharer in voters().flat_map(|node| &node.sharers) {
+        let listed = count(found.iter().copied(), sharer);
+        let confirming = voters().filter(|node| count(&node.sharers, sharer) > listed);
+        if confirming.count() >= inspection.quorum {
+            found.push(sharer);
+        }
+    }
+    found
+}
+
+/// A Redis user who may not run scripts cannot use or inspect semaphores, which must not make every name unknown.
+fn semaphore_state(all: &FullInspection) -> LockState {
+    let is_denied = |node: &NodeView| {
+        let class = node.fault.as_ref().map(|fault| fault.class);
+        matches!(
+            class,
+            Some(FaultClass::Permission | FaultClass::Unsupported)
+        )
+    };
+    match all.semaphore.state() {
+        LockState::Unknown if all.semaphore.nodes.iter().any(is_denied) => LockState::Free,
+        state => state,
+    }
+}
+
+fn mutex(all: &FullInspection) -> Option<String> {
+    let lock = &all.lock;
+    if all.is_other_type {
+        let text = "blocked by a key of another type (application data, or another library's lock)";
+        return Some(text.to_owned());
+    }
+    match &lock.holder {
+        Some(holder) => Some(format!("held by {holder}, {} left", left(lock))),
+        None if keys(lock) >= lock.quorum => Some(format!(
+            "contended: {} of {} nodes have a key, but no owner has a quorum",
+            keys(lock),
+            lock.nodes.len()
+        )),
+        None => None,
+    }
+}
+
+fn rwlock(lock: &Inspection) -> Option<String> {
+    let sharers = sharers(lock);
+    let owners = owners(sharers.iter().map(|sharer| &*sharer.owner));
+    let in_use = lock
+        .nodes
+        .iter()
+        .filter(|node| node.votes() && !node.sharers.is_empty());
+    match sharers[..] {
+        [] if in_use.count() < lock.quorum => None,
+        [] => Some("read/write lock in use, with different holders on each node".to_owned()),
+        [one] if one.mode == Mode::Write => Some(format!("write lock held by {owners}")),
+        [_] => Some(format!("read lock held by {owners}")),
+        _ => Some(format!("{} read locks held by {owners}", sharers.len())),
+    }
+}
+
+fn semaphore(all: &FullInspection) -> Option<String> {
+    let slots = &all.semaphore.slots;
+    let owners = owners(slots.iter().map(|slot| &*slot.holder));
+    match slots.len() {
+        0 => None,
+        1 => Some(format!("1 semaphore permit held by {owners}")),
+        count => Some(format!("{count} semaphore permits held by {owners}")),
+    }
+}
+
+fn job(all: &FullInspection) -> Option<String> {
+    let left = short(all.done_for?);
+    Some(format!(
+        "done: the run-once job completed and is skipped for another {left}"
+    ))
+}
+
+fn unknown(inspection: &Inspection) -> String {
+    let (voters, all, quorum) = (
+        voters(inspection),
+        inspection.nodes.len(),
+        inspection.quorum,
+    );
+    if voters < quorum {
+        format!("unknown: {voters} of {all} nodes answer, {quorum} are needed")
+    } else {
+        format!("unknown: {voters} of {all} nodes answer, but no {quorum} of them agree")
+    }
+}
+
+/// Lists each owner once.
+fn owners<'a>(labels: impl Iterator<Item = &'a str>) -> String {
+    let mut labels: Vec<&str> = labels.collect();
+    labels.sort_unstable();
+    labels.dedup();
+    let hidden = labels.len().saturating_sub(OWNERS_MAX);
+    labels.truncate(OWNERS_MAX);
+    match hidden {
+        0 => labels.join(", "),
+        _ => format!("{} and {hidden} more", labels.join(", ")),
+    }
+}
+
+/// Returns the number of voting nodes that have the key of the mutex.
+fn keys(inspection: &Inspection) -> usize {
+    let nodes = inspection.nodes.iter();
+    nodes
+        .filter(|node| node.votes() && node.owner.is_some())
+        .count()
+}
+
+/// Returns the time until the lock loses its quorum if it is not renewed.
+fn left(inspection: &Inspection) -> String {
+    let mut left: Vec<_> = inspection
+        .nodes
+        .iter()
+        .filter(|node| node.owner == inspection.holder)
+        .filter_map(|node| node.remaining)
+        .collect();
+    left.sort_unstable_by(|a, b| b.cmp(a));
+    let deciding = left.get(inspection.quorum - 1).or(left.last());
+    deciding.map_or_else(|| "an unknown time".to_owned(), |left| short(*left))
+}

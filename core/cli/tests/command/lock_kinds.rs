@@ -1,0 +1,122 @@
+//! `inspect`, `watch` and `run` describe every use of a name, and call it free only if it is.
+
+use std::time::Duration;
+
+use quorlock::AcquireOptions;
+use quorlock::blocking::Client;
+use quorlock_test_support::{ServerKind, ServerOptions, Servers, eventually};
+use serde_json::Value;
+
+use crate::rig::{LONG, run, servers};
+
+/// Waits until the text and JSON of `inspect` and `watch` agree with `text` and `state`. Returns the JSON. A single
+/// inspection can miss a node that responds late, and then correctly reports "unknown".
+#[track_caller]
+fn assert_shown(name: &str, text: &str, state: &str) -> Value {
+    let mut json = Value::Null;
+    for command in [&["inspect", name][..], &["watch", name, "--count", "1"]] {
+        let mut out = String::new();
+        eventually(LONG, "a known state", || {
+            out = run(command).out;
+            json = serde_json::from_str(&run(&[command, &["--json"]].concat()).out).expect("JSON");
+            !out.contains("unknown") && json["state"] != "unknown"
+        });
+        assert!(out.contains(text) && !out.contains("free"), "{out}");
+        assert_eq!(json["state"], state, "{json}");
+    }
+    json
+}
+
+#[test]
+fn semaphores_and_read_write_locks_are_held() {
+    let client = Client::connect(servers().urls()).expect("valid");
+    let options = AcquireOptions::new().permits(3);
+    let _full = client
+        .semaphore("kinds:full", 3)
+        .acquire(options)
+        .expect("free");
+    let json = assert_shown("kinds:full", "3 semaphore permits held by ", "held");
+    assert_eq!(
+        (&json["holder"], &json["slots"][2]["slot"]),
+        (&Value::Null, &2.into())
+    );
+
+    let page = client.rwlock("kinds:{page}");
+    let _readers = [(); 2].map(|()| page.read().acquire(()).expect("free"));
+    let _permit = client
+        .semaphore("kinds:{page}", 1000)
+        .acquire(())
+        .expect("free");
+    // A leftover mutex key on one node must not hide the readers.
+    servers()[0].command(&["SET", "kinds:{page}", "leftover"]);
+    assert_shown("kinds:{page}", "read lock", "held");
+    assert_shown("kinds:{page}", "; 1 semaphore permit held by ", "held");
+}
+
+#[test]
+fn a_completed_job_is_done() {
+    assert_eq!(
+        run(&["run", "kinds:cron", "--once", "20h", "--", "true"]).code,
+        Some(0)
+    );
+    assert_shown("kinds:cron", "is skipped for another 19h5", "done");
+
+    let client = Client::connect(servers().urls()).expect("valid");
+    let job = client.once("kinds:job", Duration::from_secs(3600));
+    job.begin(())
+        .expect("a quorum")
+        .expect("not done")
+        .complete()
+        .expect("held");
+    let json = assert_shown("kinds:job", "done: ", "done");
+    assert!(json["done_for_ms"].as_u64() > Some(3_000_000), "{json}");
+}
+
+#[test]
+fn a_key_of_another_type_blocks_the_lock() {
+    for (command, name) in [("RPUSH", "kinds:list"), ("SADD", "kinds:set")] {
+        for server in servers() {
+            server.command(&[command, name, "data"]);
+        }
+        assert_shown(name, "another type", "other_type");
+        // `--once` has no time limit by default.
+        for option in [["--wait", "0"], ["--once", "1h"]] {
+            let ran = run(&[&["run", name], &option[..], &["--", "echo", "ran"]].concat());
+            assert_eq!((ran.code, &*ran.out), (Some(75), ""), "{ran:?}");
+            assert!(
+                ran.err.contains("another type") && !ran.err.contains("free"),
+                "{ran:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lock_that_depends_on_an_unreachable_node_is_unknown() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let nodes = servers.urls().join(",");
+    assert_eq!(
+        run(&["health", "--all", "--wait", "30s", "--nodes", &nodes]).code,
+        Some(0)
+    );
+    servers[0].command(&["SET", "a", "another-library"]);
+    servers[1].kill();
+    let ran = run(&["inspect", "a", "--nodes", &nodes]);
+    assert!(ran.out.starts_with("a: unknown: 2 of 3 nodes"), "{ran:?}");
+    assert!(
+        run(&["inspect", "b", "--nodes", &nodes])
+            .out
+            .starts_with("b: free,")
+    );
+}
+
+#[test]
+fn a_user_without_scripts_still_sees_a_free_mutex() {
+    let options = ServerOptions::new(ServerKind::Valkey);
+    let server = options
+        .user("app", "on >secret ~* +@all -@scripting")
+        .start()
+        .expect("starts");
+    let ran = run(&["inspect", "a", "--nodes", &server.url_as("app", "secret")]);
+    assert!(ran.out.starts_with("a: free,"), "{ran:?}");
+}

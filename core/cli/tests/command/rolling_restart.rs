@@ -1,0 +1,94 @@
+//! `health --all --wait`, and the rolling restart of the operations guide.
+
+use std::io::Write;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use quorlock::AcquireOptions;
+use quorlock::blocking::Client;
+use quorlock_test_support::{ServerKind, Servers, TempDir};
+
+use crate::rig::{Running, run};
+
+/// Returns the first shell block of the section "Rolling restart".
+fn documented_script() -> &'static str {
+    let page = include_str!("../../../../docs/operations.md");
+    let (_, section) = page
+        .split_once("### Rolling restart\n")
+        .expect("the section");
+    let (_, block) = section.split_once("```sh\n").expect("a shell block");
+    block.split_once("```").expect("the end of the block").0
+}
+
+#[test]
+fn the_documented_procedure_keeps_a_held_lock() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let client = Client::connect(servers.urls()).expect("valid");
+    let options = AcquireOptions::new().ttl(Duration::from_secs(5));
+    let guard = client.mutex("importer").acquire(options).expect("free");
+
+    // This `ssh` asks the test to restart the server, and returns when the test has done so.
+    let bin = TempDir::new().expect("a directory");
+    let ssh = bin.path().join("ssh");
+    std::fs::write(&ssh, "#!/bin/sh\necho \"restart $1\"\nread -r restarted\n").expect("written");
+    std::fs::set_permissions(&ssh, PermissionsExt::from_mode(0o755)).expect("executable");
+    symlink(env!("CARGO_BIN_EXE_quorlock"), bin.path().join("quorlock")).expect("linked");
+    let path = format!(
+        "{}:{}",
+        bin.path().display(),
+        std::env::var("PATH").expect("set")
+    );
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", documented_script()])
+        .env_clear()
+        .env("PATH", path)
+        .env("QUORLOCK_NODES", servers.urls().join(","))
+        // Two restarts already erase a quorum.
+        .env("SERVERS", "0 1")
+        .env("LONGEST_TTL", "5")
+        .stdin(Stdio::piped());
+    let mut script = Running::spawn(shell);
+    for index in 0..2 {
+        while script.line() != format!("restart {index}") {}
+        servers[index].restart_empty();
+        writeln!(script.child.stdin.as_ref().expect("piped")).expect("written");
+    }
+    drop(script.child.stdin.take());
+    let ended = script.end();
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(guard.is_held(), "{:?}", guard.loss());
+    for server in &servers {
+        assert_eq!(server.command(&["EXISTS", "importer"]).int(), Some(1));
+    }
+}
+
+#[test]
+fn all_fails_while_any_node_is_down_or_guarded() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let nodes = servers.urls().join(",");
+    let with_nodes = |words: &[&str]| run(&[words, &["--nodes", &nodes]].concat());
+    assert_eq!(
+        with_nodes(&["health", "--all", "--wait", "30s"]).code,
+        Some(0)
+    );
+    assert_eq!(with_nodes(&["ticket", "a", "--ttl", "1h"]).code, Some(0));
+    let down = servers[2].url();
+    for fault in [
+        quorlock_test_support::Server::kill,
+        quorlock_test_support::Server::restart_empty,
+    ] {
+        fault(&servers[2]);
+        assert_eq!(with_nodes(&["health", "--wait", "30s"]).code, Some(0));
+        assert_eq!(with_nodes(&["health", "--all"]).code, Some(69));
+        let waited = with_nodes(&["health", "--all", "--wait", "300ms", "--json"]);
+        assert_eq!(waited.code, Some(69), "{waited:?}");
+        assert!(
+            waited.err.contains("timed out after 300ms") && waited.err.contains(&down),
+            "{waited:?}"
+        );
+        let report: serde_json::Value = serde_json::from_str(&waited.out).expect("one report");
+        assert_eq!(report["all_voting"], false);
+    }
+}
