@@ -96,6 +96,22 @@ pub(crate) enum Command {
     Bench(Bench),
 }
 
+impl Command {
+    /// Returns the node options, which every subcommand has.
+    pub(crate) fn nodes_mut(&mut self) -> &mut Nodes {
+        match self {
+            Command::Run(Run { taking, .. }) | Command::Ticket(Ticket { taking, .. }) => {
+                &mut taking.nodes
+            }
+            Command::Inspect(Inspect { nodes, .. })
+            | Command::Health(Health { nodes, .. })
+            | Command::Admit(Admit { nodes, .. })
+            | Command::Watch(Watch { nodes, .. })
+            | Command::Bench(Bench { nodes, .. }) => nodes,
+        }
+    }
+}
+
 /// What to lock and how, for whatever takes a lock.
 #[derive(Args, Debug)]
 pub(crate) struct Taking {

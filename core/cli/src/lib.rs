@@ -9,6 +9,7 @@ mod bench;
 mod certificates;
 mod command;
 mod ended;
+mod env_file;
 mod exit;
 mod failure;
 mod health;
@@ -19,6 +20,7 @@ mod nodes_file;
 mod output;
 mod password_command;
 mod run;
+mod settings;
 mod span;
 mod summary;
 mod table;
@@ -48,21 +50,18 @@ mod unix;
 
 use std::ffi::OsString;
 
-use clap::builder::Resettable;
-use clap::parser::ValueSource;
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
-
-use crate::arguments::{Arguments, Command};
+use crate::arguments::Command;
 use crate::child::signalled;
-use crate::failure::{Failure, usage};
+use crate::failure::Failure;
+use crate::settings::Settings;
 use crate::signals::Signals;
 
 /// Runs the command with these arguments, of which the first is its name, and gives its exit code. To be called on the
 /// main thread.
 pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    let arguments = match parsed(&arguments.into_iter().collect::<Vec<_>>()) {
-        Ok(arguments) => arguments,
-        Err(error) => return usage(error),
+    let Settings { command, origins } = match settings::load(arguments.into_iter().collect()) {
+        Ok(settings) => settings,
+        Err(failure) => return failure.report(),
     };
     // One thread, the main one: the child's life is tied to the thread that starts it.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -70,7 +69,7 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         .build();
     let done = runtime.map_err(Failure::system).and_then(|runtime| {
         runtime.block_on(async {
-            match arguments.command {
+            match command {
                 Command::Run(arguments) => run::run(arguments).await,
                 Command::Ticket(arguments) => run::run(arguments.into()).await,
                 Command::Inspect(arguments) => until_ended(inspect::run(arguments)).await,
@@ -84,7 +83,7 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     password_command::end_all();
     match done {
         Ok(code) => code,
-        Err(failure) => failure.report(),
+        Err(failure) => origins.locate(failure).report(),
     }
 }
 
@@ -106,63 +105,4 @@ async fn until_ended(work: impl Future<Output = Result<u8, Failure>>) -> Result<
         done = work => done,
         signal = signals.next_to_end_us() => Ok(signalled(signal)),
     }
-}
-
-fn parsed(arguments: &[OsString]) -> Result<Arguments, clap::Error> {
-    let mut command = without_empty(Arguments::command());
-    let mut matches = command.clone().try_get_matches_from(arguments)?;
-    for names in [["nodes", "nodes_file"], ["label", "owner"]] {
-        if let Some(overruled) = overruled(&matches, names) {
-            command = without_variable(command, overruled);
-            matches = command.clone().try_get_matches_from(arguments)?;
-        }
-    }
-    Arguments::from_arg_matches(&matches)
-}
-
-/// Of two ways to say the same, the one that only the environment has while the other was typed.
-fn overruled(matches: &ArgMatches, names: [&'static str; 2]) -> Option<&'static str> {
-    let (_, matches) = matches.subcommand()?;
-    let source = |id| {
-        matches
-            .try_contains_id(id)
-            .is_ok()
-            .then(|| matches.value_source(id))
-    };
-    match names.map(|id| source(id).flatten()) {
-        [
-            Some(ValueSource::CommandLine),
-            Some(ValueSource::EnvVariable),
-        ] => Some(names[1]),
-        [
-            Some(ValueSource::EnvVariable),
-            Some(ValueSource::CommandLine),
-        ] => Some(names[0]),
-        _ => None,
-    }
-}
-
-fn without_variable(command: clap::Command, id: &'static str) -> clap::Command {
-    command.mut_subcommands(|subcommand| {
-        subcommand.mut_args(|arg| {
-            if arg.get_id() == id {
-                arg.env(Resettable::Reset)
-            } else {
-                arg
-            }
-        })
-    })
-}
-
-/// Takes a variable that is set and empty as one that is not set: scripts and containers leave such.
-fn without_empty(command: clap::Command) -> clap::Command {
-    let heeded = command.mut_args(|arg| {
-        let value = arg.get_env().and_then(std::env::var_os);
-        if value.is_some_and(|value| value.is_empty()) {
-            arg.env(Resettable::Reset)
-        } else {
-            arg
-        }
-    });
-    heeded.mut_subcommands(without_empty)
 }

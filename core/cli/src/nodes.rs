@@ -1,6 +1,6 @@
 //! The nodes to talk to, as every subcommand takes them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -77,7 +77,7 @@ pub(crate) struct Nodes {
         hide_env_values = true
     )]
     password_command: Option<String>,
-    /// A file that lists the servers instead: one URL a line, # begins a comment
+    /// A file with one URL per line, or a .env file with QUORLOCK_NODES and other QUORLOCK_ variables
     #[arg(
         long,
         value_name = "FILE",
@@ -88,15 +88,23 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// A client over these nodes, with what the subcommand adds.
+    /// Sets the URLs that were read from `--nodes-file`.
+    pub(crate) fn set_urls(&mut self, urls: Vec<String>) {
+        self.nodes = urls;
+    }
+
+    /// Creates a client for these nodes. `with` adds the options of the subcommand.
     pub(crate) fn connect(
         &self,
         with: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<Client, Failure> {
-        if let Some(path) = &self.nodes_file {
-            let connected = self.listed_in(path)?.connect(with);
-            return connected.map_err(|failure| nodes_file::of_file(failure, path));
-        }
+        self.build(with).map_err(|failure| match &self.nodes_file {
+            Some(path) => nodes_file::of_file(failure, path),
+            None => failure,
+        })
+    }
+
+    fn build(&self, with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Result<Client, Failure> {
         let wrong = |message: String| Failure::new(exit::USAGE, message);
         let mut urls = Vec::new();
         for text in &self.nodes {
@@ -152,19 +160,6 @@ impl Nodes {
             }
         }
         Ok(with(builder).connect(urls)?)
-    }
-
-    /// The same with the nodes of a file.
-    fn listed_in(&self, path: &Path) -> Result<Nodes, Failure> {
-        if !self.nodes.is_empty() {
-            let message = "--nodes-file: give it or --nodes (QUORLOCK_NODES_FILE or QUORLOCK_NODES), not both";
-            return Err(Failure::new(exit::USAGE, message));
-        }
-        Ok(Nodes {
-            nodes: nodes_file::read(path)?,
-            nodes_file: None,
-            ..self.clone()
-        })
     }
 }
 

@@ -1,21 +1,50 @@
-//! Nodes that are listed in a file: `--nodes-file`.
+//! Reads `--nodes-file`, which is a list of URLs or a `.env` file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorlock::split_nodes;
 
+use crate::env_file::{self, Assignment};
 use crate::exit;
 use crate::failure::Failure;
 use crate::text;
 
-/// What a line of an environment file may begin with.
-const VARIABLE: &str = "QUORLOCK_NODES=";
+/// The variable that lists the nodes.
+pub(crate) const NODES: &str = "QUORLOCK_NODES";
 
-/// The URLs in the file: one a line, or as `--nodes` takes them. Also a file of variables serves, for a service or
-/// a shell, if it sets `QUORLOCK_NODES`.
-pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
+/// The contents of a nodes file.
+#[derive(Debug)]
+pub(crate) struct NodesFile {
+    /// The URLs of the nodes.
+    pub(crate) urls: Vec<String>,
+    /// The other `QUORLOCK_` variables by name. Empty values are omitted, as they are in the environment.
+    pub(crate) settings: BTreeMap<String, Assignment>,
+}
+
+/// Reads the file exactly once, because it may be a pipe.
+pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
     let text = text::read("--nodes-file", path)?;
-    let listed = text.lines().find_map(variable).unwrap_or(&text);
+    let file = env_file::parse(&text).map_err(|message| invalid(path, &message))?;
+    let mut settings = file.variables;
+    let nodes = settings.remove(NODES);
+    settings.retain(|_, assignment| !assignment.value.is_empty());
+    let listed = match (&nodes, file.bare_url_line, settings.keys().next()) {
+        (Some(_), Some(line), _) => {
+            let message = format!(
+                "line {line}: this URL is not part of {NODES}. Put all URLs on one line, or quote the list"
+            );
+            return Err(invalid(path, &message));
+        }
+        // `split_nodes` has its own rules for comments and for lists of quoted URLs.
+        (Some(nodes), ..) if nodes.quote.is_none() => &nodes.raw,
+        (Some(nodes), ..) => &nodes.value,
+        (None, _, Some(name)) => {
+            let message = format!("sets {name} but not {NODES}. Add {NODES}=URL,URL,URL");
+            return Err(invalid(path, &message));
+        }
+        (None, _, None) => &text,
+    };
     let urls = split_nodes(listed).map_err(|error| of_file(error.into(), path))?;
     if let Some(index) = urls
         .iter()
@@ -25,23 +54,24 @@ pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
         return Err(of_file(Failure::new(exit::USAGE, message), path));
     }
     if urls.iter().all(String::is_empty) {
-        let message = "--nodes: lists no node".to_owned();
-        return Err(of_file(Failure::new(exit::USAGE, message), path));
+        return Err(invalid(path, "lists no node"));
     }
-    Ok(urls)
+    Ok(NodesFile { urls, settings })
 }
 
-/// Says of a failure over `--nodes` in which file it is to be mended.
+/// Returns the name of the file for messages.
+pub(crate) fn place(path: &Path) -> String {
+    format!("--nodes-file {}", path.display())
+}
+
+/// Returns a usage error about the file.
+pub(crate) fn invalid(path: &Path, message: &str) -> Failure {
+    Failure::new(exit::USAGE, format!("{}: {message}", place(path)))
+}
+
+/// Makes an error about `--nodes` name the file instead.
 pub(crate) fn of_file(failure: Failure, path: &Path) -> Failure {
-    let place = format!("--nodes-file {}", path.display());
-    failure.instead_of("--nodes", &place)
-}
-
-/// The value that a line gives to `QUORLOCK_NODES`.
-fn variable(line: &str) -> Option<&str> {
-    let line = line.trim_start();
-    let line = line.strip_prefix("export ").unwrap_or(line);
-    line.trim_start().strip_prefix(VARIABLE)
+    failure.instead_of("--nodes", &place(path))
 }
 
 #[cfg(test)]
@@ -50,42 +80,67 @@ mod tests {
 
     use super::*;
 
-    fn read_from(bytes: &[u8]) -> Result<Vec<String>, Failure> {
+    fn read_from(bytes: &[u8]) -> Result<NodesFile, Failure> {
         let folder = TempDir::new().expect("a folder");
         let path = folder.path().join("nodes");
         std::fs::write(&path, bytes).expect("written");
         read(&path)
     }
 
+    fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(order).collect()
+    }
+
     #[test]
     fn nodes_are_read_as_people_save_them() {
-        let wide = |text: &str| -> Vec<u8> {
-            let units = text.encode_utf16();
-            units.flat_map(u16::to_le_bytes).collect()
-        };
         let files = [
             b"redis://a\nredis://b\n".to_vec(),
             b"\xef\xbb\xbf# ours\r\n\r\nredis://a\r\n  redis://b  \r\n".to_vec(),
             b"# B\xfcro\n\"redis://a\",\n'redis://b'".to_vec(),
             b"redis://a,redis://b".to_vec(),
             b"TZ=UTC\nexport QUORLOCK_NODES=\"redis://a,redis://b\"\nQUORLOCK_TTL=5s\n".to_vec(),
-            wide("\u{feff}redis://a\r\nredis://b\r\n"),
+            b"QUORLOCK_NODES=redis://c\nQUORLOCK_NODES='\n redis://a\n redis://b\n'".to_vec(),
+            b"CORS=[\n\"https://app\"\n]\nQUORLOCK_NODES=redis://a,redis://b".to_vec(),
+            b"QUORLOCK_NODES=[\"redis://a\", \"redis://b\"] # JSON".to_vec(),
+            b"QUORLOCK_NODES=\"redis://a\",\"redis://b\"".to_vec(),
+            utf16("\u{feff}redis://a\r\nredis://b\r\n", u16::to_le_bytes),
         ];
         for bytes in files {
-            let urls = read_from(&bytes).expect("two nodes");
-            assert_eq!(urls, ["redis://a", "redis://b"], "{bytes:?}");
+            let file = read_from(&bytes).expect("two nodes");
+            assert_eq!(file.urls, ["redis://a", "redis://b"], "{bytes:?}");
         }
     }
 
     #[test]
-    fn a_file_that_lists_none_is_named() {
+    fn settings_are_read_in_every_encoding_and_line_ending() {
+        for ending in ["\n", "\r\n", "\r"] {
+            let plain =
+                format!("QUORLOCK_KEY_PREFIX=büro:{ending}QUORLOCK_NODES=redis://a{ending}");
+            for text in [format!("\u{feff}{plain}"), plain] {
+                let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf16(&text, order));
+                for bytes in [text.as_bytes(), &wide[0], &wide[1]] {
+                    let file = read_from(bytes).expect("valid");
+                    assert_eq!(file.urls, ["redis://a"], "{bytes:?}");
+                    assert_eq!(file.settings["QUORLOCK_KEY_PREFIX"].value, "büro:");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn errors_name_the_file() {
+        // PowerShell's `>>` appends UTF-16 to a UTF-8 file.
+        let appended = utf16("QUORLOCK_KEY_PREFIX=app:", u16::to_le_bytes);
         for bytes in [
             &b""[..],
             b"# redis://a\n",
             b"QUORLOCK_NODES=\n",
             b"redis://\xff",
+            b"QUORLOCK_NODES=redis://a\nredis://b\n",
+            b"redis://a\nQUORLOCK_KEY_PREFIX=app:\n",
+            &[&b"QUORLOCK_NODES=redis://a\n"[..], &appended].concat(),
         ] {
-            let failure = read_from(bytes).expect_err("none");
+            let failure = read_from(bytes).expect_err("invalid");
             assert!(
                 format!("{failure:?}").contains("--nodes-file /"),
                 "{failure:?}"

@@ -1,12 +1,16 @@
 //! A password that a command prints: `--password-command`.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorlock::{Credentials, CredentialsRequest};
 
+use crate::output;
 use crate::shell::{Group, shell};
+
+/// The maximum length of the line with the password.
+const LINE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The shells that are at work, by their numbers.
 static GROUPS: Mutex<Vec<(u32, Group)>> = Mutex::new(Vec::new());
@@ -27,7 +31,14 @@ pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credent
     let (mut child, group) = Group::start(&mut shell).ok()?;
     groups().push((child.id(), group));
     let mut line = String::new();
-    let read = BufReader::new(child.stdout.take()?).read_line(&mut line);
+    let read = BufReader::new(child.stdout.take()?.take(LINE_BYTES_MAX + 1)).read_line(&mut line);
+    let is_too_long = line.len() as u64 > LINE_BYTES_MAX;
+    if is_too_long {
+        let limit = LINE_BYTES_MAX / 1024;
+        output::tell(&format!(
+            "--password-command: the first line of output is longer than {limit} KiB"
+        ));
+    }
     // Whoever waits for the locked command may have heard of its end first.
     let failed = child.wait().is_ok_and(|status| !status.success());
     let mut groups = groups();
@@ -36,7 +47,7 @@ pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credent
     }
     drop(groups);
     let password = line.trim_end_matches(['\r', '\n']);
-    let is_there = read.is_ok() && !failed && !password.is_empty();
+    let is_there = read.is_ok() && !is_too_long && !failed && !password.is_empty();
     is_there.then(|| Credentials::new().password(password))
 }
 

@@ -1,6 +1,7 @@
 //! Texts as people save them in files and environment variables.
 
-use std::fs;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -9,23 +10,40 @@ use quorlock::Error;
 use crate::exit;
 use crate::failure::Failure;
 
-/// The text of the file that `flag` names. In UTF-16 where the file begins so, as editors and PowerShell write
-/// it; what is no text becomes `char::REPLACEMENT_CHARACTER`, as in a comment of another encoding.
+/// The maximum size of a file that the command reads.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Reads the UTF-8 or UTF-16 file that `flag` names, which may be a pipe. Lines of the result end with `\n`. Invalid
+/// bytes become `char::REPLACEMENT_CHARACTER`, because they are harmless in a comment.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
-    let bytes = fs::read(meant(path)).map_err(|error| {
-        let message = format!("{flag} {}: {error}", path.display());
-        Failure::new(exit::USAGE, message)
-    })?;
+    let invalid =
+        |why: &str| Failure::new(exit::USAGE, format!("{flag} {}: {why}", path.display()));
+    let mut bytes = Vec::new();
+    File::open(meant(path))
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| invalid(&error.to_string()))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(invalid(&format!(
+            "the file is larger than {} KiB",
+            FILE_BYTES_MAX / 1024
+        )));
+    }
     let wide = |order: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| order([pair[0], pair[1]]));
         String::from_utf16_lossy(&units.collect::<Vec<_>>())
     };
     let text = match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => wide(u16::from_be_bytes),
         _ => String::from_utf8_lossy(&bytes).into_owned(),
     };
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    if text.contains('\0') {
+        return Err(invalid(
+            "the file is binary or mixes encodings. Save it as UTF-8",
+        ));
+    }
+    let text = text.trim_start_matches('\u{feff}');
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// What was meant by a value that has kept its quotation marks or its carriage return, as variables from a file

@@ -1,6 +1,7 @@
 //! The real `quorlock` binary against real servers.
 
 mod admitting;
+mod env_file;
 mod holding;
 mod lock_kinds;
 mod looking;
