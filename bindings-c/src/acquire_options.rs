@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use engine::{AcquireOptions, span_from_ms};
 
+use crate::boundary::boundary;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client_options::{HOLD, UNSET, UNSET_FLAG, by_one_name, count, flag_given};
 use crate::handle::Live;
 use crate::report::Report;
-use crate::versioned::{Versioned, options_given};
+use crate::status::Status;
+use crate::versioned::{Versioned, initialize, options_given};
+use crate::zeroed::reject_zeroed;
 
 /// What one call that takes a lock sets apart from the client's options. Start from
 /// `QUORLOCK_ACQUIRE_OPTIONS_INIT`; NULL means the same as that.
@@ -62,6 +65,17 @@ impl AcquireOptionsGiven {
         hold_max_ms: UNSET,
     };
 
+    fn check_initialized(&self) -> Result<(), Box<Report>> {
+        let positive = [
+            (offset_of!(Self, ttl_ms), self.ttl_ms),
+            (offset_of!(Self, hold_ms_max), self.hold_ms_max),
+            (offset_of!(Self, permits), self.permits),
+            (offset_of!(Self, hold_max_ms), self.hold_max_ms),
+        ];
+        let aliases = [(self.hold_ms_max, self.hold_max_ms)];
+        reject_zeroed("acquire_options", self.size, &positive, &aliases)
+    }
+
     /// What the caller set.
     ///
     /// # Safety
@@ -69,6 +83,7 @@ impl AcquireOptionsGiven {
     pub(crate) unsafe fn read(place: *const Self) -> Result<Given, Box<Report>> {
         // SAFETY: the caller's promise, handed on.
         let mut given = unsafe { options_given(place, Self::UNSET) }?;
+        given.check_initialized()?;
         let mut options = AcquireOptions::new();
         let (older, field) = (given.hold_ms_max, "acquire.hold_ms_max");
         if older != UNSET {
@@ -96,4 +111,20 @@ impl AcquireOptionsGiven {
         }
         Ok((options, Canceller::of(given.canceller)?))
     }
+}
+
+/// Sets every field of `options` to its default, like `QUORLOCK_ACQUIRE_OPTIONS_INIT`. Use it from
+/// languages that cannot expand C macros. Pass the size of your struct as `size`:
+/// `sizeof(quorlock_acquire_options)` in C.
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_acquire_options_init(
+    options: *mut AcquireOptionsGiven,
+    size: usize,
+) -> Status {
+    // SAFETY: the caller guarantees that `options` is NULL or has `size` bytes.
+    boundary((), |()| unsafe {
+        initialize(options, size, AcquireOptionsGiven::UNSET)
+    })
 }

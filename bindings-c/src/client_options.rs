@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use engine::{ClientBuilder, Error, Fencing, RestartGuard, span_from_ms};
 
+use crate::boundary::boundary;
 use crate::client::{Callbacks, EventCallback, EventSink};
 use crate::credentials::{Asker, CredentialsCallback};
 use crate::pulse::{Host, PulseCallback};
 use crate::report::Report;
+use crate::status::Status;
 use crate::text::optional;
-use crate::versioned::{Versioned, options_given};
+use crate::versioned::{Versioned, initialize, options_given};
+pub(crate) use crate::zeroed::UNSET;
+use crate::zeroed::reject_zeroed;
 
-/// `QUORLOCK_UNSET`: a number that no option can have, so that 0 and every negative number that C
-/// converts by itself stay what they are: values out of bounds, and an error.
-pub(crate) const UNSET: u64 = 1 << 63;
 /// `QUORLOCK_UNSET_FLAG`.
 pub(crate) const UNSET_FLAG: i32 = -1;
 
@@ -167,6 +168,7 @@ impl ClientOptions {
     pub(crate) unsafe fn read(place: *const Self) -> Result<Self, Box<Report>> {
         // SAFETY: the caller's promise, handed on.
         let mut given = unsafe { options_given(place, Self::UNSET) }?;
+        given.check_initialized()?;
         let (hold, silence) = (given.hold_ms_max, given.silence_ms_max);
         let (owner, cohort) = (given.owner, given.cohort);
         by_one_name(hold, &mut given.hold_max_ms, UNSET, HOLD, HOLD.0)?;
@@ -193,6 +195,32 @@ impl ClientOptions {
             "cohort",
         )?;
         Ok(given)
+    }
+
+    fn check_initialized(&self) -> Result<(), Box<Report>> {
+        let positive = [
+            (offset_of!(Self, ttl_ms), self.ttl_ms),
+            (offset_of!(Self, hold_ms_max), self.hold_ms_max),
+            (offset_of!(Self, renewals_max), self.renewals_max),
+            (offset_of!(Self, node_timeout_ms), self.node_timeout_ms),
+            (
+                offset_of!(Self, connect_timeout_ms),
+                self.connect_timeout_ms,
+            ),
+            (
+                offset_of!(Self, ticket_retention_ms),
+                self.ticket_retention_ms,
+            ),
+            (offset_of!(Self, waiters_max), self.waiters_max),
+            (offset_of!(Self, silence_ms_max), self.silence_ms_max),
+            (offset_of!(Self, hold_max_ms), self.hold_max_ms),
+            (offset_of!(Self, silence_max_ms), self.silence_max_ms),
+        ];
+        let aliases = [
+            (self.hold_ms_max, self.hold_max_ms),
+            (self.silence_ms_max, self.silence_max_ms),
+        ];
+        reject_zeroed("client_options", self.size, &positive, &aliases)
     }
 
     /// `error`, about an option that was perhaps given by its older name, as the caller named it.
@@ -346,6 +374,22 @@ impl ClientOptions {
         }
         Ok((builder, callbacks))
     }
+}
+
+/// Sets every field of `options` to its default, like `QUORLOCK_CLIENT_OPTIONS_INIT`. Use it from
+/// languages that cannot expand C macros. Pass the size of your struct as `size`:
+/// `sizeof(quorlock_client_options)` in C.
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_options_init(
+    options: *mut ClientOptions,
+    size: usize,
+) -> Status {
+    // SAFETY: the caller guarantees that `options` is NULL or has `size` bytes.
+    boundary((), |()| unsafe {
+        initialize(options, size, ClientOptions::UNSET)
+    })
 }
 
 /// The older and the present name of options that had their unit in the middle.

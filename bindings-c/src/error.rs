@@ -139,6 +139,34 @@ pub extern "C" fn quorlock_last_error_message() -> *const c_char {
     })
 }
 
+/// Copies the message of `quorlock_last_error_message` into `buffer`, like `snprintf`. Writes at most
+/// `capacity` bytes including the terminating NUL, and never splits a UTF-8 character.
+///
+/// Returns the length of the whole message without the NUL. If that is `capacity` or more, the copy
+/// was truncated. Pass NULL as `buffer` to get only the length. Does not change the last error.
+///
+/// Threads: call it on the thread whose call failed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_last_error_copy(buffer: *mut c_char, capacity: usize) -> usize {
+    let copy = |last: Option<&Report>| {
+        let message = last.and_then(|report| report.text.to_str().ok());
+        let message = message.unwrap_or_default();
+        if !buffer.is_null() && capacity > 0 {
+            let mut length = message.len().min(capacity - 1);
+            while !message.is_char_boundary(length) {
+                length -= 1;
+            }
+            // SAFETY: the caller guarantees `capacity` writable bytes, and `length` is less.
+            unsafe {
+                std::ptr::copy_nonoverlapping(message.as_ptr().cast(), buffer, length);
+                buffer.add(length).write(0);
+            }
+        }
+        message.len()
+    };
+    boundary_or(0, || Report::last(copy))
+}
+
 /// What one node said in the call that failed, from index 0. `QUORLOCK_INVALID_ARGUMENT` beyond the
 /// last. The texts live as long as those of `quorlock_last_error`.
 ///

@@ -37,3 +37,4 @@ mod ticket;
 mod version;
 mod versioned;
 mod wait;
+mod zeroed;

@@ -27,15 +27,44 @@ pub(crate) unsafe fn size_given<T: Versioned>(
     }
     // SAFETY: not NULL, and the rest is the caller's promise.
     let size = unsafe { place.cast::<usize>().read_unaligned() };
+    check_size::<T>(argument, size)?;
+    Ok(size)
+}
+
+/// Returns an error unless `size` can be the size of some version of `T`.
+fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), Box<Report>> {
     if size > size_of::<T>() {
-        let message = "size: made for a newer library than this one";
+        let message = "the struct's size is larger than this library supports. Start from the \
+                       struct's _INIT macro, and do not use a header that is newer than the library";
         return Err(Report::misuse(argument, message));
     }
     if size < T::SIZE_MIN || !size.is_multiple_of(align_of::<usize>()) {
-        let message = "size: start from the struct's _INIT macro";
+        let message = "the struct's size is invalid. Start from the struct's _INIT macro, which \
+                       sets it to the sizeof of the struct";
         return Err(Report::misuse(argument, message));
     }
-    Ok(size)
+    Ok(())
+}
+
+/// Writes the first `size` bytes of `defaults` to `place`, with `size` in the first field.
+///
+/// # Safety
+/// `place` is NULL or valid for writing `size` bytes.
+pub(crate) unsafe fn initialize<T: Versioned>(
+    place: *mut T,
+    size: usize,
+    defaults: T,
+) -> Result<(), Box<Report>> {
+    if place.is_null() {
+        return Err(Report::misuse("options", "must not be NULL"));
+    }
+    check_size::<T>("size", size)?;
+    // SAFETY: `size` is at most the size of `defaults`, and the caller guarantees the rest.
+    unsafe {
+        ptr::copy_nonoverlapping(ptr::from_ref(&defaults).cast::<u8>(), place.cast(), size);
+        place.cast::<usize>().write_unaligned(size);
+    }
+    Ok(())
 }
 
 /// The options that the caller set over `unset`, which is also what NULL means.

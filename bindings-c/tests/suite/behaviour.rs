@@ -29,6 +29,11 @@ fn over_three_older_servers() {
 }
 
 #[test]
+fn options_and_errors_work_without_macros() {
+    run("foreign", None);
+}
+
+#[test]
 fn handles_that_are_not_live_are_found_out() {
     run("handles", None);
 }

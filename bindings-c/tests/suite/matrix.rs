@@ -40,6 +40,10 @@ enum Class<'a> {
     Texts,
     Number,
     Options(&'a str),
+    /// An options struct that the function fills with defaults.
+    OptionsOut(&'a str),
+    /// A buffer that may be NULL.
+    Buffer,
     StructOut(&'a str),
     ScalarOut(&'a str),
     Callback,
@@ -57,12 +61,14 @@ fn class(parameter: &Parameter) -> Class<'_> {
     match kind {
         "const char *" => Class::Text,
         "const char *const *" => Class::Texts,
+        "char *" => Class::Buffer,
         "void *" => Class::UserData,
         "quorlock_credentials_asked *" => Class::Asked,
         "quorlock_loss_callback" => Class::Callback,
         "size_t" | "uint64_t" | "int32_t" => Class::Number,
         _ if kind.ends_with("**") => Class::HandleOut,
         _ if HANDLES.contains(&plain) => Class::Handle(plain),
+        _ if OPTIONS.contains(&plain) && !kind.starts_with("const ") => Class::OptionsOut(plain),
         _ if OPTIONS.contains(&plain) => Class::Options(plain),
         "uint64_t *" | "size_t *" | "bool *" => Class::ScalarOut(kind.trim_end_matches(" *")),
         "quorlock_loss *" | "quorlock_release_result *" | "quorlock_mode *" => {
@@ -85,6 +91,12 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::Text if name == "text" => "made.text".to_owned(),
         Class::Text => "\"free\"".to_owned(),
         Class::Texts => "made.nodes".to_owned(),
+        Class::OptionsOut(options) => format!("&(quorlock_{options}){{ 0 }}"),
+        Class::Buffer => "(char[4096]){ 0 }".to_owned(),
+        Class::Number if name == "capacity" => "4096".to_owned(),
+        Class::Number if name == "size" => {
+            format!("sizeof({})", function.name.trim_end_matches("_init"))
+        }
         Class::Number if name.ends_with("_count") => "1".to_owned(),
         Class::Number if ["limit", "mode"].contains(&name.as_str()) => "1".to_owned(),
         Class::Number if ["ttl_ms", "limit_ms", "retention_ms"].contains(&name.as_str()) => {
@@ -250,7 +262,8 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
             cases
         }
         Class::Callback => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
-        Class::Asked => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
+        Class::Asked | Class::OptionsOut(_) => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
+        Class::Buffer => vec![case("NULL", "NULL".to_owned(), None)],
         Class::UserData => vec![case("odd", "(void *)1".to_owned(), Some(OK))],
     }
 }
