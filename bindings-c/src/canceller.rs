@@ -1,6 +1,6 @@
 //! Cancellers: giving up a call that waits, from another thread.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::outs::Out;
 use crate::report::Report;
 use crate::status::Status;
 
-/// How long a call waits before it looks whether its result can still come.
-const LOOK_AFTER: Duration = Duration::from_millis(500);
+/// How often a waiting thread checks whether the engine was lost.
+pub(crate) const STRANDED_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Gives up calls that wait: put it into `quorlock_acquire_options` and cancel it from any thread.
 pub struct CancellerHandle {
@@ -34,7 +34,7 @@ pub(crate) struct Canceller {
 struct State {
     cancelled: bool,
     last: u64,
-    calls: HashMap<u64, engine::Canceller>,
+    calls: BTreeMap<u64, Box<dyn FnOnce() + Send>>,
 }
 
 impl Canceller {
@@ -50,47 +50,14 @@ impl Canceller {
         Ok(Some(canceller))
     }
 
-    /// Begins a call and waits for its result, or for the end it comes to when it is cancelled.
-    pub(crate) fn wait<T: Send + 'static>(
-        &self,
-        begin: impl FnOnce() -> Pending<T>,
-    ) -> Result<T, Box<Report>> {
-        if self.state()?.cancelled {
-            return Err(Report::new(ErrorKind::Cancelled, "the caller gave up"));
-        }
-        let (said, heard) = sync_channel(1);
-        // Nobody listens where this thread is gone, and then nobody wants the result.
-        let call = begin().deliver(move |done| drop(said.send(done)));
-        let number = self.watch(call.clone())?;
-        let done = loop {
-            match heard.recv_timeout(LOOK_AFTER) {
-                Ok(done) => break Some(done),
-                Err(RecvTimeoutError::Timeout) if !call.is_stranded() => {}
-                Err(_) => break None,
-            }
-        };
-        self.state()?.calls.remove(&number);
-        let lost = || Report::new(ErrorKind::Internal, "the engine was lost during this call");
-        Ok(done.ok_or_else(lost)??)
-    }
-
-    fn watch(&self, call: engine::Canceller) -> Result<u64, Box<Report>> {
-        let mut state = self.state()?;
-        state.last += 1;
-        let number = state.last;
-        if state.cancelled {
-            call.cancel();
-        } else {
-            state.calls.insert(number, call);
-        }
-        Ok(number)
-    }
-
     fn cancel(&self) -> Result<(), Box<Report>> {
         let mut state = self.state()?;
         state.cancelled = true;
-        for (_, call) in state.calls.drain() {
-            call.cancel();
+        let calls = std::mem::take(&mut state.calls);
+        drop(state);
+        // Newest first, so that a lock released here is not passed to a call that is cancelled next.
+        for cancel in calls.into_values().rev() {
+            cancel();
         }
         Ok(())
     }
@@ -100,6 +67,68 @@ impl Canceller {
             return Err(Report::forked());
         }
         Ok(self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Registers one call with a canceller until it is dropped.
+pub(crate) struct Subscription {
+    canceller: Arc<Live<Canceller>>,
+    number: u64,
+}
+
+impl Subscription {
+    /// Calls `cancel` when the canceller is cancelled, or immediately if it already is.
+    pub(crate) fn new(
+        canceller: Arc<Live<Canceller>>,
+        cancel: impl FnOnce() + Send + 'static,
+    ) -> Result<Self, Box<Report>> {
+        let mut state = canceller.state()?;
+        state.last += 1;
+        let number = state.last;
+        if state.cancelled {
+            drop(state);
+            cancel();
+        } else {
+            state.calls.insert(number, Box::new(cancel));
+            drop(state);
+        }
+        Ok(Subscription { canceller, number })
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.canceller.state().is_ok_and(|state| state.cancelled)
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let state = self.canceller.state();
+        drop(state.map(|mut state| state.calls.remove(&self.number)));
+    }
+}
+
+/// Starts a call and blocks until it completes or `canceller` cancels it.
+pub(crate) fn wait_cancellable<T: Send + 'static>(
+    canceller: Arc<Live<Canceller>>,
+    begin: impl FnOnce() -> Pending<T>,
+) -> Result<T, Box<Report>> {
+    if canceller.state()?.cancelled {
+        return Err(Report::cancelled());
+    }
+    let (sender, receiver) = sync_channel(1);
+    // Sending fails only if this thread has stopped waiting. The result is dropped then.
+    let call = begin().deliver(move |done| drop(sender.send(done)));
+    let to_cancel = call.clone();
+    let _subscription = Subscription::new(canceller, move || to_cancel.cancel())?;
+    loop {
+        match receiver.recv_timeout(STRANDED_CHECK_INTERVAL) {
+            Ok(done) => return Ok(done?),
+            Err(RecvTimeoutError::Timeout) if !call.is_stranded() => {}
+            Err(_) => {
+                let message = "the engine was lost during this call";
+                return Err(Report::new(ErrorKind::Internal, message));
+            }
+        }
     }
 }
 
@@ -125,6 +154,9 @@ pub unsafe extern "C" fn quorlock_canceller_new(
 
 /// Ends every call that waits with this canceller: each returns `QUORLOCK_CANCELLED` and leaves no
 /// lock behind, unless it had its result already. May be called again.
+///
+/// This includes `_async` calls. If such a call has acquired its lock but its completion has not been
+/// collected, the lock is released and the completion has `QUORLOCK_CANCELLED`.
 ///
 /// Threads: any, also while the calls wait; not from a signal handler.
 #[unsafe(no_mangle)]

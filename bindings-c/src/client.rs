@@ -9,7 +9,7 @@ use crate::boundary::boundary;
 use crate::callback::Door;
 use crate::calm::keep_calm;
 use crate::canceller::{Canceller, CancellerHandle};
-use crate::client_options::{ClientOptions, UNSET};
+use crate::client_options::{ClientOptions, optional_span};
 use crate::credentials::Asker;
 use crate::handle::{Live, Table};
 use crate::outs::Out;
@@ -209,10 +209,7 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
     boundary((), |()| {
         // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
         let urls = unsafe { given_all("nodes", nodes, node_count) }?;
-        let wait_max = match wait_ms {
-            UNSET => None,
-            ms => Some(span_from_ms("wait_ms", ms as f64)?),
-        };
+        let wait_max = optional_span("wait_ms", wait_ms)?;
         let client = client_of(client)?.client.clone();
         let canceller = Canceller::of(canceller)?;
         wait_or_cancel(canceller, move || client.start_change_nodes(urls, wait_max))?;

@@ -427,6 +427,14 @@ pub(crate) fn flag_given(field: &'static str, flag: i32) -> Result<Option<bool>,
     }
 }
 
+/// Converts a duration argument in milliseconds. Returns `None` for `QUORLOCK_UNSET`.
+pub(crate) fn optional_span(field: &'static str, ms: u64) -> Result<Option<Duration>, Box<Report>> {
+    match ms {
+        UNSET => Ok(None),
+        ms => Ok(Some(span_from_ms(field, ms as f64)?)),
+    }
+}
+
 /// A number that the engine keeps in fewer bits.
 pub(crate) fn count<T: TryFrom<u64>>(field: &'static str, number: u64) -> Result<T, Box<Report>> {
     T::try_from(number).map_err(|_| Error::invalid(field, "is too large").into())

@@ -5,13 +5,13 @@ use std::ffi::{CString, c_char};
 use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use engine::{FencingToken, Process, span_from_ms};
+use engine::{FencingToken, Process};
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::{boundary, boundary_or};
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::UNSET;
+use crate::client_options::optional_span;
 use crate::error::OutcomeGiven;
 use crate::guard::{GuardHandle, hold};
 use crate::handle::{Live, Table};
@@ -33,15 +33,17 @@ pub struct ElectionHandle {
 
 static ELECTIONS: Table<HeldElection> = Table::new(7);
 
-struct HeldElection {
-    election: engine::Election,
+pub(crate) struct HeldElection {
+    pub(crate) election: engine::Election,
     process: Process,
     /// Every leader that was told of: C may still read it.
     leaders: Mutex<HashSet<CString>>,
-    unheard: Unheard,
+    pub(crate) unheard: Unheard,
 }
 
-fn election_of(handle: *const ElectionHandle) -> Result<Arc<Live<HeldElection>>, Box<Report>> {
+pub(crate) fn election_of(
+    handle: *const ElectionHandle,
+) -> Result<Arc<Live<HeldElection>>, Box<Report>> {
     let held = ELECTIONS.get("election", handle)?;
     if held.process != Process::current() {
         return Err(Report::forked());
@@ -104,16 +106,13 @@ pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let held = election_of(election)?;
-        let within = match within_ms {
-            UNSET => None,
-            ms => Some(span_from_ms("won.limit_ms", ms as f64)?),
-        };
+        let within = optional_span("won.limit_ms", within_ms)?;
         let canceller = Canceller::of(canceller)?;
         // Moved in: an election that is freed meanwhile must not live on because of this.
         let guard = wait_or_cancel(canceller, move || {
             held.election.start_wait_until_leader(within)
         })?;
-        out.set(hold(guard)?);
+        out.set(hold(guard, None)?);
         Ok(())
     })
 }
@@ -188,7 +187,7 @@ pub unsafe extern "C" fn quorlock_election_leader(
 
 impl HeldElection {
     /// The text, which lives as long as this does.
-    fn keep(&self, leader: &str) -> *const c_char {
+    pub(crate) fn keep(&self, leader: &str) -> *const c_char {
         let leader = owned(leader);
         let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         if !leaders.contains(&leader) {

@@ -35,11 +35,13 @@ static GUARDS: Table<HeldGuard> = Table::new(2);
 /// What a guard handle stands for.
 pub(crate) struct HeldGuard {
     pub(crate) guard: engine::Guard,
+    /// The client that acquired the lock. `None` for a leader's guard, which cannot be handed over.
+    pub(crate) client: Option<engine::Client>,
     process: Process,
     resource: OnceLock<CString>,
     resources: OnceLock<Texts>,
     watch: OnceLock<Arc<LossWatch>>,
-    unheard: Unheard,
+    pub(crate) unheard: Unheard,
 }
 
 impl HeldGuard {
@@ -57,9 +59,13 @@ impl HeldGuard {
 }
 
 /// A handle for a lock just won.
-pub(crate) fn hold(guard: engine::Guard) -> Result<*mut GuardHandle, Box<Report>> {
+pub(crate) fn hold(
+    guard: engine::Guard,
+    client: Option<engine::Client>,
+) -> Result<*mut GuardHandle, Box<Report>> {
     GUARDS.insert(HeldGuard {
         guard,
+        client,
         process: Process::current(),
         resource: OnceLock::new(),
         resources: OnceLock::new(),
@@ -227,7 +233,8 @@ pub unsafe extern "C" fn quorlock_guard_reenter(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
-        out.set(hold(guard_of(guard)?.guard.reenter()?)?);
+        let held = guard_of(guard)?;
+        out.set(hold(held.guard.reenter()?, held.client.clone())?);
         Ok(())
     })
 }

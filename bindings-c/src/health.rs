@@ -160,6 +160,11 @@ impl From<&NodeHealth> for Node {
     }
 }
 
+/// Returns a new handle for a report.
+pub(crate) fn health_handle(health: Health) -> Result<*mut HealthHandle, Box<Report>> {
+    REPORTS.insert(Examined::from(health))
+}
+
 fn health_of(handle: *const HealthHandle) -> Result<Arc<Live<Examined>>, Box<Report>> {
     REPORTS.get("health", handle)
 }
@@ -179,7 +184,7 @@ pub unsafe extern "C" fn quorlock_client_health(
     boundary(out, |out| {
         let client = client_of(client)?.client.clone();
         let health = wait(|| client.start_health())?;
-        out.set(REPORTS.insert(Examined::from(health))?);
+        out.set(health_handle(health)?);
         Ok(())
     })
 }

@@ -23,6 +23,7 @@ mod lock;
 mod loss;
 mod multi;
 mod mutex;
+mod nonblocking;
 mod once;
 mod outs;
 mod pulse;

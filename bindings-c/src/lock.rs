@@ -1,6 +1,6 @@
 //! Taking a lock of any kind: the same two calls for all of them.
 
-use engine::{ErrorKind, Guard, Lock};
+use engine::{Guard, Lock};
 
 use crate::acquire_options::{AcquireOptionsGiven, Given};
 use crate::boundary::boundary;
@@ -41,7 +41,7 @@ pub(crate) unsafe fn try_acquire<K>(
 ) -> Status {
     let call = |lock: &Lock<K>, (options, canceller): Given| {
         let guard = wait_or_cancel(canceller, || lock.start_try_acquire(options))?;
-        guard.ok_or_else(|| Report::new(ErrorKind::Contended, "somebody else holds it"))
+        guard.ok_or_else(Report::contended)
     };
     // SAFETY: the caller's promises, handed on.
     unsafe { take(client, options, guard_out, describe, ("try_acquire", call)) }
@@ -64,11 +64,12 @@ unsafe fn take<K>(
     // SAFETY: the caller's promise, handed on.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
-        let lock = describe(&client_of(client)?.client)?;
+        let client = client_of(client)?.client.clone();
+        let lock = describe(&client)?;
         // SAFETY: as above.
         let options = unsafe { AcquireOptionsGiven::read(options) }?;
         let guard = call(&lock, options).map_err(|report| report.about(operation, lock.name()))?;
-        out.set(hold(guard)?);
+        out.set(hold(guard, Some(client))?);
         Ok(())
     })
 }

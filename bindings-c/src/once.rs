@@ -44,8 +44,9 @@ pub unsafe extern "C" fn quorlock_once_begin(
             (once, AcquireOptionsGiven::read(options)?)
         };
         let (options, canceller) = options;
+        let client = client_of(client)?.client.clone();
         if let Some(guard) = wait_or_cancel(canceller, || once.start_begin(options))? {
-            out.set(hold(guard)?);
+            out.set(hold(guard, Some(client))?);
         }
         Ok(())
     })
@@ -76,7 +77,7 @@ pub unsafe extern "C" fn quorlock_once_is_done(
 ///
 /// # Safety
 /// `name` is NULL or a string.
-unsafe fn once(
+pub(crate) unsafe fn once(
     client: *const ClientHandle,
     name: *const c_char,
     retention_ms: u64,

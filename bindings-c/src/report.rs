@@ -60,6 +60,16 @@ impl Report {
         Error::invalid(argument, message).into()
     }
 
+    /// The error of a call that its canceller cancelled.
+    pub(crate) fn cancelled() -> Box<Self> {
+        Report::new(ErrorKind::Cancelled, "the call was cancelled")
+    }
+
+    /// The error of a `try_acquire` that found the lock held.
+    pub(crate) fn contended() -> Box<Self> {
+        Report::new(ErrorKind::Contended, "the lock is already held")
+    }
+
     /// A handle of the parent of this forked process.
     pub(crate) fn forked() -> Box<Self> {
         let message = "belongs to the parent of this forked process; make a new one here";

@@ -125,7 +125,7 @@ pub unsafe extern "C" fn quorlock_rwlock_try_acquire(
 ///
 /// # Safety
 /// `name` is NULL or a string.
-unsafe fn rwlock(
+pub(crate) unsafe fn rwlock(
     client: &engine::Client,
     name: *const c_char,
     mode: i32,

@@ -90,7 +90,7 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect(
 ///
 /// # Safety
 /// `name` is NULL or a string.
-unsafe fn semaphore(
+pub(crate) unsafe fn semaphore(
     client: &engine::Client,
     name: *const c_char,
     limit: u64,

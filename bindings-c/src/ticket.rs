@@ -2,13 +2,14 @@
 
 use std::ffi::{CString, c_char};
 use std::sync::Arc;
+use std::time::Duration;
 
-use engine::{FencingToken, Ticket, span_from_ms};
+use engine::{FencingToken, Guard, Pending, Ticket};
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::UNSET;
+use crate::client_options::optional_span;
 use crate::guard::{GuardHandle, guard_of, hold};
 use crate::handle::{Live, Table};
 use crate::outs::{Out, OutStruct};
@@ -48,15 +49,15 @@ unsafe impl Versioned for TicketInfo {
 
 static TICKETS: Table<HeldTicket> = Table::new(4);
 
-struct HeldTicket {
-    ticket: Ticket,
+pub(crate) struct HeldTicket {
+    pub(crate) ticket: Ticket,
     id: CString,
     resource: CString,
     text: CString,
 }
 
 /// A handle for a ticket.
-fn keep(ticket: Ticket) -> Result<*mut TicketHandle, Box<Report>> {
+pub(crate) fn keep(ticket: Ticket) -> Result<*mut TicketHandle, Box<Report>> {
     TICKETS.insert(HeldTicket {
         id: owned(ticket.id()),
         resource: owned(ticket.resource()),
@@ -65,7 +66,7 @@ fn keep(ticket: Ticket) -> Result<*mut TicketHandle, Box<Report>> {
     })
 }
 
-fn ticket_of(handle: *const TicketHandle) -> Result<Arc<Live<HeldTicket>>, Box<Report>> {
+pub(crate) fn ticket_of(handle: *const TicketHandle) -> Result<Arc<Live<HeldTicket>>, Box<Report>> {
     TICKETS.get("ticket", handle)
 }
 
@@ -88,17 +89,18 @@ pub unsafe extern "C" fn quorlock_guard_detach(
     let out = unsafe { Out::new("ticket_out", ticket_out) };
     boundary(out, |out| {
         let held = guard_of(guard)?;
-        let ttl = match ttl_ms {
-            UNSET => None,
-            ms => Some(span_from_ms("detach.ttl_ms", ms as f64)?),
-        };
-        let begin = || match ttl {
-            None => held.guard.start_detach(None),
-            Some(ttl) => held.guard.start_detach_exactly(ttl),
-        };
-        out.set(keep(wait(begin)?)?);
+        let ttl = optional_span("detach.ttl_ms", ttl_ms)?;
+        out.set(keep(wait(|| start_detach(&held.guard, ttl))?)?);
         Ok(())
     })
+}
+
+/// Starts a detach whose ticket is valid for exactly `ttl`, or for the lease's TTL by default.
+pub(crate) fn start_detach(guard: &Guard, ttl: Option<Duration>) -> Pending<Ticket> {
+    match ttl {
+        None => guard.start_detach(None),
+        Some(ttl) => guard.start_detach_exactly(ttl),
+    }
 }
 
 /// Reads a ticket's text, as any language made it. No I/O.
@@ -183,7 +185,7 @@ pub unsafe extern "C" fn quorlock_client_adopt(
         // SAFETY: the caller's promise: NULL or a struct of the size it says.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
         let guard = wait_or_cancel(canceller, || client.start_adopt(&held.ticket, &options))?;
-        out.set(hold(guard)?);
+        out.set(hold(guard, Some(client))?);
         Ok(())
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::Pending;
 
 use crate::callback::may_block;
-use crate::canceller::Canceller;
+use crate::canceller::{Canceller, wait_cancellable};
 use crate::handle::Live;
 use crate::report::Report;
 
@@ -24,6 +24,6 @@ pub(crate) fn wait_or_cancel<T: Send + 'static>(
     may_block()?;
     match canceller {
         None => Ok(begin().wait()?),
-        Some(canceller) => canceller.wait(begin),
+        Some(canceller) => wait_cancellable(canceller, begin),
     }
 }

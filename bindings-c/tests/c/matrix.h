@@ -20,6 +20,8 @@ typedef struct {
     quorlock_inspection *slots;
     quorlock_health *health;
     quorlock_election *election;
+    /* Contains one completion. */
+    quorlock_queue *queue;
     const char *text;
     const char *nodes[1];
 } world;
@@ -38,6 +40,8 @@ static world make_world(void) {
     OK(quorlock_semaphore_acquire(made.client, "shared", 1, NULL, &made.permit));
     OK(quorlock_mutex_acquire(made.client, "handed", NULL, &handed));
     OK(quorlock_guard_detach(handed, QUORLOCK_UNSET, &made.ticket));
+    OK(quorlock_queue_new(NULL, NULL, &made.queue));
+    OK(quorlock_guard_wait_lost_async(handed, made.queue, NULL));
     OK(quorlock_guard_free(handed));
     OK(quorlock_ticket_encode(made.ticket, &made.text));
     OK(quorlock_canceller_new(&made.canceller));
@@ -50,6 +54,7 @@ static world make_world(void) {
 
 /* Frees what is left: a call may have freed one of them. */
 static void end_world(world *made) {
+    quorlock_queue_free(made->queue);
     quorlock_guard_free(made->guard);
     quorlock_guard_free(made->upgradeable);
     quorlock_guard_free(made->permit);

@@ -3,6 +3,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <sys/socket.h>
@@ -182,6 +183,45 @@ static void the_holder_hears_that_its_lock_went_with_the_descriptors(void) {
     in_child(silent_part);
 }
 
+static quorlock_queue *queue;
+
+static void inherited_queue_part(void) {
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    EXPECT(QUORLOCK_FORKED, quorlock_queue_next(queue, 0, &done));
+    EXPECT(QUORLOCK_FORKED, quorlock_mutex_acquire_async(client, "c:queue:child", NULL, queue, NULL));
+    CHECK(quorlock_queue_fd(queue) == -1);
+    OK(quorlock_queue_free(queue));
+}
+
+static void queue_part(void) {
+    quorlock_completion done = QUORLOCK_COMPLETION_INIT;
+    client = connect_with(NULL);
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_mutex_acquire_async(client, "c:queue:held", NULL, queue, NULL));
+    struct pollfd watched = { quorlock_queue_fd(queue), POLLIN, 0 };
+    CHECK(poll(&watched, 1, 30000) == 1);
+    in_child(inherited_queue_part);
+    CHECK(poll(&watched, 1, 0) == 1);
+    OK(quorlock_queue_next(queue, 0, &done));
+    CHECK(quorlock_guard_is_held(done.guard));
+
+    OK(quorlock_mutex_acquire_async(client, "c:queue:held", NULL, queue, &watched));
+    close_all();
+    open_sockets();
+    CHECK(quorlock_queue_fd(queue) == -1);
+    OK(quorlock_mutex_acquire_async(client, "c:queue:next", NULL, queue, NULL));
+    for (int i = 0; i < 2; i++) {
+        OK(quorlock_queue_next(queue, 30000, &done));
+        EXPECT(done.user_data == &watched ? QUORLOCK_FORKED : QUORLOCK_OK, done.status);
+    }
+    OK(quorlock_queue_free(queue));
+    sockets_are_the_programs_own();
+}
+
+static void a_queue_survives_a_fork_and_closed_descriptors(void) {
+    in_child(queue_part);
+}
+
 static void streams_part(void) {
     int out = fcntl(1, F_DUPFD, 100);
     close(0);
@@ -189,6 +229,7 @@ static void streams_part(void) {
     close(2);
     quorlock_client *quiet = connect_with(NULL);
     lock_once(quiet, "c:streams");
+    OK(quorlock_queue_new(NULL, NULL, &queue));
     int taken = 0;
     for (int stream = 0; stream < 3; stream++) {
         taken += fcntl(stream, F_GETFD) != -1;
@@ -270,6 +311,7 @@ int main(int argc, char **argv) {
         TEST(a_program_closes_all_descriptors_in_place),
         TEST(the_holder_hears_that_its_lock_went_with_the_descriptors),
         TEST(a_program_closes_one_descriptor_too_many),
+        TEST(a_queue_survives_a_fork_and_closed_descriptors),
         TEST(closed_standard_streams_stay_closed),
         TEST(threads_of_the_library_are_born_without_signals),
     };

@@ -10,7 +10,7 @@ use crate::program::{binding, compile, compiler, folder, library, succeed};
 
 /// The structs of the interface and their sizes on 64-bit targets: they may grow, and then
 /// `QUORLOCK_ABI_VERSION` grows, and `SIZE_MIN` keeps the size that is here.
-const SIZES: [(&str, usize); 14] = [
+const SIZES: [(&str, usize); 15] = [
     ("client_options", 264),
     ("acquire_options", 64),
     ("error", 88),
@@ -24,6 +24,7 @@ const SIZES: [(&str, usize); 14] = [
     ("node_health", 112),
     ("warning", 24),
     ("stats", 136),
+    ("completion", 72),
     ("event", 56),
 ];
 

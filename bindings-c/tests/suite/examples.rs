@@ -12,7 +12,7 @@ use quorlock_test_support::{Example, Reply, Server, ServerKind, Servers};
 use crate::program::{binding, compile, compile_with, succeed};
 
 /// The examples, and what each says when it went as it should.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     ("01-mutex", "balance 100 of 100"),
     ("02-auto-renew", "held four times the ttl, then released"),
     ("03-try-lock", "scheduler 2: free again"),
@@ -35,6 +35,7 @@ const EXAMPLES: [(&str, &str); 10] = [
         "11-leader",
         "first: resigned\nsecond leads, with a larger token: true",
     ),
+    ("12-event-loop", "balances: 340 330 330"),
 ];
 
 fn folder() -> PathBuf {

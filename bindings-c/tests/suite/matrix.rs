@@ -19,7 +19,7 @@ const OPTIONAL: [&str; 2] = ["finished_out", "result_out"];
 /// Structs that are read.
 const OPTIONS: [&str; 2] = ["client_options", "acquire_options"];
 /// The handles, and the member of the world that is one.
-const HANDLES: [&str; 7] = [
+const HANDLES: [&str; 8] = [
     "client",
     "guard",
     "canceller",
@@ -27,6 +27,7 @@ const HANDLES: [&str; 7] = [
     "inspection",
     "health",
     "election",
+    "queue",
 ];
 
 const INVALID: &str = "QUORLOCK_INVALID_ARGUMENT";
@@ -47,6 +48,7 @@ enum Class<'a> {
     StructOut(&'a str),
     ScalarOut(&'a str),
     Callback,
+    OptionalCallback,
     /// What a callback is given for as long as it runs.
     Asked,
     UserData,
@@ -64,6 +66,7 @@ fn class(parameter: &Parameter) -> Class<'_> {
         "char *" => Class::Buffer,
         "void *" => Class::UserData,
         "quorlock_credentials_asked *" => Class::Asked,
+        "quorlock_ready_callback" => Class::OptionalCallback,
         "quorlock_loss_callback" => Class::Callback,
         "size_t" | "uint64_t" | "int32_t" => Class::Number,
         _ if kind.ends_with("**") => Class::HandleOut,
@@ -85,7 +88,7 @@ fn class(parameter: &Parameter) -> Class<'_> {
 fn good(function: &Function, parameter: &Parameter) -> String {
     let name = &parameter.name;
     match class(parameter) {
-        Class::Handle("guard") if function.name.ends_with("grade") => "made.upgradeable".to_owned(),
+        Class::Handle("guard") if function.name.contains("grade") => "made.upgradeable".to_owned(),
         Class::Handle("inspection") if function.name.ends_with("_slot") => "made.slots".to_owned(),
         Class::Handle(kind) => format!("made.{kind}"),
         Class::Text if name == "text" => "made.text".to_owned(),
@@ -111,7 +114,9 @@ fn good(function: &Function, parameter: &Parameter) -> String {
             "10000".to_owned()
         }
         Class::Number => "0".to_owned(),
-        Class::Options(_) | Class::Asked | Class::UserData => "NULL".to_owned(),
+        Class::Options(_) | Class::Asked | Class::OptionalCallback | Class::UserData => {
+            "NULL".to_owned()
+        }
         Class::Callback => "on_loss".to_owned(),
         Class::HandleOut | Class::StructOut(_) | Class::ScalarOut(_) => {
             assert!(function.returns == "quorlock_status", "{}", function.name);
@@ -128,7 +133,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
         Class::Handle(handle) => {
             let may_lack = handle == "canceller"
                 && (function.name.starts_with("quorlock_election")
-                    || function.name.ends_with("_change_nodes"));
+                    || function.name.contains("_change_nodes"));
             let null = if function.name.ends_with("_free") || may_lack {
                 OK
             } else {
@@ -219,7 +224,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
                 cases.push(case("negative", "(uint64_t)-1".to_owned(), Some(INVALID)));
             }
             if kind == "int32_t" {
-                cases.push(case("the least", "INT32_MIN".to_owned(), None));
+                cases.push(case("the least", "INT32_MIN".to_owned(), refused));
             }
             cases
         }
@@ -263,6 +268,7 @@ fn bad(function: &Function, parameter: &Parameter) -> Vec<(String, String, Optio
         }
         Class::Callback => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
         Class::Asked | Class::OptionsOut(_) => vec![case("NULL", "NULL".to_owned(), Some(INVALID))],
+        Class::OptionalCallback => Vec::new(),
         Class::Buffer => vec![case("NULL", "NULL".to_owned(), None)],
         Class::UserData => vec![case("odd", "(void *)1".to_owned(), Some(OK))],
     }

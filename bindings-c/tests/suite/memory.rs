@@ -8,7 +8,14 @@ use crate::program::run_with;
 #[test]
 fn nothing_is_leaked_and_nothing_is_read_after_it_is_freed() {
     let sanitizer = [PathBuf::from("-fsanitize=address,undefined")];
-    for name in ["behaviour", "locks", "leaders", "handles"] {
+    for name in [
+        "behaviour",
+        "locks",
+        "leaders",
+        "handles",
+        "nonblocking",
+        "foreign",
+    ] {
         run_with(&format!("{name}-sanitized"), name, None, &sanitizer);
     }
 }

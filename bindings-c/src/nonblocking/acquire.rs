@@ -1,0 +1,339 @@
+//! The `_async` functions that acquire a lock.
+
+use std::ffi::{c_char, c_void};
+
+use engine::{Client, Guard, Lock};
+
+use super::completion::Output;
+use super::queue::CallResult;
+use super::queue_handle::QueueHandle;
+use super::submission::{Submission, submit};
+use crate::acquire_options::{AcquireOptionsGiven, Given};
+use crate::canceller::{Canceller, CancellerHandle};
+use crate::client::{ClientHandle, client_of};
+use crate::client_options::optional_span;
+use crate::election::{ElectionHandle, election_of};
+use crate::once::once;
+use crate::report::Report;
+use crate::rwlock::rwlock;
+use crate::semaphore::semaphore;
+use crate::status::Status;
+use crate::text::{given, given_all};
+use crate::ticket::{TicketHandle, ticket_of};
+
+/// Starts `quorlock_mutex_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_mutex_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                client.mutex(given("name", name)?),
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_mutex_try_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_mutex_try_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                client.mutex(given("name", name)?),
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        try_acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_semaphore_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_semaphore_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    limit: u64,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                semaphore(&client, name, limit)?,
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_semaphore_try_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_semaphore_try_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    limit: u64,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                semaphore(&client, name, limit)?,
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        try_acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_rwlock_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_rwlock_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    mode: i32,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                rwlock(&client, name, mode)?,
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_rwlock_try_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_rwlock_try_acquire_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    mode: i32,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                rwlock(&client, name, mode)?,
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        try_acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_multi_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_multi_acquire_async(
+    client: *const ClientHandle,
+    names: *const *const c_char,
+    name_count: usize,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                client.multi(given_all("names", names, name_count)?),
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_multi_try_acquire` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_multi_try_acquire_async(
+    client: *const ClientHandle,
+    names: *const *const c_char,
+    name_count: usize,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let client = client_of(client)?.client.clone();
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (lock, options) = unsafe {
+            (
+                client.multi(given_all("names", names, name_count)?),
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        try_acquire(call, client, &lock, options)
+    })
+}
+
+/// Starts `quorlock_once_begin` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_once_begin_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    retention_ms: u64,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (once, (options, canceller)) = unsafe {
+            (
+                once(client, name, retention_ms)?,
+                AcquireOptionsGiven::read(options)?,
+            )
+        };
+        let client = client_of(client)?.client.clone();
+        call.cancellable(canceller)?.start(
+            || once.start_begin(options),
+            |guard| guard.map_or(Ok(Output::Nothing), acquired_by(client)),
+        )
+    })
+}
+
+/// Starts `quorlock_client_adopt` without blocking.
+/// The completion has `guard`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_adopt_async(
+    client: *const ClientHandle,
+    ticket: *const TicketHandle,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (client, held) = (client_of(client)?.client.clone(), ticket_of(ticket)?);
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        call.cancellable(canceller)?.start(
+            || client.start_adopt(&held.ticket, &options),
+            acquired_by(client.clone()),
+        )
+    })
+}
+
+/// Starts `quorlock_election_wait_until_leader` without blocking.
+/// The completion has `guard`.
+///
+/// Cancelling the call does not end the candidacy. Resign or free the election for that.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_election_wait_until_leader_async(
+    election: *const ElectionHandle,
+    within_ms: u64,
+    canceller: *const CancellerHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (held, within) = (
+            election_of(election)?,
+            optional_span("won.limit_ms", within_ms)?,
+        );
+        call.cancellable(Canceller::of(canceller)?)?.start(
+            || held.election.start_wait_until_leader(within),
+            |guard| Ok(Output::Lock(guard, None)),
+        )
+    })
+}
+
+fn acquire<K>(
+    call: Submission,
+    client: Client,
+    lock: &Lock<K>,
+    (options, canceller): Given,
+) -> Result<(), Box<Report>> {
+    let call = call.about("acquire", lock.name()).cancellable(canceller)?;
+    call.start(|| lock.start_acquire(options), acquired_by(client))
+}
+
+fn try_acquire<K>(
+    call: Submission,
+    client: Client,
+    lock: &Lock<K>,
+    (options, canceller): Given,
+) -> Result<(), Box<Report>> {
+    let call = call
+        .about("try_acquire", lock.name())
+        .cancellable(canceller)?;
+    call.start(
+        || lock.start_try_acquire(options),
+        |guard| {
+            guard
+                .ok_or_else(Report::contended)
+                .and_then(acquired_by(client))
+        },
+    )
+}
+
+fn acquired_by(client: Client) -> impl FnOnce(Guard) -> CallResult {
+    move |guard| Ok(Output::Lock(guard, Some(client)))
+}

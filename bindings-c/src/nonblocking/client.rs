@@ -1,0 +1,227 @@
+//! The `_async` functions of clients and elections that do not acquire a lock.
+
+use std::ffi::{c_char, c_void};
+use std::sync::Arc;
+
+use engine::{ErrorKind, Inspection, span_from_ms};
+
+use super::completion::Output;
+use super::queue::CallResult;
+use super::queue_handle::QueueHandle;
+use super::submission::submit;
+use crate::canceller::{Canceller, CancellerHandle};
+use crate::client::{ClientHandle, client_of};
+use crate::client_options::optional_span;
+use crate::election::{ElectionHandle, election_of};
+use crate::health::health_handle;
+use crate::inspection::show;
+use crate::once::once;
+use crate::report::Report;
+use crate::semaphore::semaphore;
+use crate::status::Status;
+use crate::text::{given, given_all};
+
+/// Starts `quorlock_client_close` without blocking.
+/// The completion has `finished`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_client_close_async(
+    client: *const ClientHandle,
+    limit_ms: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = client_of(client)?;
+        let limit = span_from_ms("limit_ms", limit_ms as f64)?;
+        call.start(
+            || held.client.start_close(limit),
+            |finished| {
+                Ok(Output::with(move |completion| {
+                    completion.finished = finished;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_client_change_nodes` without blocking.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_change_nodes_async(
+    client: *const ClientHandle,
+    nodes: *const *const c_char,
+    node_count: usize,
+    wait_ms: u64,
+    canceller: *const CancellerHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (held, wait) = (client_of(client)?, optional_span("wait_ms", wait_ms)?);
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let urls = unsafe { given_all("nodes", nodes, node_count) }?;
+        call.cancellable(Canceller::of(canceller)?)?.start(
+            || held.client.start_change_nodes(urls, wait),
+            |_| Ok(Output::Nothing),
+        )
+    })
+}
+
+/// Starts `quorlock_client_health` without blocking.
+/// The completion has `health`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_client_health_async(
+    client: *const ClientHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = client_of(client)?;
+        call.start(
+            || held.client.start_health(),
+            |health| {
+                Ok(Output::with(move |completion| {
+                    completion.health = health_handle(health)?;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_client_inspect` without blocking.
+/// The completion has `inspection`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_client_inspect_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = client_of(client)?;
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let name = unsafe { given("name", name) }?;
+        call.start(|| held.client.start_inspect(name), inspected)
+    })
+}
+
+/// Starts `quorlock_semaphore_inspect` without blocking.
+/// The completion has `inspection`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    limit: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = client_of(client)?;
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let semaphore = unsafe { semaphore(&held.client, name, limit) }?;
+        call.start(|| semaphore.start_inspect(), inspected)
+    })
+}
+
+/// Starts `quorlock_once_is_done` without blocking.
+/// The completion has `done`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_once_is_done_async(
+    client: *const ClientHandle,
+    name: *const c_char,
+    retention_ms: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let once = unsafe { once(client, name, retention_ms) }?;
+        call.start(
+            || once.start_is_done(),
+            |done| {
+                Ok(Output::with(move |completion| {
+                    completion.done = done;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_election_leader` without blocking.
+/// The completion has `leader`.
+///
+/// Completes with `QUORLOCK_NOT_HELD` if the election is freed before the completion is collected.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_election_leader_async(
+    election: *const ElectionHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = election_of(election)?;
+        // Weak, so that freeing the election still ends the candidacy.
+        let owner = Arc::downgrade(&held);
+        call.start(
+            || held.election.start_leader(),
+            move |leader| {
+                Ok(Output::with(move |completion| {
+                    let freed = || Report::new(ErrorKind::NotHeld, "the election was freed");
+                    let owner = owner.upgrade().ok_or_else(freed)?;
+                    if let Some(leader) = leader {
+                        completion.leader = owner.keep(&leader);
+                    }
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_election_resign` without blocking.
+/// The completion has `result`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_election_resign_async(
+    election: *const ElectionHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = election_of(election)?;
+        let owner = Arc::clone(&held);
+        call.start(
+            || held.election.start_resign(),
+            move |released| {
+                let result = owner.unheard.of(&released);
+                Ok(Output::with(move |completion| {
+                    completion.result = result;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+fn inspected(inspection: Inspection) -> CallResult {
+    Ok(Output::with(move |completion| {
+        completion.inspection = show(inspection)?;
+        Ok(())
+    }))
+}

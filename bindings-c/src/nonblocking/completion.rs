@@ -1,0 +1,113 @@
+//! The result of an `_async` call, before and after the program collects it.
+
+use std::ffi::{c_char, c_void};
+use std::ptr;
+
+use engine::{Client, ErrorKind, Guard};
+
+use crate::guard::{GuardHandle, hold};
+use crate::health::HealthHandle;
+use crate::inspection::InspectionHandle;
+use crate::loss::Loss;
+use crate::release::ReleaseResult;
+use crate::report::Report;
+use crate::status::Status;
+use crate::ticket::TicketHandle;
+use crate::versioned::Versioned;
+
+/// The result of one `_async` call. Set `size` with `QUORLOCK_COMPLETION_INIT`.
+///
+/// Each out-parameter `x_out` of the blocking function is the field `x` here. The other result fields
+/// are NULL, 0 or false, and all of them are if the call failed. You own the handles: free each one
+/// with the `_free` function of its type.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct Completion {
+    /// `sizeof(quorlock_completion)`.
+    pub size: usize,
+    /// The `user_data` that was passed to the call.
+    pub user_data: *mut c_void,
+    /// The acquired lock. NULL from `quorlock_once_begin_async` if the job is already done.
+    pub guard: *mut GuardHandle,
+    /// From `quorlock_guard_detach_async`.
+    pub ticket: *mut TicketHandle,
+    /// From the `_inspect_async` functions.
+    pub inspection: *mut InspectionHandle,
+    /// From `quorlock_client_health_async`.
+    pub health: *mut HealthHandle,
+    /// From `quorlock_election_leader_async`. Valid until the election is freed.
+    pub leader: *const c_char,
+    /// What the blocking function would have returned.
+    pub status: Status,
+    /// From `quorlock_guard_release_async` and `quorlock_election_resign_async`.
+    pub result: ReleaseResult,
+    /// From `quorlock_guard_wait_lost_async`.
+    pub loss: Loss,
+    /// From `quorlock_once_is_done_async`.
+    pub done: bool,
+    /// From `quorlock_client_close_async`.
+    pub finished: bool,
+}
+
+// SAFETY: `repr(C)`, `size` is first, and zero is a valid value of every field.
+unsafe impl Versioned for Completion {
+    const SIZE_MIN: usize = size_of::<Self>();
+}
+
+impl Completion {
+    /// Returns a successful completion without a result.
+    pub(super) fn new(user_data: *mut c_void) -> Self {
+        Completion {
+            size: size_of::<Self>(),
+            user_data,
+            guard: ptr::null_mut(),
+            ticket: ptr::null_mut(),
+            inspection: ptr::null_mut(),
+            health: ptr::null_mut(),
+            leader: ptr::null(),
+            status: Status::QUORLOCK_OK,
+            result: ReleaseResult::None,
+            loss: Loss::None,
+            done: false,
+            finished: false,
+        }
+    }
+}
+
+type Writer = Box<dyn FnOnce(&mut Completion) -> Result<(), Box<Report>> + Send>;
+
+/// An uncollected result. It has no handles yet, so dropping it frees everything and releases its lock.
+pub(super) enum Output {
+    Nothing,
+    Lock(Guard, Option<Client>),
+    Other(Writer),
+}
+
+impl Output {
+    /// Returns a result that `write` stores in the completion when the program collects it.
+    pub(super) fn with(
+        write: impl FnOnce(&mut Completion) -> Result<(), Box<Report>> + Send + 'static,
+    ) -> Self {
+        Output::Other(Box::new(write))
+    }
+
+    pub(super) fn write(self, completion: &mut Completion) -> Result<(), Box<Report>> {
+        match self {
+            Output::Nothing => {}
+            Output::Lock(guard, client) => {
+                // The lock may have been lost while the result was in the queue.
+                if let Err(error) = guard.check() {
+                    return Err(match guard.loss() {
+                        Some(engine::Loss::Closed) => {
+                            Report::new(ErrorKind::Closed, "the client was closed")
+                        }
+                        _ => error.into(),
+                    });
+                }
+                completion.guard = hold(guard, client)?;
+            }
+            Output::Other(write) => write(completion)?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! The `_async` functions of a guard.
+
+use std::ffi::c_void;
+use std::sync::Arc;
+
+use engine::{AcquireOptions, Client, ErrorKind, Ticket};
+
+use super::completion::Output;
+use super::queue_handle::QueueHandle;
+use super::submission::{Reply, submit};
+use crate::acquire_options::AcquireOptionsGiven;
+use crate::client_options::optional_span;
+use crate::guard::{GuardHandle, guard_of};
+use crate::loss::Loss;
+use crate::report::Report;
+use crate::status::Status;
+use crate::ticket::{TicketHandle, keep, start_detach};
+
+/// Starts `quorlock_guard_release` without blocking.
+/// The completion has `result`.
+///
+/// You may free the guard as soon as this returns.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_release_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        let owner = Arc::clone(&held);
+        call.start(
+            || held.guard.start_release(),
+            move |released| {
+                let result = owner.unheard.of(&released);
+                Ok(Output::with(move |completion| {
+                    completion.result = result;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_guard_complete` without blocking.
+///
+/// You may free the guard as soon as this returns.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_complete_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        call.start(|| held.guard.start_complete(), |()| Ok(Output::Nothing))
+    })
+}
+
+/// Starts `quorlock_guard_abandon` without blocking.
+///
+/// You may free the guard as soon as this returns.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_abandon_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        call.start(|| held.guard.start_abandon(), |()| Ok(Output::Nothing))
+    })
+}
+
+/// Starts `quorlock_guard_extend` without blocking.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_extend_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        call.start(|| held.guard.start_extend(), |()| Ok(Output::Nothing))
+    })
+}
+
+/// Starts `quorlock_guard_downgrade` without blocking.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_downgrade_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        call.start(|| held.guard.start_downgrade(), |()| Ok(Output::Nothing))
+    })
+}
+
+/// Starts `quorlock_guard_upgrade` without blocking.
+///
+/// An upgrade that succeeded before it was cancelled completes with `QUORLOCK_OK`.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_guard_upgrade_async(
+    guard: *const GuardHandle,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        // SAFETY: the caller guarantees that each pointer is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        call.cancellable(canceller)?.start(
+            || held.guard.start_upgrade(options),
+            |()| Ok(Output::Nothing),
+        )
+    })
+}
+
+/// Starts `quorlock_guard_detach` without blocking.
+/// The completion has `ticket`.
+///
+/// You may free the guard as soon as this returns.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_detach_async(
+    guard: *const GuardHandle,
+    ttl_ms: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let (held, ttl) = (guard_of(guard)?, optional_span("detach.ttl_ms", ttl_ms)?);
+        // Keeps the lock until the call ends, even if the program frees the guard.
+        let owner = Arc::clone(&held);
+        call.start(
+            || start_detach(&held.guard, ttl),
+            move |ticket| {
+                let uncollected = UncollectedTicket {
+                    ticket,
+                    client: owner.client.clone(),
+                };
+                Ok(Output::with(move |completion| {
+                    completion.ticket = uncollected.collect()?;
+                    Ok(())
+                }))
+            },
+        )
+    })
+}
+
+/// Starts `quorlock_guard_wait_lost` without blocking.
+/// The completion has `loss`.
+///
+/// It has no timeout. It completes when the lock is lost, or with `QUORLOCK_NOT_HELD` when the guard
+/// is released, handed over or freed.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_guard_wait_lost_async(
+    guard: *const GuardHandle,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let held = guard_of(guard)?;
+        let reply = LossReply(Some(call.defer()?));
+        held.guard
+            .on_lost(move |loss| reply.send(Loss::of(Some(loss))));
+        Ok(())
+    })
+}
+
+/// Releases the lock of a ticket if the program never receives the ticket.
+struct UncollectedTicket {
+    ticket: Ticket,
+    /// `None` once the ticket is collected.
+    client: Option<Client>,
+}
+
+impl UncollectedTicket {
+    fn collect(mut self) -> Result<*mut TicketHandle, Box<Report>> {
+        let handle = keep(self.ticket.clone())?;
+        self.client = None;
+        Ok(handle)
+    }
+}
+
+impl Drop for UncollectedTicket {
+    fn drop(&mut self) {
+        if let Some(client) = &self.client {
+            let adopting = client.start_adopt(&self.ticket, &AcquireOptions::new());
+            adopting.deliver(drop);
+        }
+    }
+}
+
+/// Completes a wait for a loss. The engine drops it if the guard ends without a loss.
+struct LossReply(Option<Reply>);
+
+impl LossReply {
+    fn send(mut self, loss: Loss) {
+        if let Some(reply) = self.0.take() {
+            reply.send(Ok(Output::with(move |completion| {
+                completion.loss = loss;
+                Ok(())
+            })));
+        }
+    }
+}
+
+impl Drop for LossReply {
+    fn drop(&mut self) {
+        if let Some(reply) = self.0.take() {
+            let message = "the lock was released or handed over";
+            reply.send(Err(Report::new(ErrorKind::NotHeld, message)));
+        }
+    }
+}

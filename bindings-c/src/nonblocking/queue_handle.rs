@@ -1,0 +1,152 @@
+//! The `quorlock_queue_…` functions.
+
+use std::ffi::c_void;
+use std::ptr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::ErrorKind;
+
+use super::completion::Completion;
+use super::queue::{Call, Queue};
+use crate::boundary::boundary;
+use crate::callback::may_block;
+use crate::client_options::optional_span;
+use crate::handle::{Live, Table};
+use crate::outs::{Out, OutStruct};
+use crate::report::Report;
+use crate::status::Status;
+
+/// Receives the completions of `_async` calls. One queue can serve any number of calls and clients.
+///
+/// Threads: may be used by any number of threads concurrently. Fork: in a child, its functions return
+/// `QUORLOCK_FORKED`.
+pub struct QueueHandle {
+    _opaque: [u8; 0],
+}
+
+/// Called when a completion is added to an empty queue.
+///
+/// It runs on the library's thread or inside a Quorlock call. It should only wake your event loop, for
+/// example with `uv_async_send`. It must not block, throw, `longjmp` or call any Quorlock function.
+pub type ReadyCallback = Option<unsafe extern "C" fn(user_data: *mut c_void)>;
+
+static QUEUES: Table<Queue> = Table::new(8);
+
+pub(super) fn queue_of(handle: *const QueueHandle) -> Result<Arc<Live<Queue>>, Box<Report>> {
+    let queue = QUEUES.get("queue", handle)?;
+    if queue.is_inherited() {
+        return Err(Report::forked());
+    }
+    Ok(queue)
+}
+
+/// Creates a completion queue. It starts no thread.
+///
+/// Pass NULL as `on_ready` if you poll `quorlock_queue_fd` or wait in `quorlock_queue_next`. Otherwise
+/// `on_ready` is called with `user_data`, which must stay valid until `quorlock_queue_free` returns.
+///
+/// Ownership: free the queue with `quorlock_queue_free`. Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_queue_new(
+    on_ready: ReadyCallback,
+    user_data: *mut c_void,
+    queue_out: *mut *mut QueueHandle,
+) -> Status {
+    // SAFETY: the caller guarantees that it is NULL or valid for writing.
+    let out = unsafe { Out::new("queue_out", queue_out) };
+    boundary(out, |out| {
+        let address = user_data.expose_provenance();
+        let on_ready = on_ready.map(|function| -> Box<dyn Fn() + Send + Sync> {
+            // SAFETY: the function and its data are valid until the queue is freed, which waits
+            // for a running callback and prevents further ones.
+            Box::new(move || unsafe { function(ptr::with_exposed_provenance_mut(address)) })
+        });
+        out.set(QUEUES.insert(Queue::new(on_ready)?)?);
+        Ok(())
+    })
+}
+
+/// Returns a file descriptor that is readable while the queue has completions. Watch it with `poll`,
+/// epoll, kqueue or `uv_poll_t`. Do not read, write or close it, and stop watching it before you free
+/// the queue.
+///
+/// Returns -1 and sets the last error on failure. On Windows it always fails: use `on_ready` there.
+///
+/// Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_queue_fd(queue: *const QueueHandle) -> i32 {
+    let mut number = -1;
+    boundary((), |()| {
+        number = queue_of(queue)?.descriptor_number()?;
+        Ok(())
+    });
+    number
+}
+
+/// Removes the oldest completion from the queue. Returns `QUORLOCK_TIMEOUT` if none arrives within
+/// `wait_ms`. With 0 it never blocks, and with `QUORLOCK_UNSET` it waits without a limit. After each
+/// wake-up of your event loop, call it with 0 until it no longer returns `QUORLOCK_OK`.
+///
+/// `QUORLOCK_OK` only means that a completion was returned. The result of the call is the completion's
+/// `status`. If that is an error, it also becomes this thread's last error.
+///
+/// A returned guard holds its lock. If the lock was lost while the completion was in the queue, `status`
+/// is `QUORLOCK_LEASE_LOST`, or `QUORLOCK_CLOSED` if the client was closed.
+///
+/// Ownership: free the handles in the completion. Threads: any.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_queue_next(
+    queue: *const QueueHandle,
+    wait_ms: u64,
+    completion_out: *mut Completion,
+) -> Status {
+    // SAFETY: the caller guarantees that it is NULL or a struct of the size it states.
+    let out = unsafe { OutStruct::new("completion_out", completion_out) };
+    boundary(out, |out| {
+        let queue = queue_of(queue)?;
+        if wait_ms != 0 {
+            may_block()?;
+        }
+        let wait = optional_span("wait_ms", wait_ms)?;
+        let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
+        let empty = || Report::new(ErrorKind::Timeout, "the queue has no completion");
+        out.set(collect(queue.next(deadline)?.ok_or_else(empty)?));
+        Ok(())
+    })
+}
+
+fn collect(call: Call) -> Completion {
+    let mut completion = Completion::new(ptr::with_exposed_provenance_mut(call.user_data));
+    let result = call.result.unwrap_or_else(|| {
+        let message = "the program closed the library's descriptors during this call";
+        Err(Report::new(ErrorKind::Forked, message))
+    });
+    if let Err(report) = result.and_then(|output| output.write(&mut completion)) {
+        completion.status = match &call.subject {
+            Some((operation, resource)) => report.about(operation, resource).keep(),
+            None => report.keep(),
+        };
+    }
+    completion
+}
+
+/// Frees a queue and closes its descriptor. NULL is allowed.
+///
+/// Calls that accept a canceller are cancelled. Other calls, such as a release, finish in the background.
+/// Uncollected completions are discarded and their locks are released. The lock of an uncollected ticket
+/// is released too, unless its client is closed first: then it expires with the ticket.
+///
+/// When this returns, `on_ready` is not running and is not called again, unless this is called inside
+/// a callback. In a forked child it does not affect the parent's calls. Threads: any.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_queue_free(queue: *mut QueueHandle) -> Status {
+    boundary((), |()| {
+        match QUEUES.remove("queue", queue)? {
+            Some(queue) if queue.is_inherited() => std::mem::forget(queue),
+            Some(queue) => queue.close(),
+            None => {}
+        }
+        Ok(())
+    })
+}

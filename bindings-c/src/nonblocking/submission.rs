@@ -1,0 +1,137 @@
+//! Starts an engine call and routes its result to a queue.
+
+use std::ffi::c_void;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use engine::{ErrorKind, Pending};
+
+use super::queue::{Call, CallResult, Queue};
+use super::queue_handle::{QueueHandle, queue_of};
+use crate::boundary::boundary;
+use crate::canceller::{Canceller, Subscription};
+use crate::handle::Live;
+use crate::report::Report;
+use crate::status::Status;
+
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
+/// The body of every `_async` function.
+pub(super) fn submit(
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+    body: impl FnOnce(Submission) -> Result<(), Box<Report>>,
+) -> Status {
+    boundary((), |()| {
+        body(Submission {
+            queue: queue_of(queue)?,
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            call: Call {
+                user_data: user_data.expose_provenance(),
+                subject: None,
+                is_cancellable: false,
+                subscription: None,
+                running: None,
+                result: None,
+            },
+        })
+    })
+}
+
+/// A call that is about to start.
+pub(super) struct Submission {
+    queue: Arc<Live<Queue>>,
+    id: u64,
+    call: Call,
+}
+
+impl Submission {
+    /// Sets the operation and resource that the call's errors name.
+    pub(super) fn about(mut self, operation: &'static str, resource: &str) -> Self {
+        self.call.subject = Some((operation, resource.to_owned()));
+        self
+    }
+
+    /// Lets `canceller`, and freeing the queue, cancel the call.
+    pub(super) fn cancellable(
+        mut self,
+        canceller: Option<Arc<Live<Canceller>>>,
+    ) -> Result<Self, Box<Report>> {
+        self.call.is_cancellable = true;
+        if let Some(canceller) = canceller {
+            let (queue, id) = (Arc::downgrade(&self.queue), self.id);
+            let cancel = move || {
+                if let Some(queue) = queue.upgrade() {
+                    queue.cancel(id);
+                }
+            };
+            self.call.subscription = Some(Subscription::new(canceller, cancel)?);
+        }
+        Ok(self)
+    }
+
+    /// Starts the call with `begin`, and queues what `convert` makes of its value. Returns an error,
+    /// and queues nothing, if the engine rejects the arguments immediately.
+    pub(super) fn start<T: Send + 'static>(
+        self,
+        begin: impl FnOnce() -> Pending<T>,
+        convert: impl FnOnce(T) -> CallResult + Send + 'static,
+    ) -> Result<(), Box<Report>> {
+        let (reply, is_cancellable) = (self.reply(), self.call.is_cancellable);
+        let Submission { queue, id, call } = self;
+        if !queue.add(id, call)? {
+            reply.send(Err(Report::cancelled()));
+            return Ok(());
+        }
+        let finish = move |done: engine::Result<T>| {
+            reply.send(done.map_err(Into::into).and_then(convert));
+        };
+        let mut pending = begin();
+        match Pin::new(&mut pending).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Err(error))
+                if matches!(error.kind(), ErrorKind::InvalidArgument | ErrorKind::Config) =>
+            {
+                queue.remove(id);
+                return Err(error.into());
+            }
+            Poll::Ready(done) => finish(done),
+            Poll::Pending => {
+                let running = pending.deliver(finish);
+                if !queue.attach(id, &running) && is_cancellable {
+                    running.cancel();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a call that is completed through the returned reply instead of by an engine call.
+    pub(super) fn defer(self) -> Result<Reply, Box<Report>> {
+        let reply = self.reply();
+        self.queue.add(self.id, self.call)?;
+        Ok(reply)
+    }
+
+    fn reply(&self) -> Reply {
+        Reply {
+            queue: Arc::downgrade(&self.queue),
+            id: self.id,
+        }
+    }
+}
+
+/// Completes one call.
+pub(super) struct Reply {
+    queue: Weak<Live<Queue>>,
+    id: u64,
+}
+
+impl Reply {
+    pub(super) fn send(self, result: CallResult) {
+        if let Some(queue) = self.queue.upgrade().filter(|queue| !queue.is_inherited()) {
+            queue.complete(self.id, result);
+        }
+    }
+}
