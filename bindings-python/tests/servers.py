@@ -40,9 +40,10 @@ def binary(kind: str = VALKEY) -> str:
 
 
 class Server:
-    """One server."""
+    """One server. ``arguments`` precede the others on its command line."""
 
-    def __init__(self, kind: str = VALKEY) -> None:
+    def __init__(self, kind: str = VALKEY, *arguments: str) -> None:
+        self._arguments = arguments
         self._kind = kind
         self._folder = tempfile.TemporaryDirectory(prefix="quorlock-python-")
         self.port = 0
@@ -60,7 +61,7 @@ class Server:
             self.port = port or _free_port()
             arguments = ["--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
             self._process = subprocess.Popen(
-                [binary(self._kind), *arguments, "--dir", self._folder.name],
+                [binary(self._kind), *self._arguments, *arguments, "--dir", self._folder.name],
                 stdout=subprocess.DEVNULL,
                 stderr=sys.stderr,
             )
@@ -73,7 +74,7 @@ class Server:
         by = time.monotonic() + 30
         while time.monotonic() < by and self._process.poll() is None:
             with contextlib.suppress(OSError):
-                if self.command("PING") == b"+PONG":
+                if self.command("PING").startswith((b"+PONG", b"-NOAUTH")):
                     return True
             time.sleep(0.02)
         return False

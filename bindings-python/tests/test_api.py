@@ -42,6 +42,7 @@ SNAPSHOT = Path(__file__).with_name("api.txt")
 MADE = {"AsyncClient", "Client", "Credentials"}
 MODULES = [
     "quorlock.compat.redis",
+    "quorlock.compat.valkey",
     "quorlock.integrations.arq",
     "quorlock.integrations.celery",
     "quorlock.integrations.dramatiq",

@@ -1,4 +1,4 @@
-"""The locks of redis-py, used as their users do, over one server."""
+"""Basic use of the drop-in for redis-py's locks, on one server."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 import redis.asyncio
-import redis.sentinel
-from quorlock import Client, ConfigError
-from quorlock.compat._settings import settings_of
+from quorlock import Client
 from quorlock.compat.redis import AsyncLock, Lock
 from redis.exceptions import LockError, LockNotOwnedError
 from servers import Server, eventually
@@ -167,41 +165,6 @@ def test_a_name_is_the_key_that_redis_py_makes_of_it(named: Any, r: redis.Redis)
         assert not r.lock(named, lock_class=Lock).acquire(blocking=False)
 
 
-REFUSED: list[tuple[Any, dict[str, Any], dict[str, Any], type[Exception], str]] = [
-    (True, {}, {}, redis.DataError, "bool"),
-    (None, {}, {}, redis.DataError, "NoneType"),
-    ("", {}, {}, LockError, "empty"),
-    ("n" * 10_000, {}, {}, LockError, "bytes"),
-    (b"\xff", {}, {}, LockError, "no UTF-8"),
-    ("a", {"timeout": -1}, {}, redis.ResponseError, "a millisecond at least"),
-    ("a", {"timeout": 0.0001}, {}, redis.ResponseError, "a millisecond at least"),
-    ("a", {"timeout": 86_401}, {}, LockError, r"a day at most.*once\(\)"),
-    ("a", {}, {"token": b"job-7"}, LockError, r"lock\.local\.token"),
-]
-
-
-@pytest.mark.parametrize(("named", "options", "call", "kind", "why"), REFUSED)
-def test_what_cannot_be_locked_is_refused_with_errors_of_redis_py(
-    named: Any,
-    options: dict[str, Any],
-    call: dict[str, Any],
-    kind: type[Exception],
-    why: str,
-    server: Server,
-    r: redis.Redis,
-) -> None:
-    with pytest.raises(kind, match=why):
-        r.lock(named, lock_class=Lock, blocking=False, **options).acquire(**call)
-
-    async def main() -> None:
-        async with redis.asyncio.Redis(port=server.port) as there:
-            with pytest.raises(kind, match=why):
-                lock = there.lock(named, lock_class=AsyncLock, blocking=False, **options)
-                await lock.acquire(**call)
-
-    asyncio.run(main())
-
-
 def _release(port: int, name: str, token: bytes) -> None:
     with redis.Redis(port=port) as r:
         r.lock(name, lock_class=Lock).do_release(token)
@@ -237,14 +200,6 @@ assert redis.Redis(port={server.port}).lock({name!r}, timeout={timeout}, lock_cl
     assert r.pttl(name) > left_ms
 
 
-def test_a_server_that_is_gone_is_a_connection_error_as_there() -> None:
-    server = Server()
-    r = redis.Redis(port=server.port)
-    server.close()
-    with pytest.raises(redis.ConnectionError):
-        r.lock("a", lock_class=Lock).acquire(blocking=False)
-
-
 def test_on_event_loops(server: Server, name: str) -> None:
     async def main() -> None:
         async with redis.asyncio.Redis(port=server.port) as r:
@@ -278,47 +233,3 @@ def test_on_event_loops(server: Server, name: str) -> None:
             assert await turn
 
     asyncio.run(main())
-
-
-sentinel: Any = redis.sentinel.Sentinel
-SETTINGS: list[tuple[redis.Redis, str, dict[str, Any]]] = [
-    (redis.Redis(socket_timeout=None), "redis://localhost:6379/0", {}),
-    (
-        redis.Redis(host="::1", port=7, db=3, username="u@", password="p:/#", socket_timeout=None),
-        "redis://u%40:p%3A%2F%23@[::1]:7/3",
-        {},
-    ),
-    (
-        redis.Redis.from_url("unix:///run/r.sock?db=2", password="p&"),
-        "unix:///run/r.sock?db=2&password=p%26",
-        {},
-    ),
-    (
-        redis.Redis(ssl=True, ssl_cert_reqs="none", socket_timeout=3),
-        "rediss://localhost:6379/0",
-        {"tls_verify": False, "node_timeout": 3.0},
-    ),
-    (
-        sentinel([("a", 1), ("b", 2)]).master_for("main", password="p"),
-        "redis+sentinel://:p@a:1,b:2/main?db=0",
-        {},
-    ),
-]
-
-
-@pytest.mark.parametrize(("r", "url", "options"), SETTINGS, ids=[url for _, url, _ in SETTINGS])
-def test_the_client_names_the_server(r: redis.Redis, url: str, options: dict[str, Any]) -> None:
-    named, given = settings_of(r)
-    assert (named, dict(given)) == (url, options)
-    Client([named]).close(0)
-
-
-def test_a_client_that_leads_nowhere_is_refused() -> None:
-    class Fake(redis.Connection):
-        """As fakeredis has them."""
-
-    pool = redis.ConnectionPool(connection_class=Fake)
-    with pytest.raises(ConfigError, match="Fake may lead anywhere"):
-        redis.Redis(connection_pool=pool).lock("a", lock_class=Lock).acquire()
-    with pytest.raises(ConfigError, match="no connection pool"):
-        settings_of(object())

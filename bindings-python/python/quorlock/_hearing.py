@@ -86,6 +86,8 @@ class Reporter:
         credentials: AsyncCredentialsProvider | None,
     ) -> None:
         self.on_event = on_event
+        # The kinds of events that are not logged.
+        self.unlogged: frozenset[str] = frozenset()
         self._asker = None if credentials is None else Asker(credentials)
         # The client's `ttl` option. Queue adapters wait this long for a dead worker's lease.
         self.ttl: Span | None = None
@@ -121,7 +123,7 @@ class Reporter:
             return
         kind, resource, detail, span, attempts, cause, level = told
         event = Event(kind, resource, detail, span, attempts, cause)
-        if logger.isEnabledFor(level):
+        if kind not in self.unlogged and logger.isEnabledFor(level):
             about = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
             logger.log(level, "%s", _in_words(event), extra=about)
         if self.on_event is not None:

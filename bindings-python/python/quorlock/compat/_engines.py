@@ -1,0 +1,129 @@
+"""The Quorlock clients behind the drop-in locks, and the guards that they have acquired."""
+
+from __future__ import annotations
+
+import ctypes
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Any
+
+from quorlock.async_client import AsyncClient
+from quorlock.client import Client
+from quorlock.compat._arguments import unsupported
+from quorlock.errors import ConfigError, InvalidArgumentError
+
+if TYPE_CHECKING:
+    from quorlock.compat._settings import Settings
+
+__all__: list[str] = []
+
+# Seconds. The TTL of a lock without a timeout, which is renewed until it is released.
+RENEWED_TTL = 30.0
+
+# Expired guards are only inspected if an engine has more guards than this.
+_GUARDS_UNCHECKED = 64
+
+_SETTING_OF_OPTION = {
+    "tls_ca_file": "ssl_ca_certs",
+    "tls_ca_pem": "ssl_ca_certs, ssl_ca_data or ssl_ca_path",
+    "tls_cert_file": "ssl_certfile",
+    "tls_key_file": "ssl_keyfile",
+}
+
+
+class Engine:
+    """A Quorlock client, and its unreleased guards by token.
+
+    Dropping a guard deletes its key, even after the guard has expired. The key may have been extended
+    since, by any process that has the token. A guard therefore stays here until its key is known to
+    be gone.
+    """
+
+    def __init__(self, client: Any) -> None:
+        self.client = client
+        self._guards: OrderedDict[bytes, Any] = OrderedDict()
+
+    def keep(self, guard: Any) -> bytes:
+        """Stores ``guard`` and returns its token, which is the value of the lock's key."""
+        token: bytes = guard._native.value().encode()
+        self._guards[token] = guard
+        return token
+
+    def discard(self, token: bytes) -> None:
+        """Abandons the guard of ``token``, if it is here. That wakes the lock's next waiter."""
+        guard = self._guards.pop(token, None)
+        if guard is not None:
+            guard._native.abandon()
+
+    def expired(self) -> list[tuple[bytes, bytes]]:
+        """Returns the key and token of the expired guards among the next two, in rotation.
+
+        Each acquire adds one guard and inspects two, so locks that are never released do not pile up.
+        """
+        if len(self._guards) <= _GUARDS_UNCHECKED:
+            return []
+        found: list[tuple[bytes, bytes]] = []
+        for _ in range(2):
+            try:
+                token = next(iter(self._guards))
+                self._guards.move_to_end(token)
+                guard = self._guards[token]
+            except (KeyError, RuntimeError, StopIteration):
+                # Another thread changed the guards. A mutex would be unsafe across a fork.
+                break
+            if not guard.is_held:
+                found.append((guard.resource.encode(), token))
+        return found
+
+
+# The key is the settings, whether the client is asynchronous, and whether its locks are renewed.
+_engines: dict[tuple[Settings, bool, bool], Engine] = {}
+
+# Locks outlive the process, as in redis-py. This reference keeps the interpreter from dropping the
+# guards when it exits.
+ctypes.pythonapi.Py_IncRef(ctypes.py_object(_engines))
+
+
+def engine_for(settings: Settings, *, is_async: bool, renews: bool) -> Engine:
+    """Returns the process's engine for ``settings``, and starts it on first use."""
+    key = (settings, is_async, renews)
+    engine = _engines.get(key)
+    if engine is None:
+        client = _client(settings, is_async)
+        client._outlive()
+        if not renews:
+            # The engine only knows the first timeout, and expiry is no fault for these locks.
+            client._reporter.unlogged = frozenset({"lost"})
+        engine = _engines.setdefault(key, Engine(client))
+    return engine
+
+
+def discard(token: bytes, *, only_renewed: bool = False) -> None:
+    """Abandons the guard of ``token``, whichever engine has it."""
+    for (_, _, renews), engine in _engines.copy().items():
+        if renews or not only_renewed:
+            engine.discard(token)
+
+
+def _client(settings: Settings, is_async: bool) -> Client | AsyncClient:
+    provider = settings.provider
+    options: dict[str, Any] = {
+        "ttl": RENEWED_TTL,
+        "renewals_max": 2**32 - 1,
+        "node_timeout": settings.node_timeout,
+        "connect_timeout": settings.connect_timeout,
+        # Each holder needs its own token in the key.
+        "local_handover": False,
+        **(settings.tls.options() if settings.tls else {}),
+    }
+    try:
+        if is_async:
+            credentials = provider.get_async if provider else None
+            return AsyncClient(
+                [settings.url], credentials=credentials, host_silence_max=None, **options
+            )
+        get = provider.get if provider else None
+        return Client([settings.url], credentials=get, allow_on_loop=True, **options)
+    except (ConfigError, InvalidArgumentError) as error:
+        if error.field in _SETTING_OF_OPTION:
+            raise unsupported(_SETTING_OF_OPTION[error.field], error.message) from error
+        raise

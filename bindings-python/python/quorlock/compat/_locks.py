@@ -1,0 +1,171 @@
+"""The methods that the drop-in locks add to the lock classes of redis-py and valkey-py.
+
+The engine acquires the lock. After that, the original class's scripts extend and release it through
+the user's client, so results and errors are the original ones, and a replaced script still applies.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
+
+from quorlock.compat._acquire import acquire, acquire_async, engine_name
+from quorlock.compat._arguments import unsupported
+from quorlock.compat._engines import discard
+from quorlock.compat._settings import library_of
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+__all__: list[str] = []
+
+
+class _Local(threading.local):
+    """Defaults the token to ``None`` in every thread. The original only does so in the first."""
+
+    token: bytes | None = None
+
+
+class _DropIn:
+    """The part that the blocking and the asyncio lock share."""
+
+    # The package of the original class, such as "redis.asyncio", and its LockNotOwnedError.
+    _package: ClassVar[str]
+    _not_owned: ClassVar[type[Exception]]
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        original: Any = super()
+        lock: Any = self
+        client = client_in(args, options)
+        # This must precede the original constructor, which stores the client's scripts in the class.
+        module = library_of(client)
+        if module is not None and module.rpartition(".")[0] != self._package:
+            kind = "AsyncLock" if ".asyncio." in module else "Lock"
+            needed = f"quorlock.compat.{module.partition('.')[0]}.{kind}"
+            raise unsupported("lock_class", f"a {type(client).__name__} of {module} needs {needed}")
+        original.__init__(*args, **options)
+        if lock.thread_local:
+            lock.local = _Local()
+
+    @contextlib.contextmanager
+    def _releasing(self, token: Any) -> Generator[None, None, None]:
+        try:
+            yield
+        except BaseException as error:
+            # If the server is unavailable, a lock with a timeout is left to expire. Renewal must stop.
+            discard(_as_bytes(token), only_renewed=not isinstance(error, self._not_owned))
+            raise
+        discard(_as_bytes(token))
+
+    @contextlib.contextmanager
+    def _extending(self) -> Generator[None, None, None]:
+        lock: Any = self
+        token = lock.local.token
+        try:
+            yield
+        except self._not_owned:
+            discard(_as_bytes(token))
+            raise
+
+
+class BlockingDropIn(_DropIn):
+    """Precedes a blocking ``Lock`` class among the bases."""
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+    ) -> bool:
+        """Acquires the lock like the original ``acquire``. Returns ``True`` on success.
+
+        Raises:
+            ConfigError: A connection setting of the client cannot be honoured.
+        """
+        name = engine_name(self, token)
+        if name is None:
+            original: Any = super()
+            return bool(original.acquire(sleep, blocking, blocking_timeout, token))
+        return acquire(self, name, blocking, blocking_timeout)
+
+    def owned(self) -> bool:
+        """Returns ``True`` if the key on the server contains this lock's token."""
+        original: Any = super()
+        return bool(original.owned())
+
+    def do_release(self, expected_token: Any) -> None:
+        """Releases the lock if it has ``expected_token``, and wakes the next waiter."""
+        original: Any = super()
+        with self._releasing(expected_token):
+            original.do_release(expected_token)
+
+    def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Adds ``additional_time`` seconds to the TTL, or replaces the TTL."""
+        original: Any = super()
+        with self._extending():
+            original.do_extend(additional_time, replace_ttl)
+        return True
+
+    def do_reacquire(self) -> Literal[True]:
+        """Resets the TTL to ``timeout``."""
+        original: Any = super()
+        with self._extending():
+            original.do_reacquire()
+        return True
+
+
+class AsyncDropIn(_DropIn):
+    """Precedes an asyncio ``Lock`` class among the bases."""
+
+    async def acquire(
+        self,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: str | bytes | None = None,
+    ) -> bool:
+        """Acquires the lock like the original ``acquire``. Returns ``True`` on success.
+
+        Raises:
+            ConfigError: A connection setting of the client cannot be honoured.
+        """
+        name = engine_name(self, token)
+        if name is None:
+            original: Any = super()
+            return bool(await original.acquire(blocking, blocking_timeout, token))
+        return await acquire_async(self, name, blocking, blocking_timeout)
+
+    async def owned(self) -> bool:
+        """Returns ``True`` if the key on the server contains this lock's token."""
+        original: Any = super()
+        return bool(await original.owned())
+
+    async def do_release(self, expected_token: Any) -> None:
+        """Releases the lock if it has ``expected_token``, and wakes the next waiter."""
+        original: Any = super()
+        with self._releasing(expected_token):
+            await original.do_release(expected_token)
+
+    async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+        """Adds ``additional_time`` seconds to the TTL, or replaces the TTL."""
+        original: Any = super()
+        with self._extending():
+            await original.do_extend(additional_time, replace_ttl)
+        return True
+
+    async def do_reacquire(self) -> Literal[True]:
+        """Resets the TTL to ``timeout``."""
+        original: Any = super()
+        with self._extending():
+            await original.do_reacquire()
+        return True
+
+
+def client_in(args: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    """Returns the client among the arguments of a lock's constructor."""
+    return args[0] if args else options.get("redis", options.get("valkey"))
+
+
+def _as_bytes(token: Any) -> bytes:
+    return token if isinstance(token, bytes) else str(token).encode()

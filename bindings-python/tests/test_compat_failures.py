@@ -1,0 +1,216 @@
+"""The drop-in locks outlive their first timeout, and fail when the server fails."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+
+import pytest
+import redis
+import redis.asyncio
+from quorlock.compat import _engines
+from quorlock.compat.redis import AsyncLock, Lock
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from servers import Server, eventually, soon
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+FAULTS = {
+    "full": (redis.exceptions.OutOfMemoryError, ("CONFIG", "SET", "maxmemory", "1")),
+    "down": (redis.ConnectionError, ("SHUTDOWN", "NOSAVE")),
+}
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    server = Server()
+    yield server
+    server.close()
+
+
+@pytest.fixture
+def r(server: Server) -> Iterator[redis.Redis]:
+    with redis.Redis(port=server.port, retry=Retry(NoBackoff(), 0)) as client:
+        yield client
+
+
+def guards() -> list[Any]:
+    return [guard for engine in _engines._engines.values() for guard in engine._guards.values()]
+
+
+def has_waiter(r: redis.Redis) -> bool:
+    return bool(r.keys("quorlock:*queue*"))
+
+
+def test_extended_locks_outlive_their_first_timeout(
+    r: redis.Redis, server: Server, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = ("mine", "passed on", "on loop")
+
+    async def main() -> None:
+        async with redis.asyncio.Redis(port=server.port) as client:
+            on_loop = AsyncLock(client, "on loop", 1)
+            assert await on_loop.acquire()
+            assert await on_loop.extend(60)
+            mine, passed_on = Lock(r, "mine", 1), Lock(r, "passed on", 1)
+            assert mine.acquire()
+            assert mine.extend(60, replace_ttl=True)
+            assert passed_on.acquire()
+            other = r.lock("passed on", 1)
+            other.local.token = passed_on.local.token
+            assert other.extend(60)
+            await soon(lambda: not any(guard.is_held for guard in guards() if guard.resource in keys))
+
+            # Clearing out expired guards must not release these locks.
+            monkeypatch.setattr(_engines, "_GUARDS_UNCHECKED", 0)
+            for _ in range(3):
+                with Lock(r, "another", 60):
+                    async with AsyncLock(client, "another on loop", 60):
+                        pass
+
+            assert not Lock(r, "mine").acquire(blocking=False)
+            mine.timeout = on_loop.timeout = 100
+            assert (mine.reacquire(), await on_loop.reacquire()) == (True, True)
+            assert min(r.ttl("mine"), r.ttl("on loop")) > 70
+            mine.release()
+            passed_on.release()
+            await on_loop.release()
+
+    asyncio.run(main())
+    assert r.exists(*keys) == 0
+    assert not [text for text in caplog.messages if text.startswith("lost ")]
+
+
+def test_guards_of_expired_locks_do_not_pile_up(
+    r: redis.Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def forgotten() -> list[Any]:
+        return [guard for guard in guards() if guard.resource.startswith("forgotten")]
+
+    for number in range(6):
+        assert Lock(r, f"forgotten {number}", 0.5).acquire()
+    eventually(lambda: not r.keys("forgotten*"))
+    monkeypatch.setattr(_engines, "_GUARDS_UNCHECKED", 0)
+    for _ in range(6):
+        with Lock(r, "another", 60):
+            pass
+    assert not forgotten()
+
+
+def test_an_extended_lock_outlives_its_process(r: redis.Redis, server: Server) -> None:
+    program = f"""
+import time, redis
+from quorlock.compat import _engines
+from quorlock.compat.redis import Lock
+lock = Lock(redis.Redis(port={server.port}), "job", 1)
+assert lock.acquire() and lock.extend(600)
+time.sleep(1)
+
+class Slow:
+    # Gives the engine time to send a release while the interpreter exits.
+    def __del__(self, sleep=time.sleep):
+        sleep(0.2)
+
+_engines.slow = Slow()
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+    assert r.ttl("job") > 500
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_waiters_fail_when_the_server_fails(fault: str, r: redis.Redis, server: Server) -> None:
+    error, command = FAULTS[fault]
+
+    async def wait_on_loop() -> None:
+        no_retry = redis.asyncio.retry.Retry(NoBackoff(), 0)
+        async with redis.asyncio.Redis(port=server.port, retry=no_retry) as client:
+            await AsyncLock(client, "busy", 60).acquire(blocking_timeout=60)
+
+    assert Lock(r, "busy", 600).acquire()
+    with ThreadPoolExecutor() as pool:
+        waiters = [
+            pool.submit(Lock(r, "busy").acquire, None, True, 60),
+            pool.submit(asyncio.run, wait_on_loop()),
+        ]
+        eventually(lambda: sum(r.zcard(key) for key in r.keys("quorlock:*queue*")) == 2)
+        server.command(*command)
+        assert [type(waiter.exception(timeout=30)) for waiter in waiters] == [error, error]
+    with pytest.raises(error):
+        Lock(r, "free").acquire()
+
+
+def test_a_waiting_greenlet_fails_when_the_server_fails(server: Server) -> None:
+    program = f"""
+from gevent import monkey; monkey.patch_all()
+import gevent, redis
+from quorlock.compat.redis import Lock
+r = redis.Redis(port={server.port})
+r.set("busy", "foreign")
+waiter = gevent.spawn(Lock(r, "busy", 60).acquire)
+gevent.sleep(0.7)
+assert not waiter.ready()
+r.config_set("maxmemory", 1)
+waiter.join(30)
+assert isinstance(waiter.exception, redis.exceptions.OutOfMemoryError)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_server_that_hangs_is_a_timeout_error(server: Server) -> None:
+    options: dict[str, Any] = {"socket_timeout": 0.1, "socket_connect_timeout": 0.1}
+    with redis.Redis(port=server.port, retry=Retry(NoBackoff(), 0), **options) as client:
+        server.pause()
+        with pytest.raises(redis.TimeoutError):
+            Lock(client, "a", 60).acquire()
+
+
+def test_a_failed_release_stops_the_renewal(r: redis.Redis, server: Server) -> None:
+    lock = Lock(r, "renewed")
+    assert lock.acquire()
+    (guard,) = [guard for guard in guards() if guard.resource == "renewed"]
+    server.kill()
+    with pytest.raises(redis.ConnectionError):
+        lock.release()
+    assert not guard.is_held
+
+
+def test_a_cancelled_waiter_leaves_the_queue(r: redis.Redis, server: Server) -> None:
+    async def main() -> None:
+        async with redis.asyncio.Redis(port=server.port) as client:
+            with Lock(r, "busy", 60):
+                waiter = asyncio.create_task(AsyncLock(client, "busy", 60).acquire())
+                await soon(lambda: has_waiter(r))
+                waiter.cancel()
+                await soon(lambda: not has_waiter(r))
+            assert r.get("busy") is None
+
+    asyncio.run(main())
+
+
+def test_a_dead_waiter_does_not_make_a_free_lock_look_held(r: redis.Redis) -> None:
+    with ThreadPoolExecutor() as pool, Lock(r, "a", 60):
+        pool.submit(Lock(r, "a", 60).acquire, None, True, 0.5)
+        eventually(lambda: has_waiter(r))
+        (queue,) = r.keys("quorlock:*queue*")
+        pool.shutdown()
+    assert isinstance(queue, bytes)
+    r.zadd(queue, {"dead:1:p": 1})
+    r.zadd(queue.replace(b"queue", b"beats"), {"dead:1:p": int((time.time() + 0.3) * 1e6)})
+    assert Lock(r, "a", 60).acquire(blocking=False)
+
+
+def test_a_release_wakes_the_waiter(r: redis.Redis, server: Server) -> None:
+    with redis.Redis(port=server.port, socket_timeout=20) as other, ThreadPoolExecutor() as pool:
+        with Lock(r, "a", 60):
+            waiter = pool.submit(Lock(other, "a", 60).acquire)
+            eventually(lambda: has_waiter(r) and r.pubsub_channels())
+            server.command("CONFIG", "RESETSTAT")
+        assert waiter.result(timeout=30)
+    eventually(lambda: b"cmdstat_publish" in server.command("INFO", "commandstats"))
