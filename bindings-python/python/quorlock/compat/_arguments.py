@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from quorlock.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
 __all__: list[str] = []
 
@@ -104,8 +104,7 @@ def checked_arguments(kind: Any, given: Mapping[str, Any], prefix: str = "") -> 
     return {**defaults, **given, "ssl": "SSL" in name}
 
 
-@functools.cache
-def _defaults(kind: type) -> dict[str, Any]:
+def _read_defaults(kind: type) -> dict[str, Any]:
     """Returns the defaults of the constructors of ``kind``. They differ between library versions."""
     return {
         parameter.name: parameter.default
@@ -114,3 +113,6 @@ def _defaults(kind: type) -> dict[str, Any]:
         for parameter in inspect.signature(vars(base)["__init__"]).parameters.values()
         if parameter.default is not parameter.empty
     }
+
+
+_defaults: Callable[[type], dict[str, Any]] = functools.cache(_read_defaults)

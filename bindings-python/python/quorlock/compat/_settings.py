@@ -50,7 +50,7 @@ class Provider:
 
     def __hash__(self) -> int:
         # The provider itself may be unhashable.
-        return hash(type(self._provider))
+        return hash(self._provider.__class__)
 
 
 def library_of(client: Any) -> str | None:
@@ -198,7 +198,7 @@ def _is_fixed(provider: object) -> bool:
 
 def _login(given: Mapping[str, Any], prefix: str = "") -> tuple[str, str]:
     provider: Any = given.get("credential_provider")
-    source = vars(provider) if _is_fixed(provider) else given
+    source: Mapping[str, Any] = provider.__dict__ if _is_fixed(provider) else given
     user, password = (_text(prefix + name, source.get(name)) for name in ("username", "password"))
     return user, password
 
