@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
-import subprocess
-import sys
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
-from unittest.mock import Mock
 
 import pytest
 from quorlock import AsyncClient, Client, Guard, InvalidArgumentError
@@ -43,45 +39,11 @@ async def mail() -> str:
     return "sent"
 
 
-class Streamed:
-    """A response as Flask, Starlette and Django have it."""
-
-    def __init__(self, **body: object) -> None:
-        self.__dict__.update(body)
-
-
 class Lazily:
     """Can be called, and gives a generator."""
 
     def __call__(self) -> Iterator[int]:
         yield 1
-
-
-LATER: list[Any] = [
-    logged(rows),
-    logged(feed),
-    logged(mail),
-    lambda: rows(),
-    lambda: (number for number in [1]),
-    lambda: map(print, [1]),
-    functools.partial(logged(rows)),
-    contextlib.contextmanager(rows),
-    contextlib.asynccontextmanager(feed),
-    lambda: (rows(), 200),
-    lambda: [mail()],
-    lambda: {"status": 200, "rows": rows()},
-    lambda: ({"mail": [mail()]}, 200),
-    lambda: Streamed(response=rows()),
-    lambda: Streamed(body_iterator=feed()),
-    lambda: Streamed(_iterator=rows()),
-]
-
-
-@pytest.mark.parametrize("function", LATER)
-def test_what_runs_after_the_call_is_refused(function: Any, client: Client) -> None:
-    with pytest.raises(InvalidArgumentError, match="runs after the call and so without the lock"):
-        client.locked("a")(function)()
-    client.mutex("a").acquire(timeout=0).release()
 
 
 @pytest.mark.parametrize(
@@ -139,30 +101,6 @@ def test_the_work_of_a_pool_keeps_the_lock_until_it_is_ready(client: Client) -> 
         go_on.set()
 
 
-def test_what_still_runs_is_refused(client: Client) -> None:
-    def thread() -> threading.Thread:
-        thread = threading.Thread(target=go_on.wait, args=(10,), daemon=True)
-        thread.start()
-        return thread
-
-    def process() -> subprocess.Popen[bytes]:
-        started.append(subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE))
-        return started[0]
-
-    go_on = threading.Event()
-    started: list[subprocess.Popen[bytes]] = []
-    for function in (thread, process, lambda: [thread()]):
-        with pytest.raises(InvalidArgumentError, match=r"still runs.*wait for it in the function"):
-            client.locked("a")(function)()
-    go_on.set()
-    started[0].communicate(b"\n")
-    assert client.locked("a")(lambda: started[0])().returncode == 0
-    double = Mock(spec=threading.Thread)
-    assert client.locked("a")(lambda: double)() is double
-    with pytest.warns(RuntimeWarning, match="functools.partial, whose call has no lock"):
-        client.locked("a")(lambda: functools.partial(print, 1))()
-
-
 def test_coroutines_behind_other_decorators(async_client: AsyncClient) -> None:
     class Mailer:
         async def __call__(self) -> bool:
@@ -185,18 +123,9 @@ def test_coroutines_behind_other_decorators(async_client: AsyncClient) -> None:
         assert await async_client.mutex("a").try_acquire() is None
         await background
         await (await async_client.mutex("a").acquire(timeout=5)).release()
-        for function in (logged(feed), returning(rows), returning(mail)):
-            with pytest.raises(InvalidArgumentError, match="runs after the call"):
-                await async_client.locked("a")(function)()
 
     async def later() -> asyncio.Task[None]:
         return asyncio.create_task(asyncio.sleep(0.05))
-
-    def returning(made: Callable[[], object]) -> Any:
-        async def function() -> object:
-            return made()
-
-        return function
 
     asyncio.run(main())
     with pytest.raises(InvalidArgumentError, match="is no coroutine function"):

@@ -7,8 +7,10 @@ import warnings
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from quorlock import _work
+from quorlock import _running, _work
 from quorlock._hearing import called_back, enlist, logger
+from quorlock._retention import Hold, Retention
+from quorlock.errors import invalid
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -27,6 +29,11 @@ class Holding:
     _is_detached = False
     # The lock outlives this guard: it is that of a tenure, or another guard of the same owner has it.
     _is_shared = False
+    # What was running when the locked function was called.
+    _baseline: _running.Baseline | None = None
+    _retention: Retention | None = None
+    # The release has started in the background, and `is_held` may still be true for a moment.
+    _is_releasing = False
 
     def __init__(
         self,
@@ -122,6 +129,47 @@ class Holding:
         """
         self._native.check()
 
+    def keep_until(self, future: object) -> None:
+        """Keeps the lock until ``future`` is done, even if the block or locked function ends first.
+
+        Returns immediately. The guard stays valid after its ``with`` block, and the lock is released
+        in the background. If the future fails or is cancelled, the job does not count as done.
+
+        Args:
+            future: A future or task of `concurrent.futures` or `asyncio`, a pool's ``AsyncResult``,
+                or a started thread, greenlet or process.
+
+        Raises:
+            InvalidArgumentError: ``future`` has none of these types.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+        """
+        kind = type(future)
+        if _running.is_future(kind):
+            _running.hold_until_done(future, self._hold())
+        elif (poll := _running.poll_of(kind)) is not None:
+            _running.hold_while_running([(poll, future)], self._hold())
+        else:
+            raise invalid("future", f"must be a future, task, thread or process, is a {kind.__name__}")
+
+    def _hold(self) -> Hold:
+        """Keeps the lock until the returned hold is finished."""
+        retention: Retention = vars(self).setdefault("_retention", Retention())
+        return retention.add(self)
+
+    def _fail_kept_work(self) -> None:
+        """Makes sure that work which keeps the lock does not mark the job as done."""
+        if self._retention is not None and self.is_held:
+            self._retention.fail()
+
+    def _defer_exit(self, error: BaseException | None) -> bool:
+        """Returns ``True`` if unfinished work releases the lock instead of the ending block."""
+        if self._retention is None or not self.is_held:
+            return False
+        if error is not None:
+            self._retention.fail()
+        return self._retention.defer_release()
+
     def _watch(self) -> None:
         """Has a loss told here."""
         if self._key is None:
@@ -139,7 +187,7 @@ class Holding:
         """The lock may have ended: lost, released or handed over."""
 
     def __del__(self) -> None:
-        if self._is_shared or sys.is_finalizing() or not self._native.is_held():
+        if self._is_shared or self._is_releasing or sys.is_finalizing() or not self._native.is_held():
             return
         # As the engine does it by itself, but now: who records the warning keeps this guard with it.
         self._native.abandon()

@@ -7,6 +7,8 @@ import threading
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from quorlock._running import Baseline
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from contextvars import Token
@@ -24,8 +26,10 @@ class Work(NamedTuple):
 _work: ContextVar[Work | None] = ContextVar("quorlock_work", default=None)
 
 
-def begin(guard: object) -> Token[Work | None]:
+def begin(guard: Any) -> Token[Work | None]:
     """Makes ``guard`` the current one, until `end` is given what this returns."""
+    if guard is not None and guard._baseline is None:
+        guard._baseline = Baseline()
     return _work.set(Work(guard, _who(), _work.get()))
 
 

@@ -15,6 +15,7 @@ from quorlock.reports import Released
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from types import TracebackType
 
     from typing_extensions import Self
@@ -46,7 +47,7 @@ class AsyncGuard(Holding):
     """
 
     _client: AsyncClient
-    _endings: tuple[tuple[asyncio.Event, asyncio.AbstractEventLoop], ...] = ()
+    _endings: Sequence[tuple[asyncio.Event, asyncio.AbstractEventLoop]] = ()
 
     @property
     def lost(self) -> AsyncLostEvent:
@@ -133,6 +134,7 @@ class AsyncGuard(Holding):
         the job may go on. A ``with`` block that ends by an exception does this, and waits for it.
         Does nothing once the lock is released or handed over, and in a forked child.
         """
+        self._fail_kept_work()
         self._native.abandon()
         self._over()
 
@@ -209,7 +211,8 @@ class AsyncGuard(Holding):
             if of is loop:
                 return ending
         ending = asyncio.Event()
-        self._endings = (*self._endings, (ending, loop))
+        # Both calls are atomic, so threads that wait concurrently cannot lose an entry.
+        vars(self).setdefault("_endings", []).append((ending, loop))
         # A loss is told where the client was used last, if the loop of the lock has ended.
         self._client._ready()
         if self._is_open():
@@ -221,7 +224,7 @@ class AsyncGuard(Holding):
     def _is_open(self) -> bool:
         with contextlib.suppress(Exception):
             self.check()
-            return True
+            return not self._is_releasing
         return False
 
     async def __aenter__(self) -> Self:
@@ -233,7 +236,7 @@ class AsyncGuard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if self._is_detached:
+        if self._is_detached or self._defer_exit(error):
             return
         native = self._native
         is_lost = self.loss is not None

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quorlock._described import Described
 from quorlock._entered import Entered, enter, leave
+from quorlock._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import Callable
     from types import TracebackType
 
     from quorlock.async_client import AsyncClient
@@ -63,8 +64,7 @@ class AsyncLock(Described):
         native = await bridge.run(self._native.try_acquire(ttl=ttl, renew=renew, hold_max=hold_max))
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
-    @asynccontextmanager
-    async def using(
+    def using(
         self,
         *,
         wait: Span | None = None,
@@ -73,13 +73,22 @@ class AsyncLock(Described):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
-    ) -> AsyncGenerator[AsyncGuard, None]:
-        """The lock for the length of an ``async with`` block, as `Lock.using`."""
-        guard = await self.acquire(
-            wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max, on_lost=on_lost
+        inspect_result: bool = True,
+    ) -> AsyncUsing:
+        """Holds the lock for an ``async with`` block, or for each call of a decorated function.
+
+        Decorates coroutine functions and async generator functions. See `Lock.using`.
+        """
+        acquire = partial(
+            self.acquire,
+            wait=wait,
+            timeout=timeout,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
+            on_lost=on_lost,
         )
-        async with guard:
-            yield guard
+        return AsyncUsing(acquire, inspect_result)
 
     async def __aenter__(self) -> AsyncGuard:
         # As `acquire`, and a coroutine less: each costs as much as a tenth of the call.

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock
 from quorlock.options import callback_of
 from quorlock.reports import Inspection
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import Callable
 
     from quorlock.async_client import AsyncClient
     from quorlock.options import Span
@@ -39,8 +40,8 @@ class AsyncSemaphore(AsyncLock):
     async def inspect(self) -> Inspection:
         """Shows who holds which slot, as `Semaphore.inspect`."""
         client = self._client
-        call = client._native.inspect(self.name, self._limit)
-        return Inspection._of(await client._ready().run(call))
+        bridge = client._ready()
+        return Inspection._of(await bridge.run(client._native.inspect(self.name, self._limit)))
 
     async def acquire(
         self,
@@ -80,8 +81,7 @@ class AsyncSemaphore(AsyncLock):
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
-    @asynccontextmanager
-    async def using(
+    def using(
         self,
         *,
         permits: int | None = None,
@@ -91,9 +91,11 @@ class AsyncSemaphore(AsyncLock):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
-    ) -> AsyncGenerator[AsyncGuard, None]:
-        """Permits for the length of an ``async with`` block, as `Semaphore.using`."""
-        guard = await self.acquire(
+        inspect_result: bool = True,
+    ) -> AsyncUsing:
+        """Holds permits for an ``async with`` block or a decorated function. See `AsyncLock.using`."""
+        acquire = partial(
+            self.acquire,
             permits=permits,
             wait=wait,
             timeout=timeout,
@@ -102,5 +104,4 @@ class AsyncSemaphore(AsyncLock):
             hold_max=hold_max,
             on_lost=on_lost,
         )
-        async with guard:
-            yield guard
+        return AsyncUsing(acquire, inspect_result)

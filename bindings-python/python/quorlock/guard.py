@@ -132,6 +132,7 @@ class Guard(Holding):
         the job may go on. A ``with`` block that ends by an exception does this.
         Does nothing once the lock is released or handed over, and in a forked child.
         """
+        self._fail_kept_work()
         try:
             self._run(self._native.abandon)
         except QuorlockError:
@@ -187,7 +188,7 @@ class Guard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if self._is_detached:
+        if self._is_detached or self._defer_exit(error):
             return
         if error is not None or self.loss is not None:
             # Whoever hears an error takes the work as not done: so must the ticket the lock came by.

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import threading
-from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quorlock._described import Described
 from quorlock._entered import Entered, enter, leave
+from quorlock._using import Using
 from quorlock.guard import Guard
 from quorlock.options import callback_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable
     from types import TracebackType
 
     from quorlock.client import Client
@@ -87,7 +88,6 @@ class Lock(Described):
         native = self._client._run(self._native.try_acquire, ttl=ttl, renew=renew, hold_max=hold_max)
         return None if native is None else Guard(self._client, native, on_lost)
 
-    @contextmanager
     def using(
         self,
         *,
@@ -97,17 +97,36 @@ class Lock(Described):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
-    ) -> Generator[Guard, None, None]:
-        """The lock for the length of a ``with`` block, taken as by `acquire`.
+        inspect_result: bool = True,
+    ) -> Using:
+        """Holds the lock for a ``with`` block, or for each call of a decorated function.
+
+        A decorated generator function holds the lock from its first item until it ends.
+
+        Args:
+            wait: How long to wait for the lock.
+            timeout: Deprecated alias of ``wait``.
+            ttl: How long the lease lasts without renewal.
+            renew: Whether the lease is renewed in the background.
+            hold_max: Maximum time for which the lock is held.
+            on_lost: Called with the guard if the lock is lost.
+            inspect_result: Whether unfinished work in a decorated function's result keeps the lock.
+                See docs/return-values.md.
 
         Raises:
-            LeaseLostError: At the end of the block, where the lock was lost while it ran.
+            LeaseLostError: The lock was lost before the block or function ended.
+            InvalidArgumentError: The decorated function is async. Use `AsyncClient` for it.
         """
-        guard = self.acquire(
-            wait=wait, timeout=timeout, ttl=ttl, renew=renew, hold_max=hold_max, on_lost=on_lost
+        acquire = partial(
+            self.acquire,
+            wait=wait,
+            timeout=timeout,
+            ttl=ttl,
+            renew=renew,
+            hold_max=hold_max,
+            on_lost=on_lost,
         )
-        with guard:
-            yield guard
+        return Using(acquire, inspect_result)
 
     def __enter__(self) -> Guard:
         guard = self.acquire()

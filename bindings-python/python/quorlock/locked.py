@@ -9,13 +9,14 @@ from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quorlock import _work
+from quorlock._deferred_results import follow
+from quorlock._functions import calls_as, reject_task
 from quorlock._keys import Template, made, wrapped_by
-from quorlock._outlasting import hold_for
 from quorlock._signature import signature_of
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
 from quorlock.lock import Multi, Mutex
-from quorlock.options import named_twice
+from quorlock.options import flag_of, named_twice
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,18 +27,6 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 _WRITTEN = '@client.locked("invoice:{number}")'
-
-# What sends a function's call to somebody else, as tasks of Celery, Dramatiq, Huey and others have it.
-_SENDING = (
-    "apply_async",
-    "delay",
-    "send_with_options",
-    "call_local",
-    "kiq",
-    "defer",
-    "enqueue",
-    "remote",
-)
 
 
 class Locking(NamedTuple):
@@ -50,11 +39,13 @@ class Locking(NamedTuple):
     when_held: WhenHeld
     options: dict[str, Any]
     """Those of `Lock.acquire`."""
+    inspect_result: bool = True
 
     def checked(self, caller: FrameType) -> Locking:
         """Itself, where it is clear which function is to be locked and what to do where it is held."""
         if self.when_held not in ("wait", "skip", "fail"):
             raise invalid("when_held", "must be wait, skip or fail")
+        flag_of("inspect_result", self.inspect_result)
         if _is_decorated_at(self.key, caller):
             raise invalid("key", f"is missing: write {_WRITTEN}")
         if self.options["wait"] is not None and self.options["timeout"] is not None:
@@ -88,13 +79,15 @@ class Locking(NamedTuple):
                 f"must be a function, is {found}; `locked` comes with its key, as in {_WRITTEN}, "
                 "right above the function or method, and below @property",
             )
-        _refuse_sent(function)
-        if _is(function, inspect.isgeneratorfunction) or _is(function, inspect.isasyncgenfunction):
-            raise invalid("function", "is a generator, whose body runs after the call")
+        reject_task(function, "locked")
+        if calls_as(function, inspect.isgeneratorfunction, inspect.isasyncgenfunction):
+            raise invalid(
+                "function", "is a generator function: decorate it with `lock.using()` instead"
+            )
         return decorate(function)
 
     def _function(self, function: Any) -> Any:
-        if _is(function, inspect.iscoroutinefunction):
+        if calls_as(function, inspect.iscoroutinefunction):
             raise invalid("function", "is a coroutine function; use AsyncClient.locked")
         lock_of = self._lock_of(function)
 
@@ -115,8 +108,7 @@ class Locking(NamedTuple):
                     result = function(*args, **kwargs)
                 finally:
                     _work.end(begun)
-                hold_for(result, guard)
-                return result
+                return follow(result, guard, is_current=True) if self.inspect_result else result
 
         return under_lock
 
@@ -146,8 +138,7 @@ class Locking(NamedTuple):
                         result = await result
                 finally:
                     _work.end(begun)
-                hold_for(result, guard)
-                return result
+                return follow(result, guard, is_current=True) if self.inspect_result else result
 
         return under_lock
 
@@ -216,27 +207,6 @@ def _is_decorated_at(key: Any, caller: FrameType) -> bool:
     return False
 
 
-def _refuse_sent(function: Any) -> None:
-    """Refuses what others send to workers, who call the function inside without this lock."""
-    for link in wrapped_by(function):
-        # A plain function is found by its name, and so with its lock: as RQ does.
-        if isinstance(link, FunctionType):
-            continue
-        # Celery's proxy of a task says that it is one; its type does not.
-        kind = link.__class__
-        if any(callable(getattr(kind, name, None)) for name in _SENDING):
-            raise invalid(
-                "function",
-                "is a task by now, and its workers call the function in it, without this lock: "
-                "put `locked` below the decorator that makes the task, right above the function",
-            )
-
-
-def _is(function: Any, is_kind: Callable[[Any], bool]) -> bool:
-    """True where a call of ``function``, which may be an object that can be called, is of a kind."""
-    return is_kind(function) or is_kind(inspect.getattr_static(function.__class__, "__call__", None))
-
-
 def _is_plain(function: Any) -> bool:
     """True where a call of ``function`` certainly gives nothing to await.
 
@@ -245,7 +215,7 @@ def _is_plain(function: Any) -> bool:
     """
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>":
         return False
-    if any(_is(link, inspect.iscoroutinefunction) for link in wrapped_by(function)):
+    if any(calls_as(link, inspect.iscoroutinefunction) for link in wrapped_by(function)):
         return False
     takes = signature_of(function, follow_wrapped=False).parameters.values()
     kinds = {parameter.kind for parameter in takes}

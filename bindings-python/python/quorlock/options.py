@@ -170,3 +170,10 @@ def callback_of(name: str, callback: Any) -> Any:
     if inspect.iscoroutinefunction(callback):
         raise invalid(name, "must be a plain function: nobody would await it")
     return callback
+
+
+def flag_of(name: str, flag: Any) -> bool:
+    """Returns the argument ``name`` after checking that it is a ``bool``."""
+    if not isinstance(flag, bool):
+        raise invalid(name, f"must be True or False, is a {type(flag).__name__}")
+    return flag

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._using import Using
 from quorlock.guard import Guard
 from quorlock.lock import Lock
 from quorlock.options import callback_of
 from quorlock.reports import Inspection
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable
 
     from quorlock.client import Client
     from quorlock.options import Span
@@ -110,7 +111,6 @@ class Semaphore(Lock):
         )
         return None if native is None else Guard(self._client, native, on_lost)
 
-    @contextmanager
     def using(
         self,
         *,
@@ -121,9 +121,11 @@ class Semaphore(Lock):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
-    ) -> Generator[Guard, None, None]:
-        """Permits for the length of a ``with`` block, as `Lock.using`."""
-        guard = self.acquire(
+        inspect_result: bool = True,
+    ) -> Using:
+        """Holds permits for a ``with`` block or a decorated function. See `Lock.using`."""
+        acquire = partial(
+            self.acquire,
             permits=permits,
             wait=wait,
             timeout=timeout,
@@ -132,5 +134,4 @@ class Semaphore(Lock):
             hold_max=hold_max,
             on_lost=on_lost,
         )
-        with guard:
-            yield guard
+        return Using(acquire, inspect_result)

@@ -11,8 +11,8 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias, TypeVar
 
 from quorlock import _work
+from quorlock._deferred_results import hold_for
 from quorlock._hearing import logger
-from quorlock._outlasting import hold_for
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex

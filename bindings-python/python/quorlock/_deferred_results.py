@@ -1,0 +1,207 @@
+"""Keeps a lock for work that continues after the locked function has returned.
+
+docs/return-values.md states the rule.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import copy
+import datetime
+import decimal
+import functools
+import inspect
+import itertools
+import uuid
+from collections.abc import AsyncGenerator, Awaitable, Generator
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any
+
+from quorlock import _running
+from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
+from quorlock._hearing import logger
+from quorlock.errors import invalid
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+__all__: list[str] = []
+
+# How many levels of nested containers are inspected.
+_DEPTH_MAX = 3
+
+_CONTAINERS: tuple[Any, ...] = (tuple, list, dict, set, frozenset, collections.deque)
+
+# Containers of only these types are skipped without a Python-level loop.
+_SCALARS = frozenset(
+    {str, bytes, int, float, bool, type(None)}
+    | {datetime.date, datetime.datetime, decimal.Decimal, uuid.UUID}
+)
+
+_LAZY_ITERATORS = (map, filter, itertools.starmap)
+
+# The attributes in which streamed responses of Flask, Starlette and Django store their generator.
+_RESPONSE_BODIES = ("response", "body_iterator", "_iterator")
+
+
+def follow(result: Any, guard: Any, *, is_current: bool) -> Any:
+    """Keeps the lock of ``guard`` for the unfinished work in ``result``.
+
+    Returns ``result``, with generators and coroutines replaced by wrappers that run under the lock.
+    If ``is_current`` is true, ``Guard.current()`` returns ``guard`` inside those wrappers.
+    """
+    if type(result) in _SCALARS or not guard.is_held:
+        return result
+
+    def wrap(source: Any) -> Any:
+        reading = Reading(guard, guard._hold(), is_current=is_current)
+        if type(source) is CoroutineType:
+            return locked_coroutine(source, reading)
+        if issubclass(type(source), AsyncGenerator):
+            return LockedAsyncGenerator(source, reading)
+        if issubclass(type(source), Generator):
+            return LockedGenerator(source, reading)
+        return LockedGenerator((item for item in source), reading)
+
+    return _Inspection(guard, wrap).run(result)
+
+
+def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: Any = None) -> None:
+    """Keeps the lock of ``guard`` for the running work in the result of a queued job.
+
+    A queue stores or discards the result, so a generator in it is never read and is only logged.
+
+    Raises:
+        InvalidArgumentError: The job's body has not run, because ``function`` is a generator
+            function or ``result`` is a coroutine that was never awaited.
+    """
+    if type(result) in _SCALARS:
+        return
+    if type(result) is CoroutineType and inspect.getcoroutinestate(result) == inspect.CORO_CREATED:
+        result.close()
+        raise invalid("function", "returned a coroutine that is never awaited, so it would not run")
+    if function is not None and issubclass(type(result), (Generator, AsyncGenerator)):
+        body = inspect.unwrap(function)
+        if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
+            raise invalid("function", "is a generator function, so its body would never run")
+
+    def leave(source: Any) -> Any:
+        _warn_once(type(source).__name__, "that is never read. Read it in the function")
+        return source
+
+    if inspect_result and guard.is_held:
+        _Inspection(guard, leave).run(result)
+
+
+class _Inspection:
+    """One pass over a result. ``wrap`` returns the replacement for a generator or coroutine."""
+
+    def __init__(self, guard: Any, wrap: Callable[[Any], Any]) -> None:
+        self._guard = guard
+        self._wrap = wrap
+        self._polled: list[tuple[_running.Poll, Any]] = []
+        self._replacements: dict[int, Any] = {}
+
+    def run(self, result: Any) -> Any:
+        result = self._visit(result, _DEPTH_MAX)
+        if self._polled:
+            _running.hold_while_running(self._polled, self._guard._hold())
+        return result
+
+    def _visit(self, part: Any, depth: int) -> Any:
+        kind: type = type(part)
+        if kind in _SCALARS:
+            return part
+        try:
+            return _visitor_of(kind)(self, part, depth)
+        except Exception:
+            # An object that only resembles a known type must not fail the completed function.
+            # If the cause is a lost lock, the guard raises that error when its block ends.
+            logger.debug("could not inspect a %s in a result", kind.__name__, exc_info=True)
+            return part
+
+    def _container(self, container: Any, depth: int) -> Any:
+        if depth == 0:
+            return container
+        # The methods of the built-in type are used, because a subclass may load its items lazily.
+        base = next(base for base in _CONTAINERS if issubclass(type(container), base))
+        items = [*dict.keys(container), *dict.values(container)] if base is dict else None
+        items = items or list(base.__iter__(container))
+        if _SCALARS.issuperset(map(type, items)):
+            return container
+        visited = [self._visit(item, depth - 1) for item in items]
+        if all(new is old for new, old in zip(visited, items, strict=True)):
+            return container
+        if base in (tuple, frozenset):
+            return base.__new__(type(container), visited)
+        replaced = copy.copy(container)
+        replaced.clear()
+        if base is dict:
+            half = len(visited) // 2
+            replaced.update(zip(visited[:half], visited[half:], strict=True))
+        else:
+            (replaced.update if base is set else replaced.extend)(visited)
+        return replaced
+
+    def _future(self, future: Any, _: int) -> Any:
+        if future.done() is False:
+            _running.hold_until_done(future, self._guard._hold())
+        return future
+
+    def _background(self, work: Any, _: int) -> Any:
+        poll, baseline = _running.poll_of(type(work)), self._guard._baseline
+        is_old = baseline is not None and baseline.includes(work)
+        if poll is not None and not is_old and poll(work) is None:
+            self._polled.append((poll, work))
+        return work
+
+    def _lazy(self, source: Any, _: int) -> Any:
+        if id(source) not in self._replacements:
+            self._replacements[id(source)] = self._wrap(source)
+        return self._replacements[id(source)]
+
+    def _unsupported(self, part: Any, _: int) -> Any:
+        _warn_once(
+            type(part).__name__, "that does not hold the lock when it runs. Run it in the function"
+        )
+        return part
+
+    def _object(self, part: Any, depth: int) -> Any:
+        """Wraps the generator of a streamed response or of a generator-based context manager."""
+        try:
+            attributes = object.__getattribute__(part, "__dict__")
+        except AttributeError:
+            return part
+        is_manager = issubclass(type(part), contextlib._GeneratorContextManagerBase)
+        for name in ("gen",) if is_manager else _RESPONSE_BODIES:
+            if name in attributes and issubclass(type(attributes[name]), (Generator, AsyncGenerator)):
+                if not is_manager and not hasattr(part, "status_code"):
+                    return self._unsupported(part, depth)
+                attributes[name] = self._lazy(attributes[name], depth)
+        return part
+
+
+@functools.lru_cache(maxsize=256)
+def _visitor_of(kind: type) -> Callable[[_Inspection, Any, int], Any]:
+    if issubclass(kind, _CONTAINERS):
+        return _Inspection._container
+    if _running.is_future(kind):
+        return _Inspection._future
+    if _running.poll_of(kind) is not None:
+        return _Inspection._background
+    if issubclass(kind, (CoroutineType, Generator, AsyncGenerator, *_LAZY_ITERATORS)):
+        return _Inspection._lazy
+    if issubclass(kind, (Awaitable, functools.partial)):
+        return _Inspection._unsupported
+    return _Inspection._object
+
+
+@functools.lru_cache(maxsize=256)
+def _warn_once(kind: str, problem: str) -> None:
+    # Logged, because `warnings.warn` would fail the completed function under `-W error`.
+    logger.warning(
+        "a locked function returned an object of type %s %s, or pass inspect_result=False",
+        kind,
+        problem,
+    )

@@ -1,0 +1,79 @@
+"""Keeps a guard's lock after its block has ended, until the work that it started has finished."""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+__all__: list[str] = []
+
+
+class Retention:
+    """The unfinished work of one guard. Thread-safe."""
+
+    def __init__(self) -> None:
+        # Reentrant, because a finalizer may finish a piece of work at any point.
+        self._mutex = threading.RLock()
+        self._pending: set[object] = set()
+        # A second native guard, which keeps the lock if the first one is released explicitly.
+        self._share: Any = None
+        self._is_deferred = False
+        self._has_failed = False
+
+    def add(self, guard: Any) -> Hold:
+        """Registers one piece of work.
+
+        Raises:
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+        """
+        token = object()
+        with self._mutex:
+            guard.check()
+            if self._share is None:
+                self._share = guard._native.reenter()
+                self._has_failed = False
+            self._pending.add(token)
+        return Hold(guard, self, token)
+
+    def fail(self) -> None:
+        """Records that the work must not count as done."""
+        self._has_failed = True
+
+    def defer_release(self) -> bool:
+        """Takes over the guard's release and returns ``True``, if any work is pending."""
+        with self._mutex:
+            self._is_deferred = bool(self._pending)
+            return self._is_deferred
+
+    def finish(self, guard: Any, token: object, succeeded: bool) -> None:
+        """Ends one piece of work. After the last one, starts the release without waiting for it."""
+        with self._mutex:
+            if token not in self._pending:
+                return
+            self._pending.remove(token)
+            self._has_failed |= not succeeded
+            if self._pending:
+                return
+            natives = [self._share, guard._native] if self._is_deferred else [self._share]
+            self._share = None
+            guard._is_releasing = self._is_deferred
+            for native in natives:
+                if self._has_failed:
+                    native.abandon()
+                else:
+                    native.release()
+        guard._over()
+
+
+class Hold:
+    """One piece of work that keeps a lock."""
+
+    def __init__(self, guard: Any, retention: Retention, token: object) -> None:
+        self.guard = guard
+        self._retention = retention
+        self._token = token
+
+    def finish(self, succeeded: bool) -> None:
+        """Reports the end of the work. Only the first call counts."""
+        self._retention.finish(self.guard, self._token, succeeded)

@@ -1,0 +1,147 @@
+"""Work that runs in the background: futures, pool results, threads, greenlets and processes.
+
+Types are tested with ``type()``. ``isinstance`` would evaluate lazy proxies and accept mocks.
+"""
+
+from __future__ import annotations
+
+import asyncio.subprocess
+import contextlib
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+if TYPE_CHECKING:
+    from quorlock._retention import Hold
+
+__all__: list[str] = []
+
+Poll: TypeAlias = Callable[[Any], "bool | None"]
+"""Returns ``None`` while the work is running, and afterwards whether it succeeded."""
+
+_POLL_SECONDS = 0.01
+
+
+class Baseline:
+    """What was already running when a locked function was called."""
+
+    def __init__(self) -> None:
+        self._threads = threading.enumerate()
+        self._time = time.monotonic()
+
+    def includes(self, work: Any) -> bool:
+        """Returns whether ``work`` is known to be older than the call."""
+        if issubclass(type(work), threading.Thread):
+            return any(thread is work for thread in self._threads)
+        pid = getattr(work, "pid", None)
+        return isinstance(pid, int) and _minimum_age(pid) > time.monotonic() - self._time
+
+
+def _minimum_age(pid: int) -> float:
+    """Returns a lower bound for the age of a process in seconds. Only Linux provides it."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            with open(f"/proc/{pid}/stat", "rb") as stat:
+                ticks = int(stat.read().rpartition(b")")[2].split()[19])
+            # Some sandboxes report 0 for every process.
+            if ticks > 0:
+                started_by = (ticks + 1) / os.sysconf("SC_CLK_TCK")
+                return time.clock_gettime(time.CLOCK_BOOTTIME) - started_by
+    return 0.0
+
+
+def is_future(kind: type) -> bool:
+    """Returns whether ``kind`` has the interface of `concurrent.futures.Future`."""
+    return _has(kind, "add_done_callback", "done")
+
+
+def hold_until_done(future: Any, hold: Hold) -> None:
+    """Finishes ``hold`` when ``future`` is done."""
+
+    def on_done(_: object) -> None:
+        succeeded = False
+        try:
+            # asyncio's `exception()` would suppress the log entry for an unretrieved exception.
+            error = future._exception if asyncio.isfuture(future) else None
+            succeeded = not future.cancelled() and error is None and future.exception() is None
+        except Exception:
+            pass
+        finally:
+            hold.finish(succeeded)
+
+    try:
+        future.add_done_callback(on_done)
+    except BaseException:
+        hold.finish(False)
+        raise
+
+
+def poll_of(kind: type) -> Poll | None:
+    """Returns the function that polls work of type ``kind``, or ``None`` for other types."""
+    if issubclass(kind, subprocess.Popen):
+        return lambda process: _succeeded(process.poll())
+    if issubclass(kind, asyncio.subprocess.Process):
+        return lambda process: _succeeded(process.returncode)
+    # By name, because billiard copies these classes and greenlet may not be installed.
+    names = {base.__name__ for base in kind.__mro__}
+    if "ApplyResult" in names:
+        return _poll_pool_result
+    if "greenlet" in names:
+        return lambda greenlet: getattr(greenlet, "exception", None) is None if greenlet.dead else None
+    if "BaseProcess" in names and hasattr(kind, "sentinel"):
+        return _poll_process
+    if _has(kind, "is_alive", "join"):
+        return lambda thread: None if thread.is_alive() is True else True
+    return None
+
+
+def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
+    """Finishes ``hold`` when all work in ``polled`` has ended. One thread polls all of it."""
+
+    def watch() -> None:
+        outcomes: list[bool | None] = []
+        try:
+            for poll, work in polled:
+                while (outcome := _poll_safely(poll, work)) is None and hold.guard.loss is None:
+                    time.sleep(_POLL_SECONDS)
+                outcomes.append(outcome)
+        finally:
+            hold.finish(len(outcomes) == len(polled) and all(outcomes))
+
+    threading.Thread(target=watch, name="quorlock-result", daemon=True).start()
+
+
+def _poll_safely(poll: Poll, work: Any) -> bool | None:
+    try:
+        return poll(work)
+    except ValueError:
+        # A multiprocessing process that was joined and closed.
+        return True
+
+
+def _poll_pool_result(result: Any) -> bool | None:
+    if result.ready():
+        return bool(result.successful())
+    # A result of a terminated pool never becomes ready.
+    return False if getattr(getattr(result, "_pool", None), "_state", None) == "TERMINATE" else None
+
+
+def _poll_process(process: Any) -> bool | None:
+    from multiprocessing.connection import wait
+
+    # `is_alive()` would reap the process, which races with a `join()` in another thread.
+    if not wait([process.sentinel], 0):
+        return None
+    return process._popen is None or not process._popen.returncode
+
+
+def _succeeded(returncode: int | None) -> bool | None:
+    return None if returncode is None else returncode == 0
+
+
+def _has(kind: type, *methods: str) -> bool:
+    return all(callable(getattr(kind, method, None)) for method in methods)
