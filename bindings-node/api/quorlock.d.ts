@@ -798,6 +798,9 @@ export declare class Guard {
      * Aborted once when the lock is lost, with a {@link LeaseLostError} as its reason; never where it
      * is released or handed over first. Hand it to whatever does the work. Its listeners run in the
      * AsyncLocalStorage context in which it was first read.
+     *
+     * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
+     * longer, use {@link Guard.waitForLoss}.
      */
     get signal(): AbortSignal;
     /**
@@ -818,6 +821,30 @@ export declare class Guard {
      * @throws {NotHeldError} where this guard was released or the lock handed over
      */
     reenter(): Guard;
+    /**
+     * Keeps the lock until `promise` settles, even if the locked function returns or this guard is released first.
+     *
+     * `using` still resolves when its function returns, and the guard stays valid until the promise settles. `once.run`
+     * and job processors wait for the promise. If it rejects, the job does not count as done.
+     *
+     * ```ts
+     * await mutex.using((guard) => {
+     *   const upload = startUpload()
+     *   guard.keepUntil(upload.done)
+     *   return upload
+     * })
+     * ```
+     *
+     * @throws {InvalidArgumentError} if `promise` is not a promise
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if this guard was released or detached
+     */
+    keepUntil(promise: PromiseLike<unknown>): void;
+    /**
+     * Resolves with `true` when the lock is lost, or with `false` when it is released or detached first. Unlike a held
+     * lock, this call keeps the process alive.
+     */
+    waitForLoss(): Promise<boolean>;
     /**
      * Renews the lock now, beside the background renewal; to another time, where one is given.
      *
@@ -913,7 +940,7 @@ export type { Credentials, CredentialsProvider, CredentialsRequest } from './cre
 export { Election, type ElectOptions, type WonOptions } from './election.js';
 export { AbortError, ClientClosedError, ConfigError, InternalError, InvalidArgumentError, LeaseLostError, LockContendedError, LockTimeoutError, NotHeldError, ProtocolError, QuorlockError, QuorumUnavailableError, type ErrorCode, } from './errors.js';
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js';
-export { Lock, type AcquireOptions, type Work } from './lock.js';
+export { Lock, type AcquireOptions, type InspectOptions, type Work } from './lock.js';
 export { Multi } from './multi.js';
 export { Mutex } from './mutex.js';
 export { Once } from './once.js';
@@ -948,6 +975,16 @@ export interface Call {
 }
 /** `options` with every type checked; `known` are their names, where there are more than the usual ones. */
 export declare function callOf(options: AcquireOptions | undefined, known?: ReadonlySet<string>): Call;
+/** Options of calls that run a function under a lock. */
+export interface InspectOptions {
+    /**
+     * Whether the function's result is inspected for unfinished work, such as a stream. If `false`, the lock is released
+     * when the function returns, unless it called `guard.keepUntil`. Default: `true`.
+     */
+    readonly inspectResult?: boolean | undefined;
+}
+/** Separates `inspectResult` from the options for acquiring the lock. */
+export declare function splitInspectOption<O extends object>(field: string, given: (O & InspectOptions) | undefined): [options: O | undefined, inspectResult: boolean | undefined];
 /** Work done under a lock. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>;
 /** The arguments `([options], work)`. Options behind `work` would not be seen, so they are refused. */
@@ -978,9 +1015,8 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      * Runs `work` under the lock and releases it whatever comes of it. What `work` returns or throws
      * is passed on as it is. `work` gets the guard and a signal that is aborted if the lock is lost.
      *
-     * Where `work` gives back a generator, a stream or a `Response`, the lock is kept until that was read to its end;
-     * begin to read it within 10 s. A `ChildProcess` or a `Worker` keeps it until it exits, and is ended if the lock is
-     * lost. An array is what is in it. An Observable, and anything else whose end cannot be seen, is refused.
+     * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
+     * that work finishes. Start reading such a result within 10 s. See docs/return-values.md.
      *
      * ```ts
      * const sum = await client.mutex('sum').using(async (guard, signal) => {
@@ -991,26 +1027,26 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      * ```
      *
      * @throws {LeaseLostError} where the lock was lost before `work` returned
-     * @throws {InvalidArgumentError} where `work` gave back something that works later, unseen
      * @throws as {@link Lock.acquire}
      */
     using<T>(work: Work<T>): Promise<T>;
-    using<T>(options: Options | undefined, work: Work<T>): Promise<T>;
+    using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>;
 }
 /** Options of {@link hold}. */
-interface Holding {
-    /** What an error about the work's result names. */
+interface HoldOptions extends InspectOptions {
+    /** Names the function in warnings about its result. */
     readonly field?: string;
-    /** Runs what belongs to the work in its context: the work itself, and the body of a generator that it gives back. */
+    /** Runs the function, and the body of a generator that it returns, in the function's async context. */
     readonly within?: <R>(part: () => R) => R;
 }
 /**
- * Runs `work` while `guard` is held and gives it back whatever comes of it; rejects with LeaseLostError
- * where it was lost before `work` returned. A ticket that the lock came by is used up only where `work` returned.
+ * Runs `work` and then releases `guard`. Rejects with LeaseLostError if the lock was lost before `work` returned. An
+ * adopted ticket is consumed only if the work succeeded.
  *
- * Where `work` gives back something that is read later, such as a stream, the guard is kept until it was.
+ * If the result contains unfinished work, or `guard.keepUntil` was called, the release happens in the background when
+ * that work has finished.
  */
-export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within }?: Holding): Promise<T>;
+export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within, inspectResult }?: HoldOptions): Promise<T>;
 export {};
 
 // multi.d.ts
@@ -1401,7 +1437,7 @@ export declare function InjectQuorlock(name?: string): PropertyDecorator & Param
 
 // once.d.ts
 import { type Guard } from './guard.js';
-import { type AcquireOptions, type Work } from './lock.js';
+import { type AcquireOptions, type InspectOptions, type Work } from './lock.js';
 /**
  * A job that is to be done once, whoever comes to do it: within the retention no other process that
  * uses the same nodes and name begins it again.
@@ -1440,12 +1476,15 @@ export declare class Once {
      * Runs `work` unless the job is done already. What `work` returns says that it is done; where it
      * throws, the job is left to somebody else. True where it ran here, false where it was done.
      *
+     * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
+     * The result itself is discarded. See docs/return-values.md.
+     *
      * @throws {LeaseLostError} where the lock was lost before the nodes were told
      * @throws {QuorumUnavailableError} also where too few nodes could be told: it may be done again
      * @throws as {@link Once.begin}
      */
     run(work: Work<unknown>): Promise<boolean>;
-    run(options: AcquireOptions | undefined, work: Work<unknown>): Promise<boolean>;
+    run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>;
     /**
      * True where the job is done. It may be begun by somebody right after the answer.
      *

@@ -358,25 +358,16 @@ test('a client that closes before its worker fails no job: another worker does i
   assert.equal(starts, 1)
 })
 
-test('work that BullMQ would never do is refused, and not taken for done', async (t) => {
-  const later = [
-    async function* (): AsyncGenerator<string> {
-      yield await Promise.resolve('paid')
-    },
-    () => Promise.resolve(async () => Promise.resolve('paid')),
-  ]
-  for (const work of later) {
+test('a generator function is rejected as work, and no result fails a completed job', async (t) => {
+  async function* pay(): AsyncGenerator<string> {
+    yield await Promise.resolve('paid')
+  }
+  assert.throws(() => lockedProcessor(client, pay as never), { field: 'work' })
+  for (const result of [pay(), async () => Promise.resolve('paid')]) {
     const line = new Line(t)
-    line.do(work as never)
-    const failed = await line.until((await line.publish()).id, 'failed', 'completed')
-    assert.match(failed.failedReason, /^work: gave back/)
-    const free = new Line(t)
-    free.work(lockedProcessor<Order, unknown>(client, work as never, { whenUnlocked: 'run' }))
-    const bare = await free.queue.add('pay', { amount: 5 } as Locked<Order>)
-    assert.match(
-      (await free.until(bare.id, 'failed', 'completed')).failedReason,
-      /^work: gave back/,
-    )
+    line.do((() => Promise.resolve(result)) as never)
+    const job = await line.until((await line.publish()).id, 'failed', 'completed')
+    assert.equal(await job.getState(), 'completed', job.failedReason)
   }
 })
 

@@ -9,7 +9,7 @@ import { Controller, Get, StreamableFile } from '@nestjs/common'
 import { Test } from '@nestjs/testing'
 import { Client } from 'quorlock'
 import { currentGuard, Locked, QuorlockTestingModule } from 'quorlock/nestjs'
-import { of } from 'rxjs'
+import { from, lastValueFrom, toArray, type Observable } from 'rxjs'
 
 import { later } from './nodes.js'
 
@@ -51,8 +51,8 @@ class Reports {
   }
 
   @Locked('late')
-  observable(): Promise<unknown> {
-    return Promise.resolve(of('one'))
+  observable(): Promise<Observable<string>> {
+    return Promise.resolve(from(steps(currentGuard())))
   }
 }
 
@@ -120,9 +120,8 @@ test('a result that is read later keeps the lock until then', async (t) => {
     assert.equal(await read(), READ.join(''), what)
     while (!(await isFree())) await later(1)
   }
-  const refused = { field: 'Reports.observable', message: /Observable/ }
-  await assert.rejects(reports.observable(), refused)
-  assert.ok(await isFree())
+  assert.deepEqual(await lastValueFrom((await reports.observable()).pipe(toArray())), READ)
+  while (!(await isFree())) await later(1)
 })
 
 test('a shutdown waits for what is still being read', async (t) => {

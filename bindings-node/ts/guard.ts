@@ -4,8 +4,9 @@ import { inspect } from 'node:util'
 import type { NativeGuard, TicketReport } from '../native/index.js'
 import { bridge, call, keep, kept, letGo, listen, type Abortable } from './bridge.js'
 import type { Client } from './client.js'
-import { errorOf, type QuorlockError } from './errors.js'
+import { errorOf, invalid, type QuorlockError } from './errors.js'
 import * as input from './input.js'
+import { EXPIRES_SOON_MS, keepAliveForListeners, untilOver } from './loss-signal.js'
 import type { LossReason, Mode, Released } from './reports.js'
 import { Ticket, ticketOf } from './ticket.js'
 
@@ -88,6 +89,12 @@ export class Guard {
   #controller: AbortController | undefined
   /** Where the signal was first read. The news of a loss come in the context in which this module was loaded. */
   #context: AsyncResource | undefined
+  #lossListeners: Set<() => void> | undefined
+  /** The pending promises of {@link Guard.keepUntil}. Each resolves with the error if its work failed. */
+  #kept: Set<Promise<Error | undefined>> | undefined
+  #isEnded = false
+  /** True if the guard ended without marking its work as done. */
+  #isAbandoned = false
 
   private constructor(
     native: NativeGuard,
@@ -171,6 +178,9 @@ export class Guard {
    * Aborted once when the lock is lost, with a {@link LeaseLostError} as its reason; never where it
    * is released or handed over first. Hand it to whatever does the work. Its listeners run in the
    * AsyncLocalStorage context in which it was first read.
+   *
+   * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
+   * longer, use {@link Guard.waitForLoss}.
    */
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
@@ -184,6 +194,7 @@ export class Guard {
         // The work that listens to the signal may not know its guard.
         if (this.isHeld) keep(this, this.#native)
         this.#native.watch(bridge, listen(this))
+        if (this.remainingMs <= EXPIRES_SOON_MS) keepAliveForListeners(this, controller.signal)
       }
     }
     return this.#controller.signal
@@ -215,6 +226,55 @@ export class Guard {
     const made = this.#native.reenter()
     if ('code' in made) throw errorOf(made)
     return new Guard(made, this.#client, this.resource, this.#owner, this.#holding)
+  }
+
+  /**
+   * Keeps the lock until `promise` settles, even if the locked function returns or this guard is released first.
+   *
+   * `using` still resolves when its function returns, and the guard stays valid until the promise settles. `once.run`
+   * and job processors wait for the promise. If it rejects, the job does not count as done.
+   *
+   * ```ts
+   * await mutex.using((guard) => {
+   *   const upload = startUpload()
+   *   guard.keepUntil(upload.done)
+   *   return upload
+   * })
+   * ```
+   *
+   * @throws {InvalidArgumentError} if `promise` is not a promise
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if this guard was released or detached
+   */
+  keepUntil(promise: PromiseLike<unknown>): void {
+    if (typeof (promise as Partial<PromiseLike<unknown>> | undefined)?.then !== 'function') {
+      throw invalid('keep_until.promise', `must be a promise, is ${input.kind(promise)}`)
+    }
+    const share = this.reenter()
+    const kept = (this.#kept ??= new Set())
+    const settled = Promise.resolve(promise)
+      .then(
+        () => undefined,
+        (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
+      )
+      .then(async (error) => {
+        // The last guard of a lock decides whether its work counts as done.
+        if (error === undefined && !this.#isAbandoned) await share.release().catch(() => undefined)
+        else share.abandon()
+        if (error === undefined) kept.delete(settled)
+        return error
+      })
+    kept.add(settled)
+  }
+
+  /**
+   * Resolves with `true` when the lock is lost, or with `false` when it is released or detached first. Unlike a held
+   * lock, this call keeps the process alive.
+   */
+  async waitForLoss(): Promise<boolean> {
+    const { signal } = this
+    if (!signal.aborted) await untilOver(this, signal)
+    return this.loss !== null
   }
 
   /**
@@ -313,6 +373,7 @@ export class Guard {
    * Does nothing once the lock is released or handed over.
    */
   abandon(): void {
+    this.#isAbandoned ||= !this.#isEnded
     this.#end()
     this.#native.abandon()
   }
@@ -342,6 +403,7 @@ export class Guard {
    * guard was released before.
    */
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#isAbandoned ||= !this.#isEnded
     this.#end()
     await this.#call((id) => {
       this.#native.giveUp(bridge, id)
@@ -353,11 +415,41 @@ export class Guard {
     return this.#native.value()
   }
 
+  /** @internal True once this guard was released, abandoned or detached. */
+  get isEnded(): boolean {
+    return this.#isEnded
+  }
+
+  /** @internal True if a promise of {@link Guard.keepUntil} is pending or has rejected. */
+  get hasKeptWork(): boolean {
+    return this.#kept !== undefined && this.#kept.size > 0
+  }
+
+  /** @internal Waits for the promises of {@link Guard.keepUntil}, including later ones. Returns the first error. */
+  async keptWork(): Promise<Error | undefined> {
+    let first: Error | undefined
+    for (const settled of this.#kept ?? []) {
+      const error = await settled
+      first ??= error
+    }
+    return first
+  }
+
+  /**
+   * @internal Calls `listener` after {@link Guard.signal}, which must have been read, is aborted. Returns a function
+   * that removes the listener. Unlike listeners of the signal, these have no limit and do not keep the process alive.
+   */
+  onLoss(listener: () => void): () => void {
+    const listeners = (this.#lossListeners ??= new Set()).add(listener)
+    return () => listeners.delete(listener)
+  }
+
   /** @internal */
   hear(): void {
     letGo(this)
     this.#context?.runInAsyncScope(() => {
       this.#controller?.abort(this.#error())
+      for (const listener of this.#lossListeners ?? []) listener()
     })
   }
 
@@ -368,6 +460,7 @@ export class Guard {
 
   /** Whoever had this guard is done with it. */
   #end(): void {
+    this.#isEnded = true
     letGo(this)
     if (open.unregister(this)) this.#holding.guards--
   }

@@ -22,7 +22,7 @@ export {
   type ErrorCode,
 } from './errors.js'
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js'
-export { Lock, type AcquireOptions, type Work } from './lock.js'
+export { Lock, type AcquireOptions, type InspectOptions, type Work } from './lock.js'
 export { Multi } from './multi.js'
 export { Mutex } from './mutex.js'
 export { Once } from './once.js'

@@ -1,7 +1,7 @@
 import type { NativeClient, NativeGuard, NativeLock, NativeTerms } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
-import { keepUntilDone, restsOf, type Rest } from './consumed.js'
+import { Result } from './deferred-results.js'
 import { invalid } from './errors.js'
 import { guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
@@ -52,6 +52,29 @@ export function callOf(
     holdTyped,
   }
   return { terms, signal: input.optionalSignal('acquire.signal', given.signal) }
+}
+
+/** Options of calls that run a function under a lock. */
+export interface InspectOptions {
+  /**
+   * Whether the function's result is inspected for unfinished work, such as a stream. If `false`, the lock is released
+   * when the function returns, unless it called `guard.keepUntil`. Default: `true`.
+   */
+  readonly inspectResult?: boolean | undefined
+}
+
+/** Separates `inspectResult` from the options for acquiring the lock. */
+export function splitInspectOption<O extends object>(
+  field: string,
+  given: (O & InspectOptions) | undefined,
+): [options: O | undefined, inspectResult: boolean | undefined] {
+  const value: unknown = given
+  if (typeof value !== 'object' || value === null || !('inspectResult' in value)) {
+    return [given, undefined]
+  }
+  // A non-enumerable property hides the option from validation and keeps inherited options visible.
+  const options = Object.create(value, { inspectResult: { value: undefined } }) as O
+  return [options, input.optionalBoolean(`${field}.inspect_result`, value.inspectResult)]
 }
 
 /** Work done under a lock. */
@@ -120,9 +143,8 @@ export abstract class Lock<Options extends AcquireOptions> {
    * Runs `work` under the lock and releases it whatever comes of it. What `work` returns or throws
    * is passed on as it is. `work` gets the guard and a signal that is aborted if the lock is lost.
    *
-   * Where `work` gives back a generator, a stream or a `Response`, the lock is kept until that was read to its end;
-   * begin to read it within 10 s. A `ChildProcess` or a `Worker` keeps it until it exits, and is ended if the lock is
-   * lost. An array is what is in it. An Observable, and anything else whose end cannot be seen, is refused.
+   * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
+   * that work finishes. Start reading such a result within 10 s. See docs/return-values.md.
    *
    * ```ts
    * const sum = await client.mutex('sum').using(async (guard, signal) => {
@@ -133,16 +155,19 @@ export abstract class Lock<Options extends AcquireOptions> {
    * ```
    *
    * @throws {LeaseLostError} where the lock was lost before `work` returned
-   * @throws {InvalidArgumentError} where `work` gave back something that works later, unseen
    * @throws as {@link Lock.acquire}
    */
   using<T>(work: Work<T>): Promise<T>
-  using<T>(options: Options | undefined, work: Work<T>): Promise<T>
-  async using<T>(first: Options | Work<T> | undefined, second?: Work<T>): Promise<T> {
-    const [options, work] = workOf('using.work', first, second)
+  using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>
+  async using<T>(
+    first: (Options & InspectOptions) | Work<T> | undefined,
+    second?: Work<T>,
+  ): Promise<T> {
+    const [given, work] = workOf('using.work', first, second)
+    const [options, inspectResult] = splitInspectOption('using', given)
     const native = await this.#acquire('using', options)
     const guard = guardOf(native, this.#client, this.#resource)
-    return hold(guard, () => work(guard, guard.signal))
+    return hold(guard, () => work(guard, guard.signal), { inspectResult })
   }
 
   /** @internal */
@@ -162,41 +187,37 @@ export abstract class Lock<Options extends AcquireOptions> {
 }
 
 /** Options of {@link hold}. */
-interface Holding {
-  /** What an error about the work's result names. */
+interface HoldOptions extends InspectOptions {
+  /** Names the function in warnings about its result. */
   readonly field?: string
-  /** Runs what belongs to the work in its context: the work itself, and the body of a generator that it gives back. */
+  /** Runs the function, and the body of a generator that it returns, in the function's async context. */
   readonly within?: <R>(part: () => R) => R
 }
 
 /**
- * Runs `work` while `guard` is held and gives it back whatever comes of it; rejects with LeaseLostError
- * where it was lost before `work` returned. A ticket that the lock came by is used up only where `work` returned.
+ * Runs `work` and then releases `guard`. Rejects with LeaseLostError if the lock was lost before `work` returned. An
+ * adopted ticket is consumed only if the work succeeded.
  *
- * Where `work` gives back something that is read later, such as a stream, the guard is kept until it was.
+ * If the result contains unfinished work, or `guard.keepUntil` was called, the release happens in the background when
+ * that work has finished.
  */
 export async function hold<T>(
   guard: Guard,
   work: () => T | PromiseLike<T>,
-  { field = 'using.work', within = (part) => part() }: Holding = {},
+  { field = 'using.work', within = (part) => part(), inspectResult }: HoldOptions = {},
 ): Promise<T> {
-  let value: T
-  let rests: Rest[]
+  let result: Result<T>
   try {
-    value = await within(work)
-    rests = await restsOf(field, value)
-    // Whoever released or handed it over in `work` knows that it is not held any more.
+    result = await within(() => Result.of(work, { field, inspectResult }))
+    // A guard that `work` released or detached is not held either, and that is not an error.
     if (!guard.isHeld && guard.loss !== null) guard.check()
   } catch (error) {
     await guard[Symbol.asyncDispose]()
     throw error
   }
-  if (rests.length > 0 && guard.isHeld) {
-    within(() => {
-      keepUntilDone(guard, rests)
-    })
-  } else {
+  if ((result.deferred.size === 0 && !guard.hasKeptWork) || !guard.isHeld) {
     await guard.release().catch(() => undefined)
+    return result.value
   }
-  return value
+  return within(() => result.releaseLater(guard))
 }

@@ -1,9 +1,16 @@
 import type { NativeClient, NativeGuard } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
-import { allDone } from './consumed.js'
+import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
 import { guardOf, type Guard } from './guard.js'
-import { callOf, workOf, type AcquireOptions, type Work } from './lock.js'
+import {
+  callOf,
+  splitInspectOption,
+  workOf,
+  type AcquireOptions,
+  type InspectOptions,
+  type Work,
+} from './lock.js'
 
 /**
  * A job that is to be done once, whoever comes to do it: within the retention no other process that
@@ -56,25 +63,33 @@ export class Once {
    * Runs `work` unless the job is done already. What `work` returns says that it is done; where it
    * throws, the job is left to somebody else. True where it ran here, false where it was done.
    *
+   * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
+   * The result itself is discarded. See docs/return-values.md.
+   *
    * @throws {LeaseLostError} where the lock was lost before the nodes were told
    * @throws {QuorumUnavailableError} also where too few nodes could be told: it may be done again
    * @throws as {@link Once.begin}
    */
   run(work: Work<unknown>): Promise<boolean>
-  run(options: AcquireOptions | undefined, work: Work<unknown>): Promise<boolean>
+  run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>
   async run(
-    first: AcquireOptions | Work<unknown> | undefined,
+    first: (AcquireOptions & InspectOptions) | Work<unknown> | undefined,
     second?: Work<unknown>,
   ): Promise<boolean> {
-    const [options, work] = workOf('run.work', first, second)
+    const field = 'run.work'
+    const [given, work] = workOf(field, first, second)
+    rejectGeneratorFunction(field, work)
+    const [options, inspectResult] = splitInspectOption('run', given)
     const guard = await this.#begin(options)
     if (guard === null) return false
     try {
-      await allDone('run.work', await work(guard, guard.signal))
+      await runToCompletion(guard, () => work(guard, guard.signal), { field, inspectResult })
       await guard.complete()
       return true
-    } finally {
-      guard.abandon()
+    } catch (error) {
+      // Awaited, because a serverless function may be frozen as soon as this call rejects.
+      await guard[Symbol.asyncDispose]().catch(() => undefined)
+      throw error
     }
   }
 

@@ -168,7 +168,17 @@ const steps = {
       })
       return response.text()
     }),
-  stream: () => withClient((client) => client.mutex('stream').using(() => new ReadableStream())),
+  stream: () =>
+    withClient(async (client) => {
+      const stream = await client.mutex('stream').using((guard) => {
+        const pull = (controller) => {
+          controller.enqueue(new TextEncoder().encode(`held: ${guard.isHeld}`))
+          controller.close()
+        }
+        return new ReadableStream({ pull }, { highWaterMark: 0 })
+      })
+      return new Response(stream).text()
+    }),
   /** Writes more in one turn than a socket takes. */
   flood: () =>
     withClient(

@@ -150,9 +150,9 @@ test('a clock that is set back prolongs no lock', async () => {
   assert.deepEqual(await step('clockSetBack'), [true, false])
 })
 
-test('the body of a response is made under the lock, and a bare stream is refused', async () => {
+test('a response body and a bare stream are produced under the lock', async () => {
   assert.equal(await step('response'), 'held: true')
-  assert.match(await step('stream'), /^InvalidArgumentError: .*read it to its end in the work/)
+  assert.equal(await step('stream'), 'held: true')
 })
 
 test('calls go on after a socket was full', async () => {

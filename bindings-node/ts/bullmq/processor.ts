@@ -3,7 +3,7 @@ import { setTimeout as later } from 'node:timers/promises'
 import { UnrecoverableError, type Job } from 'bullmq'
 
 import type { Client } from '../client.js'
-import { allDone } from '../consumed.js'
+import { rejectGeneratorFunction, runToCompletion } from '../deferred-results.js'
 import {
   ClientClosedError,
   ConfigError,
@@ -155,6 +155,7 @@ export function lockedProcessor<T extends object, R>(
 ): LockedProcessor<T, R> {
   checkClient(client)
   input.callable('work', work)
+  rejectGeneratorFunction('work', work)
   checkOptions(options)
   const anyWork = work as LockedWork<T, R, Guard | null>
   // All three arguments are named, because BullMQ counts them.
@@ -178,9 +179,9 @@ async function deliver<T extends object, R>(
   const isOwn = hasLock(job, options)
   if (!isOwn && options.whenUnlocked === 'run') {
     if (lostLock(job)) throw noLock(job)
-    const done = await work(job, null, signal ?? new AbortController().signal)
-    await allDone('work', done)
-    return done
+    const unlocked = (): R | PromiseLike<R> =>
+      work(job, null, signal ?? new AbortController().signal)
+    return runToCompletion(null, unlocked, { field: 'work' })
   }
   const guard = await take(client, job, delivery, options)
   if (guard === undefined) {
@@ -195,11 +196,10 @@ async function deliver<T extends object, R>(
     note(job, `the lock was lost: ${guard.loss ?? 'unknown'}`)
   }
   guard.signal.addEventListener('abort', lost, { once: true })
-  return hold(guard, async () => {
+  const run = async (): Promise<R> => {
     try {
-      const done = await work(job, guard, AbortSignal.any(watched))
-      // BullMQ stores it, and reads no generator: its body would never run.
-      await allDone('work', done)
+      const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(watched))
+      const done = await runToCompletion(guard, locked, { field: 'work' })
       if (guard.loss !== null) guard.check()
       return done
     } catch (error) {
@@ -212,7 +212,8 @@ async function deliver<T extends object, R>(
     } finally {
       guard.signal.removeEventListener('abort', lost)
     }
-  })
+  }
+  return hold(guard, run, { inspectResult: false })
 }
 
 /**

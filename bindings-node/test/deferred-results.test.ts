@@ -14,8 +14,8 @@ import { Worker } from 'node:worker_threads'
 import { createGzip } from 'node:zlib'
 
 import { StreamableFile } from '@nestjs/common'
-import { Client, InvalidArgumentError, LeaseLostError, NotHeldError, type Guard } from 'quorlock'
-import { defer, of } from 'rxjs'
+import { Client, LeaseLostError, NotHeldError, type Guard } from 'quorlock'
+import { from, lastValueFrom, reduce, type Observable } from 'rxjs'
 
 import { later, memory } from './nodes.js'
 
@@ -50,6 +50,11 @@ test('what is read later is read under the lock, which is free after that', asyn
         return { next: () => words.next(), [Symbol.asyncIterator]: own }
       },
       text,
+    ],
+    'an async iterable': [(guard) => ({ [Symbol.asyncIterator]: () => told(guard) }), text],
+    'an Observable': [
+      (guard) => from(told(guard)),
+      (words: Observable<string>) => lastValueFrom(words.pipe(reduce((all, word) => all + word))),
     ],
     'a stream': [(guard) => Readable.from(told(guard)), text],
     'a transform': [
@@ -181,7 +186,7 @@ test('a result that nobody reads does not keep the lock, and cannot be read with
   assert.match(warned[0] ?? '', /'words'/)
   await assert.rejects(text(words), NotHeldError)
   await assert.rejects(text(stream), NotHeldError)
-  await assert.rejects(response.text(), TypeError)
+  await assert.rejects(response.text(), NotHeldError)
 })
 
 test('the answer to a fetch is held while it is read, and soon free where it is not', async () => {
@@ -292,10 +297,6 @@ test('what is in an array is waited for as if it came alone', async () => {
     }
     await isFree(client, 'a')
   }
-  await assert.rejects(
-    mutex.using(() => [defer(() => of(1))]),
-    InvalidArgumentError,
-  )
 })
 
 test('a process or a thread of its own keeps the lock until it exits', async () => {
@@ -339,30 +340,6 @@ test('a process or a thread of its own keeps the lock until it exits', async () 
   const lost = await mutex.using({ ttlMs: 1_000, renew: false }, () => start(0))
   const [, signal] = (await eventOf(lost, 'exit')) as [number | null, string | null]
   assert.equal(signal, 'SIGTERM', 'it must not go on without the lock')
-})
-
-test('a result whose end cannot be seen is refused, and the lock is free', async () => {
-  const client = new Client(memory())
-  const results: Record<string, () => unknown> = {
-    'an Observable': () => defer(() => of(1)),
-    'a function': () => async () => later(1),
-    'a generator function': () => told,
-    'a cursor': () => ({ next: () => null, [Symbol.asyncIterator]: () => forever() }),
-    'an async iterable': () => ({ [Symbol.asyncIterator]: () => forever() }),
-  }
-  for (const [what, work] of Object.entries(results)) {
-    for (const call of [client.mutex('a').using(work), client.once('a', 10_000).run(work)]) {
-      await assert.rejects(call, (error) => {
-        assert.ok(error instanceof InvalidArgumentError, what)
-        assert.match(error.field ?? '', /^(using|run)\.work$/)
-        return true
-      })
-    }
-    await isFree(client, 'a')
-  }
-  const unread = client.once('a', 10_000).run(told)
-  await assert.rejects(unread, InvalidArgumentError, 'nobody would get what it gives back')
-  assert.equal(await client.once('a', 10_000).isDone(), false)
 })
 
 test('whatever has done its work is passed on as it is', async () => {

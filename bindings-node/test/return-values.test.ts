@@ -1,0 +1,386 @@
+import assert from 'node:assert/strict'
+import { spawn, spawnSync } from 'node:child_process'
+import { EventEmitter, once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { connect, createServer, type AddressInfo } from 'node:net'
+import { resolve } from 'node:path'
+import { PassThrough, Readable, Writable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import { test, type TestContext } from 'node:test'
+import { Worker } from 'node:worker_threads'
+
+import {
+  Client,
+  LeaseLostError,
+  NotHeldError,
+  type AcquireOptions,
+  type Guard,
+  type Lock,
+  type Mutex,
+} from 'quorlock'
+import { NEVER, of, Subject } from 'rxjs'
+import { createLogger, transports, type Logger } from 'winston'
+
+import { later, memory } from './nodes.js'
+
+const BINDING = resolve(__dirname, '../..')
+
+function clientOf(t: TestContext): Client {
+  const client = new Client(memory(), { waitMs: 5_000 })
+  t.after(() => client.close())
+  return client
+}
+
+async function isFree(mutex: Mutex): Promise<boolean> {
+  const guard = await mutex.tryAcquire()
+  await guard?.release()
+  return guard !== null
+}
+
+async function untilFree(mutex: Mutex): Promise<void> {
+  await (await mutex.acquire()).release()
+}
+
+function sink(): Writable {
+  return new Writable({
+    write(_, __, done) {
+      done()
+    },
+  })
+}
+
+function newLogger(): Logger {
+  return createLogger({ transports: [new transports.Stream({ stream: sink() })] })
+}
+
+function gate(): { promise: Promise<void>; open: () => void; fail: (error: Error) => void } {
+  let open!: () => void
+  let fail!: (error: Error) => void
+  const promise = new Promise<void>((resolve, reject) => {
+    open = resolve
+    fail = reject
+  })
+  return { promise, open, fail }
+}
+
+function* count(): Generator<number> {
+  for (let number = 0; ; number++) yield number
+}
+
+test('an emitter that existed before the call neither keeps the lock nor is destroyed', async (t) => {
+  const client = clientOf(t)
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const socket = connect((server.address() as AddressInfo).port, '127.0.0.1')
+  const child = spawn(process.execPath, ['-e', 'process.stdin.resume()'])
+  const worker = new Worker('setInterval(() => {}, 1000)', { eval: true })
+  t.after(() => [socket.destroy(), server.close(), child.kill(), worker.terminate()])
+  const logger = newLogger()
+  const fed = new PassThrough()
+  const feeder = new PassThrough()
+  feeder.pipe(fed).pipe(sink())
+  const streams = [logger, new PassThrough(), Readable.from(count()), fed, process.stdout, socket]
+
+  const results = [...streams, child, worker, logger.child({})]
+  for (const [index, result] of results.entries()) {
+    const mutex = client.mutex(`shared:${index}`)
+    assert.equal(await mutex.using(() => result), result)
+    assert.ok(await isFree(mutex), `result ${index}`)
+    await mutex.using(() => ['id', result])
+    assert.ok(await isFree(mutex), `result ${index} in an array`)
+    assert.ok(await client.once(`once:${index}`, 10_000).run(() => result))
+  }
+  await client.close()
+  await later(10)
+  for (const stream of streams) assert.equal(stream.destroyed, false)
+  assert.equal(child.killed, false)
+  assert.ok(worker.threadId > 0)
+})
+
+test('a logger that is created on first use does not keep the lock', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  await mutex.using(() => newLogger().info('nothing to do'))
+  assert.ok(await isFree(mutex))
+})
+
+test('a new pipe into a shared stream keeps the lock, and a loss stops only its source', async (t) => {
+  const client = clientOf(t)
+  const mutex = client.mutex('a')
+  const shared = sink()
+  let source = new PassThrough()
+  const work = (): Writable => (source = new PassThrough()).pipe(shared, { end: false })
+  await mutex.using(work)
+  assert.equal(await isFree(mutex), false)
+  source.end('done')
+  await untilFree(mutex)
+
+  await mutex.using(() => (source = new PassThrough()).pipe(sink(), { end: false }))
+  assert.equal(await isFree(mutex), false)
+  source.end('done')
+  await untilFree(mutex)
+
+  await mutex.using(work)
+  const stopped = once(source, 'error')
+  await client.close()
+  assert.ok((await stopped)[0] instanceof LeaseLostError)
+  assert.equal(shared.destroyed, false)
+})
+
+test('a shared generator or web stream stays usable after its wrapper has expired', async (t) => {
+  const client = clientOf(t)
+  const ids = count()
+  const stream = new Blob(['data']).stream()
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const [lateIds, lateStream] = await client.mutex('a').using(() => [ids, stream] as const)
+  t.mock.timers.tick(10_000)
+  t.mock.timers.reset()
+  await untilFree(client.mutex('a'))
+  assert.throws(() => lateIds.next(), NotHeldError)
+  await assert.rejects(text(lateStream), NotHeldError)
+  assert.equal(ids.next().value, 0)
+  assert.equal(await text(stream), 'data')
+})
+
+test('a finished value releases the lock immediately and is not touched', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const query = { then: () => assert.fail('the query ran'), [Symbol.asyncIterator]: count }
+  const { proxy, revoke } = Proxy.revocable({}, {})
+  revoke()
+  const hostile = Object.defineProperty({}, 'on', { get: () => assert.fail('a throwing getter') })
+  const mock = { on: t.mock.fn(), once: t.mock.fn(), listenerCount: t.mock.fn(), pipe: t.mock.fn() }
+  const cyclic: unknown[] = []
+  cyclic.push(cyclic)
+  const response = Response.json({ paid: true })
+  const results = [query, proxy, hostile, mock, cyclic, new Subject(), new Map().keys(), response]
+  for (const [index, result] of results.entries()) {
+    const list = [result]
+    assert.equal(await mutex.using(() => list), list)
+    assert.ok(await isFree(mutex), `result ${index}`)
+  }
+  assert.deepEqual(await response.json(), { paid: true })
+})
+
+test('unfinished work is found at any position of a long or nested array', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const rows = Array.from({ length: 2_000 }, (_, id) => ({ id }))
+  for (const place of [(one: unknown) => [...rows, one], (one: unknown) => ['id', [1, one]]]) {
+    const result = await mutex.using(() => place(Readable.from(['data'])))
+    assert.equal(await isFree(mutex), false)
+    await text(result.flat().at(-1) as Readable)
+    await untilFree(mutex)
+  }
+})
+
+test('garbage collection releases the lock of a dropped result only', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  async function* endless(): AsyncGenerator<Uint8Array> {
+    for (;;) yield await Promise.resolve(new Uint8Array(1))
+  }
+  const web = (): ReadableStream =>
+    new ReadableStream({
+      pull: (controller) => {
+        controller.enqueue(new Uint8Array(1))
+      },
+    })
+  const works: (() => AsyncIterable<unknown> | Response)[] = [
+    endless,
+    () => ({ [Symbol.asyncIterator]: endless }),
+    () => {
+      const iterator = {
+        next: () => Promise.resolve({ value: 1 }),
+        [Symbol.asyncIterator]: () => iterator,
+      }
+      return iterator
+    },
+    () => new Response(web()),
+  ]
+  const collect = async (): Promise<void> => {
+    await later(1)
+    assert.ok(globalThis.gc)
+    globalThis.gc()
+    await later(1)
+  }
+  const iterate = (result: AsyncIterable<unknown> | Response): AsyncIterator<unknown> =>
+    ((result instanceof Response ? result.body : result) as AsyncIterable<unknown>)[
+      Symbol.asyncIterator
+    ]()
+  const read = async (work: (typeof works)[number]): Promise<void> => {
+    const iterator = await mutex.using(work).then(iterate)
+    await iterator.next()
+    await collect()
+    assert.equal(await isFree(mutex), false)
+    await iterator.next()
+  }
+  for (const [index, work] of works.entries()) {
+    await read(work)
+    for (let round = 0; !(await isFree(mutex)); round++) {
+      assert.ok(round < 20, `result ${index} was not collected`)
+      await collect()
+    }
+  }
+})
+
+test('a completed job is done whatever it returned', async (t) => {
+  const client = clientOf(t)
+  const codes: unknown[] = []
+  const onWarning = (warning: Error & { code?: string }): number => codes.push(warning.code)
+  process.on('warning', onWarning)
+  t.after(() => process.off('warning', onWarning))
+  const works = [
+    () => Readable.from(['unread']),
+    () => count(),
+    () => of(1),
+    () => async () => later(1),
+    () => ({ [Symbol.asyncIterator]: count }),
+  ]
+  for (const [index, work] of works.entries()) {
+    const job = client.once(`job:${index}`, 10_000)
+    assert.deepEqual([await job.run(work), await job.run(work)], [true, false])
+  }
+  assert.equal(codes.filter((code) => code === 'QUORLOCK_RESULT_NOT_LOCKED').length, works.length)
+
+  const never = client.once('never', 10_000)
+  await assert.rejects(never.run(count), { field: 'run.work', message: /generator function/ })
+  assert.equal(await never.isDone(), false)
+})
+
+test('a subscriber gets an error when the lock is lost', async (t) => {
+  const client = clientOf(t)
+  const events = await client.mutex('a').using(() => NEVER)
+  const failed = new Promise((error) => events.subscribe({ error }))
+  await client.close()
+  assert.ok((await failed) instanceof LeaseLostError)
+})
+
+test('inspectResult: false releases the lock when the function returns', async (t) => {
+  const client = clientOf(t)
+  const options = { inspectResult: false, waitMs: 0 }
+  const ids = count()
+  const locks: Lock<AcquireOptions>[] = [
+    client.mutex('a'),
+    client.semaphore('a', 1),
+    client.rwlock('a').write(),
+  ]
+  for (const lock of locks) {
+    assert.equal(await lock.using(options, () => ids), ids)
+    const pending = await lock.using(options, () => [
+      new Promise(() => undefined),
+      new PassThrough(),
+    ])
+    assert.equal(pending.length, 2)
+    await lock.using(options, () => undefined)
+  }
+  assert.ok(await client.once('a', 10_000).run(options, () => new PassThrough().pipe(sink())))
+  const invalid = client.mutex('a').using({ inspectResult: 'no' as never }, () => assert.fail())
+  await assert.rejects(invalid, { field: 'using.inspect_result' })
+  await assert.rejects(client.mutex('a').acquire(options), { code: 'QUORLOCK_INVALID_ARGUMENT' })
+})
+
+test('keepUntil keeps the lock after using and after release', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const first = gate()
+  const kept = await mutex.using({ inspectResult: false }, (guard) => {
+    guard.keepUntil(first.promise)
+    return guard
+  })
+  kept.check()
+  assert.equal(await isFree(mutex), false)
+  first.open()
+  await untilFree(mutex)
+
+  const second = gate()
+  const guard = await mutex.acquire()
+  assert.throws(
+    () => {
+      guard.keepUntil({} as never)
+    },
+    { field: 'keep_until.promise' },
+  )
+  guard.keepUntil(second.promise)
+  await guard.release()
+  assert.equal(await isFree(mutex), false)
+  second.fail(new Error('the upload failed'))
+  await untilFree(mutex)
+})
+
+test('a job is done only if both its function and its kept work succeed', async (t) => {
+  const job = clientOf(t).once('a', 10_000)
+  const error = new Error('failed')
+  const keeping = (work: () => Promise<void>) => (guard: Guard) => {
+    guard.keepUntil(work())
+  }
+  await assert.rejects(job.run(keeping(() => later(5).then(() => Promise.reject(error)))), error)
+  const failing = job.run((guard) => {
+    guard.keepUntil(later(5))
+    throw error
+  })
+  await assert.rejects(failing, error)
+  let isFinished = false
+  assert.ok(await job.run(keeping(() => later(5).then(() => void (isFinished = true)))))
+  assert.ok(isFinished)
+  assert.ok(await job.isDone())
+})
+
+test('once.run has released its lock when it rejects', async (t) => {
+  const client = clientOf(t)
+  for (const work of [() => Promise.reject(new Error('failed')), () => assert.fail('failed')]) {
+    let isReleased = false
+    const run = client.once('a', 10_000).run((guard) => {
+      const dispose = guard[Symbol.asyncDispose].bind(guard)
+      guard[Symbol.asyncDispose] = () => dispose().then(() => void (isReleased = true))
+      return work()
+    })
+    await assert.rejects(run, /failed/)
+    assert.ok(isReleased)
+  }
+})
+
+test('the constructor hook of emitters is restored when no locked function is running', async (t) => {
+  const hook = (): unknown => Reflect.get(EventEmitter, 'init')
+  const before = hook()
+  const client = clientOf(t)
+  await Promise.allSettled([
+    client.mutex('a').using(() => later(5)),
+    client.mutex('b').using(() => assert.fail()),
+  ])
+  assert.equal(hook(), before)
+})
+
+/** Runs `script` in a process in which nothing else keeps the event loop alive. Returns its output. */
+function run(script: string): string {
+  const options = { cwd: BINDING, encoding: 'utf8', timeout: 60_000 } as const
+  const { status, stdout, stderr } = spawnSync(
+    process.execPath,
+    ['--input-type=module', '-e', script],
+    options,
+  )
+  assert.equal(status, 0, stderr)
+  return stdout
+}
+
+test('waiting for a loss keeps the process alive, and a renewed lock does not', () => {
+  const output = run(`
+    import { once } from 'node:events'
+    import { Client } from 'quorlock'
+    const client = new Client(['memory://'], { ttlMs: 300, renew: false })
+    const aborted = ({ signal }) => signal.aborted || new Promise((done) => (signal.onabort = done))
+    await once((await client.mutex('a').acquire()).signal, 'abort')
+    await aborted(await client.mutex('b').acquire())
+    const capped = await client.mutex('c').acquire({ renew: true, holdMaxMs: 600 })
+    const released = await client.mutex('d').acquire({ ttlMs: 60_000 })
+    const [isLost] = await Promise.all([released.waitForLoss(), released.release()])
+    console.log(isLost, await capped.waitForLoss())
+    for (const options of [{ ttlMs: 1_500, renew: true }, { ttlMs: 600_000 }]) {
+      const { signal } = await client.mutex('e' + options.ttlMs).acquire(options)
+      signal.addEventListener('abort', () => undefined)
+    }
+  `)
+  assert.equal(output, 'false true\n')
+})
+
+test('the examples in docs/return-values.md run', () => {
+  const page = readFileSync(resolve(BINDING, '../docs/return-values.md'), 'utf8')
+  const blocks = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, block = '']) => block)
+  assert.ok(blocks.length > 0)
+  for (const block of blocks) run(block)
+})

@@ -1,0 +1,263 @@
+/** Keeps a lock for work that continues after the locked function has returned. See docs/return-values.md. */
+import { ReadableStream } from 'node:stream/web'
+import { inspect, types } from 'node:util'
+
+import { deferredEmitter, isEmitter } from './deferred/emitters.js'
+import { deferredIterable } from './deferred/iterators.js'
+import { Origin } from './deferred/origin.js'
+import { has, onAllFinished, Progress, type Deferred } from './deferred/progress.js'
+import { deferredResponse, deferredWebStream, FETCHED_UNREAD_MS } from './deferred/web-streams.js'
+import { invalid, NotHeldError } from './errors.js'
+import type { Guard } from './guard.js'
+
+/** How many levels of nested arrays are inspected. */
+const DEPTH_MAX = 3
+
+/** How the result of a locked function is treated. */
+export interface ResultOptions {
+  /** Names the function in errors and warnings. */
+  readonly field: string
+  /** Whether the result is inspected for unfinished work. Default: true. */
+  readonly inspectResult?: boolean | undefined
+}
+
+/** The result of a locked function, and the unfinished work in it. */
+export class Result<T> {
+  readonly value: T
+  /** The unfinished work, by the part of the result that represents it. */
+  readonly deferred = new Map<object, Deferred>()
+  /** The values of the promises in returned arrays. */
+  readonly #resolved = new Map<unknown, unknown>()
+
+  private constructor(value: T) {
+    this.value = value
+  }
+
+  /** Calls `work` and inspects its result. Waits for promises in returned arrays, and rejects if one of them does. */
+  static async of<T>(work: () => T | PromiseLike<T>, options: ResultOptions): Promise<Result<T>> {
+    if (options.inspectResult === false) return new Result(await work())
+    const origin = new Origin()
+    try {
+      const result = new Result<T>(await work())
+      if (isReference(result.value)) await result.#inspect(origin, options.field)
+      return result
+    } finally {
+      origin.close()
+    }
+  }
+
+  /** Returns the value for the caller, and releases `guard` when the unfinished work and its kept work have finished. */
+  releaseLater(guard: Guard): T {
+    const wrappers = new Map<unknown, object>()
+    const parts = [...this.deferred].map(([part, deferred]) => {
+      const progress = new Progress()
+      try {
+        const wrapper = deferred.follow(progress)
+        if (wrapper !== undefined) wrappers.set(part, wrapper)
+      } catch {
+        // An object that only resembles a known type must not fail the completed function.
+        progress.finish()
+      }
+      supervise(guard, progress, deferred.unreadMs, deferred.isOptional === true)
+      return progress
+    })
+    releaseAfter(guard, parts)
+    const value = wrappers.size === 0 ? this.value : this.#replace(this.value, wrappers, DEPTH_MAX)
+    return value as T
+  }
+
+  async #inspect(origin: Origin, field: string): Promise<void> {
+    const arrays = new Set<unknown>()
+    let level: unknown[] = [this.value]
+    for (let depth = 0; depth <= DEPTH_MAX && level.length > 0; depth++) {
+      const parts = level.some(types.isPromise) ? await this.#settle(level) : level
+      level = []
+      for (const part of parts) {
+        // A proxy or a mock may respond to any property, or run a query when one is read.
+        if (!isReference(part) || types.isProxy(part) || arrays.has(part)) continue
+        if (Array.isArray(part)) {
+          const count = level.length
+          for (const item of part) if (isReference(item)) level.push(item)
+          if (level.length > count) arrays.add(part)
+          continue
+        }
+        let deferred = classify(part, origin, field)
+        if (deferred instanceof Promise) deferred = await deferred
+        if (deferred !== undefined) this.deferred.set(part, deferred)
+      }
+    }
+  }
+
+  /** Returns `parts` with each promise replaced by its value. Waits for all promises even if one rejects. */
+  async #settle(parts: readonly unknown[]): Promise<unknown[]> {
+    const promises = parts.filter(types.isPromise)
+    for (const [index, outcome] of (await Promise.allSettled(promises)).entries()) {
+      if (outcome.status === 'rejected') throw outcome.reason
+      this.#resolved.set(promises[index], outcome.value)
+    }
+    return parts.map((part) => (types.isPromise(part) ? this.#resolved.get(part) : part))
+  }
+
+  /** Returns `part` with `wrappers` substituted. Arrays and promises are copied only if they contain a wrapper. */
+  #replace(part: unknown, wrappers: ReadonlyMap<unknown, object>, depth: number): unknown {
+    if (this.#resolved.has(part)) {
+      const value = this.#resolved.get(part)
+      const replaced = this.#replace(value, wrappers, depth)
+      return Object.is(replaced, value) ? part : Promise.resolve(replaced)
+    }
+    if (depth === 0 || types.isProxy(part) || !Array.isArray(part))
+      return wrappers.get(part) ?? part
+    const items = part.map((item) => this.#replace(item, wrappers, depth - 1))
+    return items.every((item, index) => Object.is(item, part[index])) ? part : items
+  }
+}
+
+/**
+ * Calls `work` for a caller that stores or discards the result, such as `once.run` or a job queue. Resolves when the
+ * running work in the result has finished, and all promises given to `guard.keepUntil` have. Rejects if any of that
+ * work fails. A result that only runs when it is read is left untouched, with a warning.
+ */
+export async function runToCompletion<T>(
+  guard: Guard | null,
+  work: () => T | PromiseLike<T>,
+  options: ResultOptions,
+): Promise<T> {
+  const result = await Result.of(work, options)
+  const parts: Progress[] = []
+  for (const deferred of result.deferred.values()) {
+    if (deferred.unreadMs === undefined) {
+      const progress = new Progress()
+      deferred.follow(progress)
+      if (guard !== null) supervise(guard, progress)
+      parts.push(progress)
+    } else if (deferred.isOptional !== true) {
+      warnOnce(
+        `${options.field} returned ${deferred.name} that is never read. Read it in the function.`,
+      )
+    }
+  }
+  const ownError = await new Promise<Error | undefined>((resolve) => {
+    onAllFinished(parts, resolve)
+  })
+  const keptError = await guard?.keptWork()
+  const error = ownError ?? keptError
+  if (error !== undefined) throw error
+  return result.value
+}
+
+/**
+ * Rejects a generator function as work whose result is discarded. Call it before acquiring the lock.
+ *
+ * @throws {InvalidArgumentError} naming `field`
+ */
+export function rejectGeneratorFunction(field: string, work: unknown): void {
+  if (!types.isGeneratorFunction(work)) return
+  throw invalid(
+    field,
+    'is a generator function, so its body would never run. Use an async function',
+  )
+}
+
+/** Returns the unfinished work that `part` represents. Never throws because of the shape of `part`. */
+function classify(
+  part: object,
+  origin: Origin,
+  field: string,
+): Deferred | undefined | Promise<Deferred | undefined> {
+  try {
+    if (typeof part === 'function') {
+      if (types.isAsyncFunction(part) || types.isGeneratorFunction(part)) {
+        warnOnce(`${field} returned a function. Calling that function does not hold the lock.`)
+      }
+      return undefined
+    }
+    // Calling `then` on a query builder would run its query a second time.
+    if (has(part, 'then')) return undefined
+    if (isEmitter(part)) {
+      const deferred = deferredEmitter(part, origin)
+      const isCursor = !has(part, 'pipe') && origin.isNew(part) === true
+      return deferred ?? (isCursor ? deferredIterable(part) : undefined)
+    }
+    if (part instanceof ReadableStream) return deferredWebStream(part)
+    if (has(part, 'getStream') && has(part, 'getHeaders')) {
+      // A StreamableFile of NestJS.
+      const stream = (part as { getStream(): object }).getStream()
+      return isEmitter(stream) ? deferredEmitter(stream, origin) : undefined
+    }
+    if ('bodyUsed' in part && 'body' in part && 'status' in part)
+      return classifyResponse(part, origin)
+    return deferredIterable(part)
+  } catch {
+    return undefined
+  }
+}
+
+function classifyResponse(
+  response: { body: unknown },
+  origin: Origin,
+): ReturnType<typeof classify> {
+  const { body } = response
+  if (body instanceof ReadableStream) return deferredResponse(response as Response)
+  // The body of a node-fetch response is a Node.js stream.
+  const deferred = isReference(body) && isEmitter(body) ? deferredEmitter(body, origin) : undefined
+  return deferred && { ...deferred, unreadMs: FETCHED_UNREAD_MS, isOptional: true }
+}
+
+/** Stops the work if the lock is lost or reading does not start within `unreadMs`. */
+function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOptional = false): void {
+  const { signal } = guard
+  const onLoss = (): void => {
+    progress.stop(signal.reason as Error)
+  }
+  const onUnread = (): void => {
+    if (progress.isStarted) return
+    const message =
+      `released the lock on ${inspect(guard.resource)} because reading the function's result ` +
+      `did not start within ${unreadMs} ms`
+    const error = new NotHeldError(message, { code: 'QUORLOCK_NOT_HELD' })
+    if (isOptional) {
+      progress.finish(error)
+      return
+    }
+    progress.stop(error)
+    process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_RESULT_NOT_READ' })
+  }
+  const timer = unreadMs === undefined ? undefined : setTimeout(onUnread, unreadMs).unref()
+  if (signal.aborted) onLoss()
+  const stopListening = guard.onLoss(onLoss)
+  progress.onFinish(() => {
+    clearTimeout(timer)
+    stopListening()
+  })
+}
+
+function releaseAfter(guard: Guard, parts: readonly Progress[]): void {
+  const release = (error: Error | undefined): void => {
+    if (error === undefined) guard.release().catch(() => undefined)
+    else guard.abandon()
+  }
+  onAllFinished(parts, (error) => {
+    if (!guard.hasKeptWork) {
+      release(error)
+      return
+    }
+    void guard.keptWork().then((keptError) => {
+      release(error ?? keptError)
+    })
+  })
+}
+
+const warned = new Set<string>()
+
+function warnOnce(message: string): void {
+  if (warned.has(message)) return
+  warned.add(message)
+  process.emitWarning(`${message} Set inspectResult: false if this is intended.`, {
+    type: 'QuorlockWarning',
+    code: 'QUORLOCK_RESULT_NOT_LOCKED',
+  })
+}
+
+function isReference(value: unknown): value is object {
+  return (typeof value === 'object' && value !== null) || typeof value === 'function'
+}

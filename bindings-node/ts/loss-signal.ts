@@ -1,0 +1,65 @@
+/** Keeps the event loop alive for code that waits for the loss of a lock. A held lock alone does not. */
+import { getEventListeners } from 'node:events'
+import * as timers from 'node:timers'
+
+/** Captured at load time, so that fake timers in tests do not replace them. */
+const { setInterval, clearInterval } = timers
+
+/** A listener keeps the process alive only for a lease that expires within this many milliseconds. */
+export const EXPIRES_SOON_MS = 5_000
+const POLL_MS = 20
+
+/** The part of a guard that is needed here. */
+interface Lease {
+  readonly isHeld: boolean
+  readonly isEnded: boolean
+  readonly remainingMs: number
+  readonly loss: unknown
+}
+
+/** Resolves when `signal` is aborted, or when the lease has ended without being lost. */
+export function untilOver(lease: Lease, signal: AbortSignal): Promise<void> {
+  return keepAliveWhile(() => isOpen(lease, signal))
+}
+
+/**
+ * Makes `abort` listeners of `signal` keep the process alive until the lease expires. The first renewal ends this,
+ * so a process that exits with a renewed lock is delayed by a third of the TTL at most.
+ */
+export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
+  let isPolling = false
+  const addEventListener = (...args: Parameters<EventTarget['addEventListener']>): void => {
+    AbortSignal.prototype.addEventListener.apply(signal, args)
+    if (isPolling) return
+    isPolling = true
+    let previousMs = lease.remainingMs
+    void keepAliveWhile(() => {
+      const { remainingMs } = lease
+      const isRenewed = remainingMs > previousMs
+      previousMs = remainingMs
+      isPolling =
+        !isRenewed && isOpen(lease, signal) && getEventListeners(signal, 'abort').length > 0
+      return isPolling
+    })
+  }
+  Object.defineProperty(signal, 'addEventListener', {
+    value: addEventListener,
+    configurable: true,
+    writable: true,
+  })
+}
+
+/** The signal is aborted shortly after `loss` is set, unless the guard is released first. */
+function isOpen(lease: Lease, signal: AbortSignal): boolean {
+  return !signal.aborted && !lease.isEnded && (lease.isHeld || lease.loss !== null)
+}
+
+function keepAliveWhile(isWaiting: () => boolean): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setInterval(() => {
+      if (isWaiting()) return
+      clearInterval(timer)
+      resolve()
+    }, POLL_MS)
+  })
+}
