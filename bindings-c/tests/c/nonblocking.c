@@ -298,6 +298,8 @@ static void freeing_the_queue_releases_uncollected_locks(void) {
     OK(quorlock_guard_free(guard));
     CHECK(is_readable(PATIENCE_MS));
     replace_queue();
+    /* A program that shuts down closes its client next. */
+    OK(quorlock_client_close(client, PATIENCE_MS, NULL));
     check_released("c:async:left-ticket");
     tear_down();
 }
@@ -312,6 +314,8 @@ static void freeing_the_queue_cancels_waiting_calls(void) {
     }
     OK(quorlock_guard_extend(holder));
     replace_queue();
+    /* Runs on the library's thread, after any attempt that was in progress during the cancellation. */
+    OK(quorlock_guard_extend(holder));
     release(holder);
     /* A call that was still waiting would acquire the lock before this one. */
     release(SUCCEED(quorlock_mutex_acquire_async(client, "c:async:dropped", NULL, queue, NULL)).guard);
