@@ -234,12 +234,16 @@ def test_ordinary_values_are_untouched(client: Client, caplog: pytest.LogCapture
 
 def test_inspection_can_be_turned_off(client: Client, async_client: AsyncClient) -> None:
     result = [Future[None](), held()]
+    assert client.locked("a", inspect_result=False)(lambda: result)() is result
     assert client.mutex("a").using(wait=0, inspect_result=False)(lambda: result)() is result
     function: Any = lambda: asyncio.sleep(0, result)  # noqa: E731
     assert (
         asyncio.run(async_client.mutex("a").using(wait=0, inspect_result=False)(function)()) is result
     )
+    assert asyncio.run(async_client.locked("a", wait=0, inspect_result=False)(function)()) is result
     assert is_free(client)
+    with pytest.raises(InvalidArgumentError, match="inspect_result"):
+        client.locked("a", inspect_result="no")  # type: ignore[call-overload]
     with pytest.raises(InvalidArgumentError, match="inspect_result"):
         client.mutex("a").using(inspect_result="no")  # type: ignore[arg-type]
 

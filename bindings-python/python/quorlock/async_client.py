@@ -235,6 +235,7 @@ class AsyncClient(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | None]]]: ...
 
     @overload
@@ -249,6 +250,7 @@ class AsyncClient(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R]]]: ...
 
     def locked(
@@ -262,6 +264,7 @@ class AsyncClient(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | None]]]:
         """Decorates a coroutine function or method so that it runs under a lock.
 
@@ -276,7 +279,8 @@ class AsyncClient(_Closable):
             "hold_max": hold_max,
             "on_lost": on_lost,
         }
-        return Locking(self, AsyncLock, key, when_held, options).checked(sys._getframe(1)).coroutine
+        locking = Locking(self, AsyncLock, key, when_held, options, inspect_result)
+        return locking.checked(sys._getframe(1)).coroutine
 
     def _ready(self) -> LoopBridge:
         """The running loop's bridge; what every call that waits asks for first."""

@@ -309,6 +309,7 @@ class Client(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, R]], Callable[P, R | None]]: ...
 
     @overload
@@ -323,6 +324,7 @@ class Client(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
 
     def locked(
@@ -336,6 +338,7 @@ class Client(_Closable):
         renew: bool | None = None,
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
     ) -> Callable[[Callable[P, R]], Callable[P, R | None]]:
         """Decorates a function or method so that it runs under a lock.
 
@@ -375,13 +378,15 @@ class Client(_Closable):
             renew: Whether it is renewed.
             hold_max: How long it may be held in all.
             on_lost: Called with the guard if the lock is lost.
+            inspect_result: Whether unfinished work in the result, such as a future or a generator,
+                keeps the lock. See docs/return-values.md.
 
         Raises:
             InvalidArgumentError: The key names no argument, or what is decorated would run without the
                 lock: a coroutine function (use `AsyncClient`), a generator, whose body runs after the
                 call, or a task that workers call without it. From a call: what the key names is missing
-                or has no text that is the same in each process; the function returned what runs later;
-                or a function further out has the lock, so that the call would wait for itself.
+                or has no text that is the same in each process, or an enclosing call already holds
+                the lock.
         """
         options = {
             "wait": wait,
@@ -391,7 +396,8 @@ class Client(_Closable):
             "hold_max": hold_max,
             "on_lost": on_lost,
         }
-        return Locking(self, Lock, key, when_held, options).checked(sys._getframe(1)).function
+        locking = Locking(self, Lock, key, when_held, options, inspect_result)
+        return locking.checked(sys._getframe(1)).function
 
     def _ready(self) -> None:
         """What every call that waits does first."""
