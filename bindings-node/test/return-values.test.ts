@@ -244,6 +244,20 @@ test('a completed job is done whatever it returned', async (t) => {
   assert.equal(await never.isDone(), false)
 })
 
+test('a generator that passes through two locks stops when the outer one is lost', async (t) => {
+  const [outer, inner] = [clientOf(t), clientOf(t)]
+  let lost: Promise<boolean> | undefined
+  const ids = await outer.mutex('a').using((guard) => {
+    lost = guard.waitForLoss()
+    return inner.mutex('b').using(count)
+  })
+  assert.equal(ids.next().value, 0)
+  await outer.close()
+  assert.ok(await lost)
+  assert.throws(() => ids.next(), LeaseLostError)
+  await untilFree(inner.mutex('b'))
+})
+
 test('a subscriber gets an error when the lock is lost', async (t) => {
   const client = clientOf(t)
   const events = await client.mutex('a').using(() => NEVER)

@@ -70,6 +70,22 @@ for (const [name, flags, engine] of [
     assert.match(misnamed ?? '', /certificate/)
   })
 
+  test(`${name} serves a Response under the lock, and then releases it`, async () => {
+    const script = join(ROOT, 'bindings-node/test/webassembly/served-results.mjs')
+    const { stdout } = await promisify(execFile)(program(name), [...flags, script], {
+      env: { ...env, QUORLOCK_ENGINE: engine },
+      timeout: 60_000,
+    })
+    assert.deepEqual(JSON.parse(stdout), {
+      json: '200 {"paid":true}',
+      text: '200 text',
+      blob: '200 one two',
+      streamed: '201 held held held ',
+      proxied: '200 upstream',
+      logger: 'free',
+    })
+  })
+
   test(`${name}.mjs writes each report once`, async (t) => {
     const [server] = await startServers(1)
     t.after(() => server.stop())

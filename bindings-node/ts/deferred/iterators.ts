@@ -33,10 +33,9 @@ const IN_MEMORY = /^(Array|Map|Set|String|RegExp String|Headers|URLSearchParams|
 
 /** Returns the unfinished work of `value` if it is an iterator, an async iterable or an Observable. */
 export function deferredIterable(value: object): Deferred | undefined {
-  if (types.isGeneratorObject(value)) {
-    return lazy('a generator', (progress) =>
-      wrapGenerator(value as unknown as Required<Steps>, progress),
-    )
+  // The tag also matches the wrapper that a nested lock returned.
+  if (has(value, 'throw') && tagOf(value).endsWith('Generator')) {
+    return lazy('a generator', (progress) => wrapGenerator(value as Required<Steps>, progress))
   }
   if (has(value, 'subscribe') && has(value, 'lift')) {
     // A Subject is an event source that subscribing does not start.
