@@ -46,11 +46,11 @@ def test_key_template_ignores_annotations(client: Client, annotation: str) -> No
 )
 def test_other_callables_with_undefined_annotations(client: Client, target: str) -> None:
     source = f"""
-        def plain(number: Undefined):
+        def plain(number: "Order" | None):
             return Guard.current().resource
 
         class Shop:
-            def __call__(self, number: Undefined):
+            def __call__(self, number: "Order" | None):
                 return plain(number)
 
         work = client.locked("order:{{number}}")({target})
