@@ -16,6 +16,7 @@ _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 
 _threads = threading.local()
 # Of all threads: a loop that has ended is noticed by any other that runs.
+# Iterate over `copy()`, which is atomic without the GIL. `tuple(_bridges)` is not.
 _bridges: set[LoopBridge] = set()
 
 
@@ -122,7 +123,7 @@ def running_bridge() -> LoopBridge:
 
 def _bridge_of(loop: asyncio.AbstractEventLoop) -> LoopBridge:
     """The bridge of a loop that this thread did not run last."""
-    for bridge in tuple(_bridges):
+    for bridge in _bridges.copy():
         if bridge.serves(loop):
             return bridge
     made = LoopBridge(loop)
@@ -132,7 +133,7 @@ def _bridge_of(loop: asyncio.AbstractEventLoop) -> LoopBridge:
 
 
 def _close_ended() -> None:
-    for bridge in tuple(_bridges):
+    for bridge in _bridges.copy():
         if bridge.has_ended():
             _bridges.discard(bridge)
             bridge.close()

@@ -11,6 +11,7 @@ import contextlib
 import os
 import threading
 import time
+from contextvars import Context
 from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
@@ -61,7 +62,8 @@ class Inbox:
                 return
             self._thread = thread
             try:
-                thread.start()
+                # On free-threaded builds, the thread would inherit and keep the caller's context.
+                Context().run(thread.start)
             except BaseException:
                 # Where a signal handler raised, it may have begun all the same.
                 if thread not in threading.enumerate():
