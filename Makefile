@@ -138,6 +138,10 @@ test-pid-namespace: | $(SERVERS)
 test-servers: | $(SERVERS) ## Run the conformance and fault suites on each Redis or Valkey on PATH (ARGS="/path/to/redis-server ...")
 	bash scripts/servers.sh test $(ARGS)
 
+.PHONY: test-versions
+test-versions: ## Run the bindings' tests on other CPython and Node.js versions; needs micromamba (ARGS="python3.14t node22 test_client.py")
+	bash scripts/test-versions.sh $(ARGS)
+
 # Today's version has to work beside the release before, and a difference that is planted has to be noticed.
 .PHONY: test-upgrade
 test-upgrade: | $(SERVERS) ## A rolling upgrade from the release before, whose sources this builds too (ARGS="--rounds 100")

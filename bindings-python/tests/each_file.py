@@ -2,6 +2,8 @@
 
 The logger, the callback thread and the clients of `quorlock.compat` belong to the whole process. Files
 that shared one would hear of each other's locks, and which files share one would change with the load.
+
+Pass paths as arguments to run only those files.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def run(file: Path) -> subprocess.CompletedProcess[str]:
 
 def main() -> None:
     # By name, so that the long files of `integrations` begin first.
-    files = sorted(Path(__file__).parent.rglob("test_*.py"))
+    files = sorted(map(Path, sys.argv[1:])) or sorted(Path(__file__).parent.rglob("test_*.py"))
     failed: list[str] = []
     with ThreadPoolExecutor(int(os.environ.get("QUORLOCK_PYTHON_JOBS", "6"))) as pool:
         running = {pool.submit(run, file): file.name for file in files}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import inspect
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ForwardRef
 
 import pytest
 import quorlock
@@ -116,7 +116,7 @@ def described() -> str:
 def _class(name: str, thing: type) -> list[str]:
     bases = ", ".join(base.__name__ for base in thing.__bases__ if base is not object)
     ours = [base for base in thing.__mro__ if base.__module__.startswith("quorlock")]
-    own = {member for base in ours for member in (*vars(base), *vars(base).get("__annotations__", {}))}
+    own = {member for base in ours for member in (*vars(base), *inspect.get_annotations(base))}
     is_made = name in MADE or thing.__module__ in MODULES
     said = {"__enter__", "__aenter__", *(["__init__"] if is_made else [])}
     members = [member for member in sorted(own) if not member.startswith("_") or member in said]
@@ -126,6 +126,9 @@ def _class(name: str, thing: type) -> list[str]:
 def _described(name: str, kind: type | ModuleType) -> str:
     member = inspect.getattr_static(kind, name, None)
     annotation = getattr(kind, "__annotations__", {}).get(name)
+    if isinstance(annotation, ForwardRef):
+        # Its repr differs between Python versions.
+        annotation = f"ForwardRef({annotation.__forward_arg__!r}, module={kind.__module__!r})"
     if isinstance(member, property):
         returned = inspect.signature(member.fget).return_annotation if member.fget else "?"
         return f"{name}: {returned}"

@@ -9,7 +9,8 @@ def test_another_interpreter_is_refused() -> None:
     script = """
 import sys
 from quorlock._interpreter import _interpreters
-_interpreters.run_string(_interpreters.create(), f'''
+other = _interpreters.create()
+_interpreters.run_string(other, f'''
 import sys
 sys.path[:] = {sys.path}
 try:
@@ -17,6 +18,7 @@ try:
 except ImportError as error:
     print(error, "quorlock._quorlock" in sys.modules, flush=True)
 ''')
+_interpreters.destroy(other)
 """
     code, out, err = run(script)
     assert (code, err) == (0, "")

@@ -1,0 +1,136 @@
+#!/usr/bin/env bash
+# Runs the Python and Node.js tests on other runtime versions, which micromamba installs from conda-forge into target/versions.
+#
+#   make test-versions                                       every default version, every test file
+#   make test-versions ARGS="python3.14t node22"             these versions ("t" is free-threaded)
+#   make test-versions ARGS="test_client.py mutex.test.ts"   these files, on every default version of their language
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+root=$PWD
+default_pythons=(python3.10 python3.15 python3.14t python3.15t)
+default_nodes=(node20 node22 node24)
+
+fail() {
+    echo "test-versions: $1" >&2
+    exit 2
+}
+
+# Creates the conda environment for a version, unless it exists.
+create() { # version package...
+    local prefix=$root/target/versions/$1
+    if [[ -e $prefix/.created ]]; then return; fi
+    echo "test-versions: installing $1 from conda-forge"
+    rm -rf "$prefix"
+    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "${@:2}" ||
+        fail "micromamba could not install ${*:2} from conda-forge"
+    touch "$prefix/.created"
+}
+
+# Installs the test libraries, and lists those that this version lacks in the file `.missing`.
+install_libraries() { # prefix
+    local prefix=$1 requirements=bindings-python/requirements-dev.txt pins pin
+    if cmp -s "$requirements" "$prefix/.requirements"; then return; fi
+    echo "test-versions: installing the test libraries for ${prefix##*/}"
+    local pip=("$prefix/bin/python3" -m pip install --quiet --no-compile --disable-pip-version-check --root-user-action=ignore)
+    # These take many minutes to compile, so they count as missing if they have no wheel. fakeredis needs lupa.
+    local slow='^(fakeredis|gevent|uvloop)\b' separate
+    pip+=('--only-binary=gevent,lupa,uvloop')
+    mapfile -t pins < <(grep -vE "^(#|\$|(basedpyright|maturin|mypy|ruff)==)|$slow" "$requirements")
+    mapfile -t separate < <(grep -E "$slow" "$requirements")
+    "${pip[@]}" "${pins[@]}" || separate+=("${pins[@]}")
+    : >"$prefix/.missing"
+    for pin in "${separate[@]}"; do
+        "${pip[@]}" "$pin" || echo "$pin" >>"$prefix/.missing"
+    done
+    if grep -q '^pytest' "$prefix/.missing"; then fail "pip could not install pytest for ${prefix##*/}"; fi
+    echo "$root/bindings-python/python" >"$("$prefix/bin/python3" -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
+    cp "$requirements" "$prefix/.requirements"
+}
+
+# Free-threaded Python cannot load the abi3 module. It prefers a module with its own suffix, so both can be in the package.
+build_free_threaded() { # prefix 3.14t
+    local module=bindings-python/python/quorlock/_quorlock suffix
+    suffix=$("$1/bin/python3" -c 'import sysconfig; print(sysconfig.get_config_var("EXT_SUFFIX"))')
+    # Switching between ABIs makes cargo rebuild PyO3, so do that only if a source file has changed.
+    local sources=(Cargo.* rust-toolchain.toml core bindings-python/{Cargo.toml,build.rs,src})
+    if [[ -e $module$suffix && -z $(find "${sources[@]}" -type f -newer "$module$suffix" -print -quit) ]]; then return; fi
+    PYO3_CROSS_PYTHON_VERSION=$2 make --no-print-directory languages PYTHON_MODULE="$module$suffix"
+    touch "$module$suffix"
+}
+
+test_python() { # version
+    local prefix=$root/target/versions/$1 number=${1#python} files=("${python_files[@]}") pin library file kept
+    local environment=(PATH="$prefix/bin:$PATH")
+    if [[ $number == *t ]]; then
+        create "$1" "python-freethreading=${number%t}" pip
+        build_free_threaded "$prefix" "$number"
+        # Some test libraries, such as hiredis, would enable the GIL. test_threads.py checks Quorlock without this override.
+        environment+=(PYTHON_GIL=0)
+    else
+        create "$1" "python=$number" pip
+    fi
+    install_libraries "$prefix"
+    while read -r pin; do
+        library=${pin%%[[=]*}
+        library=${library#celery-}
+        kept=()
+        skipped+=("$1: pip could not install $pin")
+        for file in "${files[@]}"; do
+            if grep -qE "\b(import|from) ${library//-/_}\b" "$file"; then
+                skipped+=("$1: ${file##*/}, which imports $library")
+            else
+                kept+=("$file")
+            fi
+        done
+        files=("${kept[@]}")
+    done <"$prefix/.missing"
+    "$prefix/bin/python3" -VV
+    if [[ ${#files[@]} == 0 ]]; then fail "every selected file needs a library that $1 lacks: $(xargs <"$prefix/.missing")"; fi
+    (cd bindings-python && env "${environment[@]}" python3 tests/each_file.py "${files[@]}") || failed+=("$1")
+}
+
+test_node() { # version
+    local bin=$root/target/versions/$1/bin files=("${node_files[@]/#/build/test/}")
+    create "$1" "nodejs=${1#node}"
+    echo "Node.js $("$bin/node" --version)"
+    (cd bindings-node && PATH=$bin:$PATH node --expose-gc --enable-source-maps --test --test-reporter=dot "${files[@]/%.ts/.js}") ||
+        failed+=("$1")
+}
+
+pythons=() nodes=() python_files=() node_files=() skipped=() failed=()
+for argument in "$@"; do
+    if [[ $argument =~ ^python3\.[0-9]+t?$ ]]; then
+        pythons+=("$argument")
+    elif [[ $argument =~ ^node[0-9]+$ ]]; then
+        nodes+=("$argument")
+    elif [[ $argument == *.py ]]; then
+        found=$(find "$root/bindings-python/tests" -name "${argument##*/}" -print -quit)
+        [[ -n $found ]] || fail "$argument is not in bindings-python/tests"
+        python_files+=("$found")
+    elif [[ $argument == *.test.ts ]]; then
+        [[ -f bindings-node/test/${argument##*/} ]] || fail "$argument is not in bindings-node/test"
+        node_files+=("${argument##*/}")
+    else
+        fail "invalid argument $argument. Pass versions (python3.12, python3.14t, node22) and files (test_client.py, mutex.test.ts)."
+    fi
+done
+command -v micromamba >/dev/null ||
+    fail 'micromamba is not on PATH. Install it: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html'
+
+# A language that is named only by files runs on its default versions, and one that is named only by versions runs every file.
+if [[ ${#pythons[@]} == 0 && ($# == 0 || ${#python_files[@]} -gt 0) ]]; then pythons=("${default_pythons[@]}"); fi
+if [[ ${#nodes[@]} == 0 && ($# == 0 || ${#node_files[@]} -gt 0) ]]; then nodes=("${default_nodes[@]}"); fi
+if [[ ${#python_files[@]} == 0 ]]; then mapfile -t python_files < <(find "$root/bindings-python/tests" -name 'test_*.py' | sort); fi
+if [[ ${#node_files[@]} == 0 ]]; then mapfile -t node_files < <(cd bindings-node/test && printf '%s\n' *.test.ts); fi
+
+make --no-print-directory build-python build-node
+if [[ ${#nodes[@]} -gt 0 ]]; then (cd bindings-node && npx tsc -p tsconfig.test.json); fi
+for version in "${pythons[@]}"; do test_python "$version"; done
+for version in "${nodes[@]}"; do test_node "$version"; done
+
+for line in "${skipped[@]}"; do echo "SKIPPED on $line"; done
+if [[ ${#failed[@]} -gt 0 ]]; then
+    echo "test-versions: failed on ${failed[*]}" >&2
+    exit 1
+fi
+echo "test-versions: passed on" "${pythons[@]}" "${nodes[@]}"
