@@ -1,4 +1,7 @@
-"""Packs a wheel around a module that was built elsewhere: ``wheel.py FOLDER TAG MODULE SBOM``."""
+"""Packs a prebuilt module into a wheel: ``wheel.py FOLDER PLATFORM_TAG MODULE SBOM [3.14t]``.
+
+The last argument names the free-threaded CPython that the module was built for. The default is abi3.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,17 @@ import maturin
 PACKAGE = Path(__file__).resolve().parent / "python/quorlock"
 
 
-def contents(tag: str, module: Path, sbom: Path) -> dict[str, bytes]:
-    """The wheel's files by their names in it, without the list of them."""
-    ending = "pyd" if tag.startswith("win") else "abi3.so"
+def naming(platform: str, free_threaded: str | None) -> tuple[str, str]:
+    """Returns the wheel's compatibility tag and the module's file extension."""
+    if free_threaded is None:
+        return f"cp310-abi3-{platform}", "pyd" if platform.startswith("win") else "abi3.so"
+    abi = f"cp{free_threaded.replace('.', '')}"
+    # Every CPython on Linux imports a plain ".so". The wheel's tag selects the interpreter.
+    return f"{abi.removesuffix('t')}-{abi}-{platform}", "so"
+
+
+def contents(tag: str, ending: str, module: Path, sbom: Path) -> dict[str, bytes]:
+    """Returns the wheel's files by path, except ``RECORD``."""
     files = {f"quorlock/_quorlock.{ending}": module.read_bytes()}
     for path in sorted(PACKAGE.rglob("*")):
         if path.suffix in {".py", ".pyi"} or path.name == "py.typed":
@@ -29,16 +40,17 @@ def contents(tag: str, module: Path, sbom: Path) -> dict[str, bytes]:
             if path.is_file() and path.name not in {"RECORD", "WHEEL"}:
                 files[path.relative_to(folder).as_posix()] = path.read_bytes()
         name = info.name
-    about = f"Wheel-Version: 1.0\nGenerator: quorlock\nRoot-Is-Purelib: false\nTag: cp310-abi3-{tag}\n"
+    about = f"Wheel-Version: 1.0\nGenerator: quorlock\nRoot-Is-Purelib: false\nTag: {tag}\n"
     files[f"{name}/sboms/{sbom.name}"] = sbom.read_bytes()
     files[f"{name}/WHEEL"] = about.encode()
     return files
 
 
-def main(folder: str, tag: str, module: str, sbom: str) -> None:
+def main(folder: str, platform: str, module: str, sbom: str, free_threaded: str | None = None) -> None:
     """Writes the wheel."""
     wheels = Path(folder).resolve()
-    files = contents(tag, Path(module), Path(sbom))
+    tag, ending = naming(platform, free_threaded)
+    files = contents(tag, ending, Path(module), Path(sbom))
     info = next(name for name in files if name.endswith("/WHEEL")).split("/")[0]
     record = f"{info}/RECORD"
     lines = []
@@ -46,7 +58,7 @@ def main(folder: str, tag: str, module: str, sbom: str) -> None:
         digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
         lines.append(f"{name},sha256={digest},{len(data)}\n")
     files[record] = "".join([*lines, f"{record},,\n"]).encode()
-    wheel = wheels / f"{info.removesuffix('.dist-info')}-cp310-abi3-{tag}.whl"
+    wheel = wheels / f"{info.removesuffix('.dist-info')}-{tag}.whl"
     with zipfile.ZipFile(wheel, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as packed:
         for name, data in files.items():
             # The same bytes whenever it is packed.

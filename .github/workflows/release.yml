@@ -69,7 +69,7 @@ jobs:
       - run: diff packages-0/SHA256SUMS packages-1/SHA256SUMS
 
   try:
-    name: Locks on ${{ matrix.system }}
+    name: Locks on ${{ matrix.system }}, Python ${{ matrix.python || '3.13' }}
     needs: packages
     runs-on: ${{ matrix.system }}
     permissions:
@@ -81,6 +81,10 @@ jobs:
           - { system: macos-15, server: valkey-server }
           - { system: macos-15-intel, server: valkey-server }
           - { system: ubuntu-24.04-arm, server: redis-server }
+          - { system: ubuntu-24.04, server: redis-server, python: 3.14t }
+          - { system: ubuntu-24.04, server: redis-server, python: 3.15t }
+          - { system: ubuntu-24.04-arm, server: redis-server, python: 3.14t }
+          - { system: ubuntu-24.04-arm, server: redis-server, python: 3.15t }
           - { system: windows-2025 } # no server runs there
     defaults:
       run:
@@ -95,7 +99,7 @@ jobs:
           path: packages
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: '3.13'
+          python-version: ${{ matrix.python || '3.13' }}
       - name: Fetch a server
         if: runner.os == 'macOS'
         run: brew install valkey

@@ -4,6 +4,7 @@ import ast
 import asyncio
 import pickle
 import sys
+import sysconfig
 from pathlib import Path
 
 import quorlock
@@ -67,4 +68,7 @@ if __name__ == "__main__":
     blocking()
     asyncio.run(on_loop())
     version = ".".join(map(str, sys.version_info[:3]))
+    if sys.version_info >= (3, 13) and sysconfig.get_config_var("Py_GIL_DISABLED"):
+        assert not sys._is_gil_enabled(), "importing quorlock enabled the GIL"
+        version += " without the GIL"
     print(f"quorlock {quorlock.__version__} works on {version}")

@@ -11,3 +11,6 @@ darwin-arm64     aarch64-apple-darwin       11.0  macosx_11_0_arm64
 darwin-x64       x86_64-apple-darwin        10.12 macosx_10_12_x86_64
 win32-x64        x86_64-pc-windows-gnu      10    win_amd64
 '
+
+# Free-threaded CPython cannot load the abi3 wheel. Each of these versions gets a separate wheel on Linux.
+free_threaded=(3.14t 3.15t)

@@ -49,7 +49,18 @@ build() { # platform target oldest
         ;;
     esac
     small_rust_for "$target"
-    RUSTFLAGS="$(without_folders)$flags" cargo-zigbuild zigbuild --profile small --locked --target "$exact" "${wanted[@]}" "${std[@]}"
+    RUSTFLAGS="$(without_folders)$flags"
+    export RUSTFLAGS
+    local cargo=(cargo-zigbuild zigbuild --profile small --locked --target "$exact" "${wanted[@]}" "${std[@]}")
+    if [[ $platform == linux-* ]]; then
+        # With the same arguments, cargo rebuilds only PyO3 and the binding. Every build has the same output file, so abi3 is last.
+        local built=$CARGO_TARGET_DIR/$target/small python
+        for python in "${free_threaded[@]}"; do
+            PYO3_CROSS_PYTHON_VERSION=$python "${cargo[@]}"
+            cp "$built/lib_quorlock.so" "$built/lib_quorlock-$python.so"
+        done
+    fi
+    "${cargo[@]}"
 }
 
 bash scripts/release/toolchain.sh zig
