@@ -153,6 +153,11 @@ export interface LockedProcessorOptions {
      */
     readonly busyMs?: number | undefined;
     /**
+     * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes when
+     * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
+     */
+    readonly inspectResult?: boolean | undefined;
+    /**
      * What to do with a job that was published without a lock, as those that were in the queue before locks were
      * introduced, and those of a schedule: `lock` has it lock what `key` names, `fail` fails it. `lock` where there is a
      * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
@@ -188,6 +193,7 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  * - The ticket ran out while the job waited: the lock is taken afresh, unless `whenExpired` is `fail`.
  * - `work` throws: that very error fails the job. Where BullMQ will try again the lock stays with the
  *   job until that try is due, and for the `ttlMs` of its publication after that; else it is given back.
+ * - `work` returns a value that is not JSON-serializable: the job completes with `undefined`, and the process warns.
  * - Published without a lock, or with data that was copied from a job with one: what `whenUnlocked` says.
  *
  * @throws {InvalidArgumentError} where an argument or an option is unknown or wrong
@@ -1323,6 +1329,11 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
      * job's crashed worker.
      */
     readonly whenHeld?: 'wait' | 'skip' | undefined;
+    /**
+     * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released when
+     * the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default: `true`.
+     */
+    readonly inspectResult?: boolean | undefined;
 }
 /** A method that can be locked: one that returns a promise. It may have more arguments than its key needs. */
 type Method<Args extends readonly any[]> = (...args: [...Args, ...any[]]) => Promise<any> | AsyncGenerator<any>;
@@ -1333,8 +1344,10 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(target: 
  * of it. What the method returns or throws is passed on as it is; where the lock was lost before the
  * method ended, the call rejects with LeaseLostError. {@link currentGuard} gives the guard.
  *
- * An `async *method()` has the lock from when it is first read until it ends. Where a method gives back a generator, a
- * stream, a `Response` or a `StreamableFile`, the lock is kept until that was read to its end. An Observable, and anything else whose end cannot be seen, is refused.
+ * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such as
+ * an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ *
+ * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *
  * ```ts
  * @Locked({ key: 'payment:{0.id}', ttlMs: 20_000 })

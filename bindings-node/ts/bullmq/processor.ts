@@ -70,6 +70,11 @@ export interface LockedProcessorOptions {
    */
   readonly busyMs?: number | undefined
   /**
+   * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes when
+   * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
+   */
+  readonly inspectResult?: boolean | undefined
+  /**
    * What to do with a job that was published without a lock, as those that were in the queue before locks were
    * introduced, and those of a schedule: `lock` has it lock what `key` names, `fail` fails it. `lock` where there is a
    * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
@@ -102,6 +107,7 @@ const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
   'acquire',
   'whenExpired',
   'busyMs',
+  'inspectResult',
   'whenUnlocked',
   'key',
 ])
@@ -134,6 +140,7 @@ const SKEW_MS = 1_000
  * - The ticket ran out while the job waited: the lock is taken afresh, unless `whenExpired` is `fail`.
  * - `work` throws: that very error fails the job. Where BullMQ will try again the lock stays with the
  *   job until that try is due, and for the `ttlMs` of its publication after that; else it is given back.
+ * - `work` returns a value that is not JSON-serializable: the job completes with `undefined`, and the process warns.
  * - Published without a lock, or with data that was copied from a job with one: what `whenUnlocked` says.
  *
  * @throws {InvalidArgumentError} where an argument or an option is unknown or wrong
@@ -176,12 +183,13 @@ async function deliver<T extends object, R>(
   options: Options,
 ): Promise<R | undefined> {
   const { token, signal } = delivery
+  const resultOptions = { field: 'work', inspectResult: options.inspectResult }
   const isOwn = hasLock(job, options)
   if (!isOwn && options.whenUnlocked === 'run') {
     if (lostLock(job)) throw noLock(job)
     const unlocked = (): R | PromiseLike<R> =>
       work(job, null, signal ?? new AbortController().signal)
-    return runToCompletion(null, unlocked, { field: 'work' })
+    return runToCompletion(null, unlocked, resultOptions)
   }
   const guard = await take(client, job, delivery, options)
   if (guard === undefined) {
@@ -199,7 +207,7 @@ async function deliver<T extends object, R>(
   const run = async (): Promise<R> => {
     try {
       const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(watched))
-      const done = await runToCompletion(guard, locked, { field: 'work' })
+      const done = await runToCompletion(guard, locked, resultOptions)
       if (guard.loss !== null) guard.check()
       return done
     } catch (error) {
@@ -243,6 +251,7 @@ function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions
   const key = keyOf(options)
   const { whenUnlocked = key === undefined ? 'fail' : 'lock' } = options
   input.optionalNumber('processor.busy_ms', busyMs)
+  input.optionalBoolean('processor.inspect_result', options.inspectResult)
   if (!['acquire', 'fail'].includes(whenExpired)) {
     throw invalid('processor.when_expired', "must be 'acquire' or 'fail'")
   }

@@ -19,13 +19,14 @@ import {
 } from '../bullmq/processor.js'
 import type { Locked } from '../bullmq/locked-data.js'
 import type { Client } from '../client.js'
+import { rejectGeneratorFunction } from '../deferred-results.js'
 import { ConfigError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import { clientBeside } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
 import { shutdownOf } from '../nestjs/running.js'
 import { InjectQuorlock } from '../nestjs/tokens.js'
-import { lockOverrides, underProcessor } from './overrides.js'
+import { lockOverrides, underProcessor, unwrapped } from './overrides.js'
 
 /** Where Nest puts the client of a host whose constructor has none. */
 const INJECTED = Symbol('quorlock.host')
@@ -138,6 +139,7 @@ export abstract class LockedWorkerHost<T extends object, R>
     if (typeof this.work !== 'function') {
       throw wrong(this, 'has no work() method: move the body of process() into work()', 'work')
     }
+    rejectGeneratorFunction('work', unwrapped(this.work))
     const work: LockedWork<T, R> = (job, guard, signal) => {
       const run = (): Promise<R> => this.work(job, guard, signal)
       // Without a lock, where the options have such jobs run.

@@ -65,6 +65,11 @@ export function lockOverrides(host: object, lockedProcess: Method, isOptional: b
   })
 }
 
+/** Returns the subclass's own function if `method` is a wrapper from {@link lockOverrides}. */
+export function unwrapped(method: object): unknown {
+  return wrappers.has(method) ? Object.getPrototypeOf(method) : method
+}
+
 type Call = (job: Job, second: unknown, third: unknown) => unknown
 
 /** Replaces a method or class field of `host` with `around`, which receives the original as its first argument. */

@@ -54,6 +54,11 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    * job's crashed worker.
    */
   readonly whenHeld?: 'wait' | 'skip' | undefined
+  /**
+   * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released when
+   * the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default: `true`.
+   */
+  readonly inspectResult?: boolean | undefined
 }
 
 /** How long a stalled job waits for its lock instead of being skipped: 24 h. */
@@ -82,8 +87,10 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(
  * of it. What the method returns or throws is passed on as it is; where the lock was lost before the
  * method ended, the call rejects with LeaseLostError. {@link currentGuard} gives the guard.
  *
- * An `async *method()` has the lock from when it is first read until it ends. Where a method gives back a generator, a
- * stream, a `Response` or a `StreamableFile`, the lock is kept until that was read to its end. An Observable, and anything else whose end cannot be seen, is refused.
+ * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such as
+ * an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ *
+ * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *
  * ```ts
  * @Locked({ key: 'payment:{0.id}', ttlMs: 20_000 })
@@ -98,12 +105,16 @@ export function Locked<Args extends readonly any[]>(
   options: LockedOptions<Args> | string,
 ): MethodOnly<Args> {
   const given = checked(typeof options === 'string' ? { key: options } : options)
-  const { key, client, whenHeld, limit, mode, ...acquire } = given
+  const { key, client, whenHeld, limit, mode, inspectResult, ...acquire } = given
   const kind = limit !== undefined ? 'semaphore' : mode !== undefined ? 'rwlock' : 'mutex'
   const injected = Symbol.for(`quorlock.client:${client ?? ''}`)
 
   return (target, property, descriptor) => {
     const method = checkMethod<Method<Args>>(target, property, descriptor)
+    if (inspectResult === false && types.isGeneratorFunction(method)) {
+      const reason = `the body of the generator ${String(property)}() would run without the lock`
+      throw invalid('locked.inspect_result', `cannot be false: ${reason}`)
+    }
     InjectQuorlock(client)(target, injected)
 
     const underLock = (self: object | undefined, args: [...Args]): Promise<unknown> => {
@@ -132,7 +143,11 @@ export function Locked<Args extends readonly any[]>(
         if (guard === null) return undefined
         const holder = new Holder(guard, doer)
         const field = `${target.constructor.name}.${String(property)}`
-        const done = await hold(guard, holder.marked(work), { field, within: holder.within })
+        const done = await hold(guard, holder.marked(work), {
+          field,
+          within: holder.within,
+          inspectResult,
+        })
         shutdown.keep(guard)
         // BullMQ stores the result of a `@Processor()` class's `process` method.
         const [job, token] = args as unknown[]
@@ -164,6 +179,7 @@ const LOCKED_OPTIONS: ReadonlySet<string> = new Set([
   'mode',
   'client',
   'whenHeld',
+  'inspectResult',
   ...ACQUIRE_OPTIONS,
 ])
 
@@ -172,7 +188,8 @@ function checked<Args extends readonly unknown[]>(
   options: LockedOptions<Args>,
 ): LockedOptions<Args> {
   const given = input.options('locked', options, LOCKED_OPTIONS) as LockedOptions<Args>
-  const { key, client, whenHeld, limit, mode, ...acquire } = given
+  const { key, client, whenHeld, limit, mode, inspectResult, ...acquire } = given
+  input.optionalBoolean('locked.inspect_result', inspectResult)
   if (typeof key !== 'function') for (const one of [key].flat()) checkTemplate(one)
   input.optionalString('locked.client', client)
   input.optionalNumber(`locked.${input.olderNameOf(given, 'limit') ?? 'limit'}`, limit)
