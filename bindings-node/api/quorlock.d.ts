@@ -1506,116 +1506,96 @@ export declare class Once {
     isDone(): Promise<boolean>;
 }
 
+// redlock/arguments.d.ts
+/** Settings of a `Redlock`, or of one call. */
+export interface Settings {
+    /** Number of retries. A call waits for `retryCount * retryDelay` ms. -1 waits for up to a week. Default: 10. */
+    readonly retryCount: number;
+    /** Time between retries, in milliseconds. A waiter is notified as soon as the lock is free. Default: 200. */
+    readonly retryDelay: number;
+    /** Accepted, with no effect: waiters are queued. */
+    readonly retryJitter: number;
+    /** Accepted, with no effect: the engine applies its own allowance for clock drift. */
+    readonly driftFactor: number;
+    /** Accepted, with no effect: `using` renews the lock after a third of its duration. */
+    readonly automaticExtensionThreshold: number;
+}
+
 // redlock/callbacks.d.ts
-/** Callbacks and disposers, by which programs written for version 4 of `redlock` hear of what came of a call. */
+/** The callbacks and disposers of redlock 4. */
 /** Called once, with the error or with `null` and the result. */
 export type Callback<T = void> = (error: unknown, result?: T) => void;
-/** What Bluebird's `Promise.using(disposer, work)` takes, also as a promise, whichever copy of Bluebird it is. */
+/** The interface that `Promise.using(disposer, work)` accepts in any copy of Bluebird. */
 export interface Disposer<T> {
     promise(): Promise<T>;
-    /** What was acquired; `undefined` where nothing was. */
+    /** Returns the acquired resource, or `undefined` if there is none. */
     resource(): T | undefined;
     tryDispose(): unknown;
 }
-/** `callback` where it is one. `work().then(lock.unlock.bind(lock))` has something else in its place. */
+/** Returns `callback` if it is a function. `work().then(lock.unlock.bind(lock))` passes a result instead. */
 export declare function callbackOf<F>(callback: F | undefined): F | undefined;
-/** Gives `promise` back, and has `callback` hear of it, with the result only where it `isPassedOn`. */
-export declare function tell<T>(promise: Promise<T>, callback: ((error: unknown, result?: never) => void) | undefined, isPassedOn?: boolean): Promise<T>;
-/** The result of `acquired` for Bluebird's `using`, which has it given back by `dispose`. */
+/** Returns `promise`, and calls `callback` when it settles. The result is included if `isPassedOn` is true. */
+export declare function withCallback<T>(promise: Promise<T>, callback: ((error: unknown, result?: never) => void) | undefined, isPassedOn?: boolean): Promise<T>;
+/** Wraps `acquired` for Bluebird's `using`, which releases the resource by calling `dispose`. */
 export declare function disposerOf<T>(acquired: Promise<T>, dispose: (resource: T) => unknown): Promise<Disposer<T>>;
 
+// redlock/clients.d.ts
+/** An ioredis client (also a `Cluster`), a node-redis client, or the URL of a node. */
+export type RedisClient = string | object;
+
 // redlock/errors.d.ts
-import type { QuorlockError } from '../errors.js';
-import type { RedisClient } from './nodes.js';
-/** What each client's server said in one attempt. */
+import type { RedisClient } from './clients.js';
+/** The vote of each client's server in one attempt. */
 export interface ExecutionStats {
     readonly membershipSize: number;
     readonly quorumSize: number;
     readonly votesFor: Set<RedisClient>;
     readonly votesAgainst: Map<RedisClient, Error>;
 }
-/** What came of an operation that was done. */
+/** The result of a successful operation. */
 export interface ExecutionResult {
     readonly attempts: readonly Promise<ExecutionStats>[];
 }
-/** One server has another lock for the resource. */
+/** The vote of a server on which the resource is locked by another holder. */
 export declare class ResourceLockedError extends Error {
     readonly name = "ResourceLockedError";
 }
-/** An operation found no majority. `cause` is Quorlock's own error, which says why. */
+/**
+ * An operation did not reach a quorum. `cause` is Quorlock's error, with the details.
+ *
+ * If the call used the interface of redlock 4, `name` is `'LockError'` and `attempts` is a number.
+ */
 export declare class ExecutionError extends Error {
     readonly attempts: readonly Promise<ExecutionStats>[];
     readonly name = "ExecutionError";
     constructor(message: string, attempts: readonly Promise<ExecutionStats>[], options?: ErrorOptions);
 }
-/** The votes of `clients`: all for it where there is no `error`. */
-export declare function statsOf(clients: readonly RedisClient[], error?: QuorlockError): ExecutionStats;
 
 // redlock/index.d.ts
 /**
- * Quorlock with the interface of the npm package `redlock`, versions 4 and 5, so that a program changes one import.
+ * A drop-in replacement for the npm package `redlock`, versions 4 and 5.
  *
  * @packageDocumentation
  */
 import { EventEmitter } from 'node:events';
-import { type ClientOptions } from '../client.js';
-import type { Guard } from '../guard.js';
+import type { ClientOptions } from '../client.js';
+import { type Settings } from './arguments.js';
 import { type Callback, type Disposer } from './callbacks.js';
+import type { RedisClient } from './clients.js';
 import { ExecutionError, ResourceLockedError, type ExecutionResult } from './errors.js';
-import { type RedisClient } from './nodes.js';
-export { ExecutionError, ExecutionError as LockError, ResourceLockedError };
+import { Lock } from './lock.js';
+export { ExecutionError, ExecutionError as LockError, Lock, ResourceLockedError };
+export type { Settings } from './arguments.js';
 export type { Callback, Disposer } from './callbacks.js';
+export type { RedisClient } from './clients.js';
 export type { ExecutionResult, ExecutionStats } from './errors.js';
-export type { RedisClient } from './nodes.js';
-/** Settings of {@link Redlock}, and of one call. */
-export interface Settings {
-    /** How often to try again: with `retryDelay`, how long to wait. -1 waits for as long as it takes, up to a week. */
-    readonly retryCount: number;
-    /** The time between two tries, in milliseconds. Quorlock is woken when a lock is free, and need not try. */
-    readonly retryDelay: number;
-    /** Taken and not needed: nobody tries at the same time. */
-    readonly retryJitter: number;
-    /** Taken and not needed: the engine counts with the drift that the safety of its locks rests on. */
-    readonly driftFactor: number;
-    /** Taken and not needed: `using` renews in the background, at a third of the duration. */
-    readonly automaticExtensionThreshold: number;
-}
-/** Aborted when the lock is lost; `error` says why. */
+/** Aborted if the lock is lost. `error` has the reason. */
 export type RedlockAbortSignal = AbortSignal & {
     readonly error?: Error;
 };
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>;
-/** A lock that was acquired. It ends at `expiration` unless it is extended. */
-export declare class Lock {
-    #private;
-    readonly resources: string[];
-    readonly attempts: ExecutionResult['attempts'];
-    /** When it ends, as `Date.now()` counts; 0 once it was released. */
-    expiration: number;
-    get redlock(): Redlock;
-    /** {@link Lock.resources}, as version 4 calls them. */
-    get resource(): string[];
-    /** The lock as Quorlock knows it, with its fencing token and a signal that is aborted when it is lost. */
-    get guard(): Guard;
-    /** What stands in the lock's key on the servers. Whoever has it can end the lock. */
-    get value(): string;
-    /**
-     * Gives the lock back.
-     *
-     * @throws {ExecutionError} where it had ended before, or too few servers answered
-     */
-    release(callback?: Callback): Promise<ExecutionResult>;
-    /** {@link Lock.release}, as version 4 calls it. */
-    unlock(callback?: Callback): Promise<ExecutionResult>;
-    /**
-     * Has the lock end `duration` milliseconds from now, and gives this same lock back.
-     *
-     * @throws {ExecutionError} where it has ended, or too few servers answered
-     */
-    extend(duration: number, callback?: Callback<this>): Promise<this>;
-}
 /**
- * Locks as `redlock` gives them, by Quorlock: the same keys, so that both exclude each other on the same servers.
+ * Implements redlock's interface on the same keys, so that both libraries exclude each other.
  *
  * ```ts
  * import Redlock from 'quorlock/redlock'
@@ -1629,72 +1609,107 @@ export declare class Lock {
  */
 export declare class Redlock extends EventEmitter {
     #private;
-    /** {@link Lock}, as version 4 has it. */
+    /** The location of {@link Lock} in redlock 4. */
     static readonly Lock: typeof Lock;
-    /** {@link ExecutionError}, as version 4 calls it. */
+    /** The name of {@link ExecutionError} in redlock 4. */
     static readonly LockError: typeof ExecutionError;
     readonly clients: Set<RedisClient>;
     readonly settings: Settings;
     /**
-     * @param clients of ioredis or node-redis, one for each server. They are asked where their servers are, and not
-     * used: Quorlock has connections of its own. A URL does as well.
-     * @param settings those of `redlock`, and `quorlock`: what else {@link Client} takes
+     * @param clients one ioredis client, node-redis client or URL for each server. Quorlock reads their settings and
+     * opens its own connections, which all `Redlock` objects with the same servers and options share.
+     * @param settings redlock's settings, and `quorlock` with options for Quorlock's client
+     * @throws {InvalidArgumentError} if a client has a setting that Quorlock cannot apply
      */
     constructor(clients: Iterable<RedisClient>, settings?: Partial<Settings> & {
         readonly quorlock?: ClientOptions | undefined;
     });
+    /** {@link Redlock.clients} as an array, as in redlock 4. */
+    get servers(): RedisClient[];
     /**
-     * Takes the lock on all `resources` for `duration` milliseconds, up to a day. Nothing extends it by itself.
+     * Acquires the lock on all `resources` for `duration` milliseconds, up to a day. The lock is not renewed.
      *
-     * @throws {ExecutionError} where somebody else has one of them, or too few servers answered
+     * @throws {ExecutionError} if a resource is locked, or too few servers responded
      */
     acquire(resources: string | readonly string[], duration: number, settings?: Partial<Settings> | Callback<Lock>, callback?: Callback<Lock>): Promise<Lock>;
-    /** {@link Redlock.acquire}, as version 4 calls it. */
+    /** The name of {@link Redlock.acquire} in redlock 4. */
     lock(resources: string | readonly string[], duration: number, callback?: Partial<Settings> | Callback<Lock>): Promise<Lock>;
-    /** {@link Redlock.acquire}, as version 4 calls it. */
+    /** An alias of {@link Redlock.lockWithOptions}. */
     acquireWithOptions(resources: string | readonly string[], duration: number, settings: Partial<Settings>, callback?: Callback<Lock>): Promise<Lock>;
-    /** {@link Redlock.acquire}, as version 4 calls it. */
+    /** {@link Redlock.lock} with settings for this call. */
     lockWithOptions(resources: string | readonly string[], duration: number, settings: Partial<Settings>, callback?: Callback<Lock>): Promise<Lock>;
     /**
-     * The lock for `using` of Bluebird, as version 4 gives it; {@link Redlock.using} needs no Bluebird.
+     * Acquires the lock for Bluebird's `using`, as in redlock 4. {@link Redlock.using} does not need Bluebird.
      *
-     * @param onError hears of a lock that could not be given back
+     * @param onError called if the release fails
      */
     disposer(resources: string | readonly string[], duration: number, onError?: (error: unknown) => unknown): Promise<Disposer<Lock>>;
-    /** {@link Lock.release}. Settings are taken and not needed. */
+    /** Releases `lock`. See {@link Lock.release}. */
     release(lock: Lock, settings?: Partial<Settings> | Callback): Promise<ExecutionResult>;
-    /** {@link Lock.release}, as version 4 calls it. */
+    /** The name of {@link Redlock.release} in redlock 4. */
     unlock(lock: Lock, callback?: Callback): Promise<ExecutionResult>;
-    /** {@link Lock.extend}. Settings are taken and not needed. */
+    /** Extends `lock`. See {@link Lock.extend}. */
     extend(lock: Lock, duration: number, settings?: Partial<Settings> | Callback<Lock>): Promise<Lock>;
     /**
-     * Runs `routine` under the lock, which is extended for as long as it takes, and gives it back.
+     * Acquires the lock, renews it while `routine` runs, and releases it.
      *
-     * @throws {ExecutionError} also where the lock was lost before `routine` returned
+     * @throws {ExecutionError} if the lock cannot be acquired, or is lost before `routine` returns
      */
     using<T>(resources: string | readonly string[], duration: number, routine: Routine<T>): Promise<T>;
     using<T>(resources: string | readonly string[], duration: number, settings: Partial<Settings> | undefined, routine: Routine<T>): Promise<T>;
-    /** Gives all locks back, and has the clients that were given `quit`. */
+    /** Releases this object's locks and calls `quit()` on its clients. Other `Redlock` objects keep their locks. */
     quit(callback?: Callback): Promise<void>;
 }
 export { Redlock as default };
 
-// redlock/nodes.d.ts
-import type { ClientOptions } from '../client.js';
-/**
- * What is given as one of the `clients`: a client of ioredis (also a `Cluster`) or node-redis, which is asked for its
- * settings and nothing else, or a node's URL.
- */
-export type RedisClient = string | object;
-/** Where the nodes are and how to get there, as Quorlock wants to know it. */
-export interface Nodes {
-    readonly urls: string[];
-    /** What stands before each key. */
-    readonly keyPrefix: string;
-    readonly tls: Pick<ClientOptions, 'tlsCaPem' | 'tlsCertPem' | 'tlsKeyPem' | 'tlsVerify'>;
+// redlock/lock.d.ts
+import type { Guard } from '../guard.js';
+import { type Callback } from './callbacks.js';
+import { type ExecutionResult } from './errors.js';
+import type { Redlock } from './index.js';
+/** A lock that was acquired. It expires at `expiration` unless it is extended. */
+export declare class Lock {
+    #private;
+    readonly resources: string[];
+    /** A number if the lock was acquired through the interface of redlock 4. */
+    readonly attempts: ExecutionResult['attempts'];
+    /** Set only if the lock was acquired through the interface of redlock 4. */
+    readonly attemptsRemaining: number | undefined;
+    /** When the lock expires, comparable to `Date.now()`. 0 after a release. */
+    expiration: number;
+    /**
+     * Restores a lock from its stored value, so that another process can release or extend it.
+     *
+     * Takes `(redlock, resource, value, expiration)` as in redlock 4, or
+     * `(redlock, resources, value, attempts, expiration)` as in redlock 5.
+     */
+    constructor(redlock?: Redlock, resources?: string | readonly string[], value?: string, ...rest: (number | string | ExecutionResult['attempts'] | null | undefined)[]);
+    get redlock(): Redlock;
+    /** The name of {@link Lock.resources} in redlock 4. */
+    get resource(): string[];
+    /**
+     * Quorlock's guard of this lock, with the fencing token and a signal that is aborted if the lock is lost.
+     *
+     * @throws {InvalidArgumentError} if the lock was acquired by another process
+     */
+    get guard(): Guard;
+    /** The value of the lock's key. Anyone who knows it can release the lock. */
+    get value(): string;
+    /**
+     * Releases the lock.
+     *
+     * @throws {ExecutionError} if the lock had expired, or too few servers responded
+     */
+    release(callback?: Callback): Promise<ExecutionResult>;
+    /** The name of {@link Lock.release} in redlock 4. */
+    unlock(callback?: Callback): Promise<ExecutionResult>;
+    /**
+     * Makes the lock expire `duration` milliseconds from now. Returns the same lock.
+     *
+     * @throws {ExecutionError} if the lock has expired, or too few servers responded
+     */
+    extend(duration: number, callback?: Callback<this>): Promise<this>;
 }
-/** The nodes that `clients` are connected to. */
-export declare function nodesOf(clients: readonly RedisClient[]): Nodes;
 
 // reports.d.ts
 /** What one node said in an operation. */

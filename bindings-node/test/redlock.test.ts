@@ -41,7 +41,9 @@ async function isLocked(key: string): Promise<boolean> {
 test('acquire, extend and release', async () => {
   let lock = await redlock.acquire(['a', 'b'], 5_000)
   assert.ok(lock instanceof Lock)
-  assert.equal(await clients[0]?.get('a'), lock.value)
+  // The first acquisition does not wait for the last connection, so only a quorum has the key.
+  const values = await Promise.all(clients.map((client) => client.get('a')))
+  assert.ok(values.filter((value) => value === lock.value).length > 1)
   assert.deepEqual(lock.resources, ['a', 'b'])
   const leftMs = lock.expiration - Date.now()
   assert.ok(leftMs > 2_500 && leftMs <= 5_000, String(leftMs))
@@ -49,7 +51,8 @@ test('acquire, extend and release', async () => {
 
   lock = await lock.extend(60_000)
   assert.ok(lock.expiration - Date.now() > 50_000)
-  assert.ok(((await clients[0]?.pttl('a')) ?? 0) > 50_000)
+  const ttls = await Promise.all(clients.map((client) => client.pttl('a')))
+  assert.ok(ttls.filter((ttl) => ttl > 50_000).length > 1)
   lock = await redlock.extend(lock, 2_000)
   assert.ok(lock.expiration - Date.now() <= 2_000)
 
@@ -283,9 +286,12 @@ test('what cannot be asked for its servers is refused before anything is sent', 
   assert.throws(() => new Redlock(['memory://a'], { retryDelay: NaN }), /retryDelay/)
   const prefixed = ['a:', 'b:'].map((keyPrefix) => ({ options: { host: keyPrefix[0], keyPrefix } }))
   assert.throws(() => new Redlock(prefixed), /prefix/)
-  const cluster = new Cluster([{ host: '127.0.0.1', port: 1 }, '127.0.0.1:2'], {
-    lazyConnect: true,
-  })
+  const cluster = new Cluster(
+    [{ host: '127.0.0.1', port: servers[0]?.port }, `127.0.0.1:${servers[1]?.port ?? ''}`],
+    {
+      lazyConnect: true,
+    },
+  )
   const client = new Redlock([cluster])
   assert.ok(client.clients.has(cluster))
   assert.ok(new Client(['memory://a']))

@@ -1,32 +1,33 @@
-/** Callbacks and disposers, by which programs written for version 4 of `redlock` hear of what came of a call. */
+/** The callbacks and disposers of redlock 4. */
+
 /** Called once, with the error or with `null` and the result. */
 export type Callback<T = void> = (error: unknown, result?: T) => void
 
-/** What Bluebird's `Promise.using(disposer, work)` takes, also as a promise, whichever copy of Bluebird it is. */
+/** The interface that `Promise.using(disposer, work)` accepts in any copy of Bluebird. */
 export interface Disposer<T> {
   promise(): Promise<T>
-  /** What was acquired; `undefined` where nothing was. */
+  /** Returns the acquired resource, or `undefined` if there is none. */
   resource(): T | undefined
   tryDispose(): unknown
 }
 
-/** `callback` where it is one. `work().then(lock.unlock.bind(lock))` has something else in its place. */
+/** Returns `callback` if it is a function. `work().then(lock.unlock.bind(lock))` passes a result instead. */
 export function callbackOf<F>(callback: F | undefined): F | undefined {
   return typeof callback === 'function' ? callback : undefined
 }
 
-/** Gives `promise` back, and has `callback` hear of it, with the result only where it `isPassedOn`. */
-export function tell<T>(
+/** Returns `promise`, and calls `callback` when it settles. The result is included if `isPassedOn` is true. */
+export function withCallback<T>(
   promise: Promise<T>,
   callback: ((error: unknown, result?: never) => void) | undefined,
   isPassedOn = true,
 ): Promise<T> {
-  // Without a callback nobody but the caller handles a failure, who would not be warned otherwise.
+  // Attaching a handler would hide an unhandled rejection.
   if (callback === undefined) return promise
   promise.then(
-    // In a turn of its own: what the callback throws is the program's own error, and not this promise's.
+    // The callback runs in a separate tick, so that its exceptions do not become rejections.
     (result) => {
-      // `async.waterfall` and the like count the arguments.
+      // Libraries such as `async.waterfall` count the arguments.
       if (isPassedOn) process.nextTick(callback, null, result)
       else process.nextTick(callback, null)
     },
@@ -37,7 +38,7 @@ export function tell<T>(
   return promise
 }
 
-/** The result of `acquired` for Bluebird's `using`, which has it given back by `dispose`. */
+/** Wraps `acquired` for Bluebird's `using`, which releases the resource by calling `dispose`. */
 export function disposerOf<T>(
   acquired: Promise<T>,
   dispose: (resource: T) => unknown,
@@ -45,7 +46,7 @@ export function disposerOf<T>(
   let resource: T | undefined
   acquired.then(
     (one) => (resource = one),
-    // `using` fails with it, and asks for the promise only after a while.
+    // Bluebird's `using` reports the rejection, but attaches its handler later.
     () => undefined,
   )
   return Promise.resolve({

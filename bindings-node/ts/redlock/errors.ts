@@ -1,7 +1,7 @@
-import type { QuorlockError } from '../errors.js'
-import type { RedisClient } from './nodes.js'
+import type { NodeOutcome } from '../reports.js'
+import type { RedisClient } from './clients.js'
 
-/** What each client's server said in one attempt. */
+/** The vote of each client's server in one attempt. */
 export interface ExecutionStats {
   readonly membershipSize: number
   readonly quorumSize: number
@@ -9,17 +9,21 @@ export interface ExecutionStats {
   readonly votesAgainst: Map<RedisClient, Error>
 }
 
-/** What came of an operation that was done. */
+/** The result of a successful operation. */
 export interface ExecutionResult {
   readonly attempts: readonly Promise<ExecutionStats>[]
 }
 
-/** One server has another lock for the resource. */
+/** The vote of a server on which the resource is locked by another holder. */
 export class ResourceLockedError extends Error {
   override readonly name = 'ResourceLockedError'
 }
 
-/** An operation found no majority. `cause` is Quorlock's own error, which says why. */
+/**
+ * An operation did not reach a quorum. `cause` is Quorlock's error, with the details.
+ *
+ * If the call used the interface of redlock 4, `name` is `'LockError'` and `attempts` is a number.
+ */
 export class ExecutionError extends Error {
   override readonly name = 'ExecutionError'
 
@@ -32,21 +36,53 @@ export class ExecutionError extends Error {
   }
 }
 
-/** The votes of `clients`: all for it where there is no `error`. */
-export function statsOf(clients: readonly RedisClient[], error?: QuorlockError): ExecutionStats {
+/** @internal The version of redlock whose interface a call used. */
+export type Version = 4 | 5
+
+/** Limits the size of `attempts` for very large values of `retryCount`. */
+const ATTEMPTS_MAX = 10_000
+
+/** @internal Returns `attempts` in the form of redlock 5. */
+export function attemptsOf(count: number, stats: ExecutionStats): Promise<ExecutionStats>[] {
+  const length = Math.min(count, ATTEMPTS_MAX)
+  return new Array<Promise<ExecutionStats>>(length).fill(Promise.resolve(stats))
+}
+
+/** @internal Returns the error that `version` throws after `count` attempts. */
+export function failureOf(
+  version: Version,
+  message: string,
+  count: number | undefined,
+  stats: ExecutionStats,
+  cause?: unknown,
+): ExecutionError {
+  const options = cause === undefined ? undefined : { cause }
+  if (version === 5) return new ExecutionError(message, attemptsOf(count ?? 0, stats), options)
+  const error = new ExecutionError(message, [], options)
+  Object.defineProperties(error, { name: { value: 'LockError' }, attempts: { value: count } })
+  Error.captureStackTrace(error, failureOf)
+  return error
+}
+
+/** @internal Returns the statistics of one attempt. `objections[i]` is the vote against of `clients[i]`, if any. */
+export function statsOf(
+  clients: readonly RedisClient[],
+  objections: readonly (Error | undefined)[] = [],
+): ExecutionStats {
   const votesFor = new Set<RedisClient>()
   const votesAgainst = new Map<RedisClient, Error>()
   clients.forEach((client, index) => {
-    // In the order of the clients; none where others of this process were first, and no server was asked.
-    const outcome = error?.outcomes[index]
-    if (error === undefined || outcome?.status === 'granted') {
-      votesFor.add(client)
-    } else if (outcome?.status === 'faulted') {
-      votesAgainst.set(client, new Error(`${outcome.node}: ${outcome.detail ?? 'does not answer'}`))
-    } else {
-      votesAgainst.set(client, new ResourceLockedError(error.message))
-    }
+    const objection = objections[index]
+    if (objection === undefined) votesFor.add(client)
+    else votesAgainst.set(client, objection)
   })
   const quorumSize = Math.floor(clients.length / 2) + 1
   return { membershipSize: clients.length, quorumSize, votesFor, votesAgainst }
+}
+
+/** @internal Returns a node's vote against. There is no outcome if the engine did not have to ask the node. */
+export function objectionOf(outcome: NodeOutcome | undefined, message: string): Error | undefined {
+  if (outcome?.status === 'granted') return undefined
+  if (outcome?.status !== 'faulted') return new ResourceLockedError(message)
+  return new Error(`${outcome.node}: ${outcome.detail ?? 'no response'}`)
 }

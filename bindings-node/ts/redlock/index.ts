@@ -1,159 +1,41 @@
 /**
- * Quorlock with the interface of the npm package `redlock`, versions 4 and 5, so that a program changes one import.
+ * A drop-in replacement for the npm package `redlock`, versions 4 and 5.
  *
  * @packageDocumentation
  */
 import { EventEmitter } from 'node:events'
 
-import { Client, type ClientOptions } from '../client.js'
-import { invalid, LeaseLostError, QuorlockError } from '../errors.js'
-import type { Guard } from '../guard.js'
+import type { ClientOptions } from '../client.js'
+import { invalid, LeaseLostError } from '../errors.js'
 import * as input from '../input.js'
-import { hold, type AcquireOptions } from '../lock.js'
-import * as names from '../names.js'
-import { callbackOf, disposerOf, tell, type Callback, type Disposer } from './callbacks.js'
-import { ExecutionError, ResourceLockedError, statsOf, type ExecutionResult } from './errors.js'
-import { nodesOf, type RedisClient } from './nodes.js'
+import { hold } from '../lock.js'
+import { DEFAULTS, merged, namesOf, numberOf, type Settings } from './arguments.js'
+import { callbackOf, disposerOf, withCallback, type Callback, type Disposer } from './callbacks.js'
+import type { RedisClient } from './clients.js'
+import {
+  attemptsOf,
+  ExecutionError,
+  ResourceLockedError,
+  statsOf,
+  type ExecutionResult,
+  type Version,
+} from './errors.js'
+import { Lock } from './lock.js'
+import { Session, sessions } from './session.js'
 
-export { ExecutionError, ExecutionError as LockError, ResourceLockedError }
+export { ExecutionError, ExecutionError as LockError, Lock, ResourceLockedError }
+export type { Settings } from './arguments.js'
 export type { Callback, Disposer } from './callbacks.js'
+export type { RedisClient } from './clients.js'
 export type { ExecutionResult, ExecutionStats } from './errors.js'
-export type { RedisClient } from './nodes.js'
 
-/** Settings of {@link Redlock}, and of one call. */
-export interface Settings {
-  /** How often to try again: with `retryDelay`, how long to wait. -1 waits for as long as it takes, up to a week. */
-  readonly retryCount: number
-  /** The time between two tries, in milliseconds. Quorlock is woken when a lock is free, and need not try. */
-  readonly retryDelay: number
-  /** Taken and not needed: nobody tries at the same time. */
-  readonly retryJitter: number
-  /** Taken and not needed: the engine counts with the drift that the safety of its locks rests on. */
-  readonly driftFactor: number
-  /** Taken and not needed: `using` renews in the background, at a third of the duration. */
-  readonly automaticExtensionThreshold: number
-}
-
-const DEFAULTS: Settings = Object.freeze({
-  driftFactor: 0.01,
-  retryCount: 10,
-  retryDelay: 200,
-  retryJitter: 100,
-  automaticExtensionThreshold: 500,
-})
-
-/** The longest that a call can wait. */
-const WAIT_MS_MAX = 7 * 24 * 60 * 60 * 1000
-/** No cap on the time that a lock is held: `redlock` knows none. */
-const HOLD_MS_MAX = 366 * 24 * 60 * 60 * 1000
-const RENEWALS_MAX = 2 ** 32 - 1
-
-/** Aborted when the lock is lost; `error` says why. */
+/** Aborted if the lock is lost. `error` has the reason. */
 export type RedlockAbortSignal = AbortSignal & { readonly error?: Error }
 
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>
 
-/** A lock that was acquired. It ends at `expiration` unless it is extended. */
-export class Lock {
-  /** When it ends, as `Date.now()` counts; 0 once it was released. */
-  expiration = 0
-  readonly #redlock: Redlock
-  readonly #guard: Guard
-  #end: NodeJS.Timeout | undefined
-
-  /** @internal */
-  constructor(
-    redlock: Redlock,
-    readonly resources: string[],
-    readonly attempts: ExecutionResult['attempts'],
-    guard: Guard,
-    duration: number,
-  ) {
-    this.#redlock = redlock
-    this.#guard = guard
-    this.#lastFor(duration)
-  }
-
-  get redlock(): Redlock {
-    return this.#redlock
-  }
-
-  /** {@link Lock.resources}, as version 4 calls them. */
-  get resource(): string[] {
-    return this.resources
-  }
-
-  /** The lock as Quorlock knows it, with its fencing token and a signal that is aborted when it is lost. */
-  get guard(): Guard {
-    return this.#guard
-  }
-
-  /** What stands in the lock's key on the servers. Whoever has it can end the lock. */
-  get value(): string {
-    return this.#guard.value
-  }
-
-  /**
-   * Gives the lock back.
-   *
-   * @throws {ExecutionError} where it had ended before, or too few servers answered
-   */
-  release(callback?: Callback): Promise<ExecutionResult> {
-    const told = callbackOf(callback)
-    return tell(this.#release(), told, false)
-  }
-
-  /** {@link Lock.release}, as version 4 calls it. */
-  unlock(callback?: Callback): Promise<ExecutionResult> {
-    return this.release(callback)
-  }
-
-  /**
-   * Has the lock end `duration` milliseconds from now, and gives this same lock back.
-   *
-   * @throws {ExecutionError} where it has ended, or too few servers answered
-   */
-  extend(duration: number, callback?: Callback<this>): Promise<this> {
-    const told = callbackOf(callback)
-    return tell(this.#extend(duration), told)
-  }
-
-  async #release(): Promise<ExecutionResult> {
-    const hadEnded = !this.#guard.isHeld && this.expiration > 0
-    clearTimeout(this.#end)
-    this.expiration = 0
-    const { result } = await this.#redlock.attempt(() => this.#guard.release())
-    if (hadEnded || result === 'already_expired') {
-      const message =
-        'the lock had ended before it was released: somebody else may have had it meanwhile'
-      throw new ExecutionError(message, [])
-    }
-    if (result === 'unknown') {
-      throw new ExecutionError('too few servers confirmed the release: the lock ends by itself', [])
-    }
-    return { attempts: this.attempts }
-  }
-
-  async #extend(duration: number): Promise<this> {
-    const ttlMs = input.number('duration', duration)
-    await this.#redlock.attempt(() => this.#guard.extend({ ttlMs }))
-    this.#lastFor(ttlMs)
-    return this
-  }
-
-  /** The lock ends after `duration`, and is kept until then, also where nobody else keeps it. */
-  #lastFor(duration: number): void {
-    clearTimeout(this.#end)
-    const leftMs = Math.min(this.#guard.remainingMs, duration)
-    this.expiration = Date.now() + Math.floor(leftMs)
-    this.#end = setTimeout(() => {
-      this.#guard.abandon()
-    }, leftMs).unref()
-  }
-}
-
 /**
- * Locks as `redlock` gives them, by Quorlock: the same keys, so that both exclude each other on the same servers.
+ * Implements redlock's interface on the same keys, so that both libraries exclude each other.
  *
  * ```ts
  * import Redlock from 'quorlock/redlock'
@@ -166,41 +48,53 @@ export class Lock {
  * ```
  */
 export class Redlock extends EventEmitter {
-  /** {@link Lock}, as version 4 has it. */
+  /** The location of {@link Lock} in redlock 4. */
   static readonly Lock = Lock
-  /** {@link ExecutionError}, as version 4 calls it. */
+  /** The name of {@link ExecutionError} in redlock 4. */
   static readonly LockError = ExecutionError
   readonly clients: Set<RedisClient>
   readonly settings: Settings
-  readonly #client: Client
-  readonly #keyPrefix: string
+  readonly #session: Session
 
   /**
-   * @param clients of ioredis or node-redis, one for each server. They are asked where their servers are, and not
-   * used: Quorlock has connections of its own. A URL does as well.
-   * @param settings those of `redlock`, and `quorlock`: what else {@link Client} takes
+   * @param clients one ioredis client, node-redis client or URL for each server. Quorlock reads their settings and
+   * opens its own connections, which all `Redlock` objects with the same servers and options share.
+   * @param settings redlock's settings, and `quorlock` with options for Quorlock's client
+   * @throws {InvalidArgumentError} if a client has a setting that Quorlock cannot apply
    */
   constructor(
     clients: Iterable<RedisClient>,
-    settings: Partial<Settings> & { readonly quorlock?: ClientOptions | undefined } = {},
+    settings?: Partial<Settings> & { readonly quorlock?: ClientOptions | undefined },
+  )
+  constructor(
+    clients: Iterable<RedisClient>,
+    settings?: Partial<Settings> & { readonly quorlock?: ClientOptions | undefined },
+    scripts?: Record<string, unknown> | null,
   ) {
     super()
-    // As with `redlock`, whoever does not listen for errors is not ended by one.
+    // As in redlock, an error event without a listener does not terminate the process.
     this.on('error', () => undefined)
-    const { quorlock, ...own } = settings
+    const { quorlock, ...own } = settings ?? {}
+    const [script] = Object.entries(scripts ?? {}).find(([, value]) => value) ?? []
+    if (script !== undefined) {
+      throw invalid('scripts', `${script} is not supported: Quorlock runs its own scripts`)
+    }
     this.clients = new Set(clients)
-    if (this.clients.size === 0) throw invalid('clients', 'names no server')
+    if (this.clients.size === 0) throw invalid('clients', 'must contain at least one client')
     this.settings = merged(DEFAULTS, own)
-    const { urls, keyPrefix, tls } = nodesOf([...this.clients])
-    this.#keyPrefix = keyPrefix
-    const unbound = { holdMaxMs: HOLD_MS_MAX, renewalsMax: RENEWALS_MAX }
-    this.#client = new Client(urls, { ...unbound, ...tls, ...quorlock })
+    this.#session = new Session(this, [...this.clients], { ...quorlock })
+    sessions.set(this, this.#session)
+  }
+
+  /** {@link Redlock.clients} as an array, as in redlock 4. */
+  get servers(): RedisClient[] {
+    return [...this.clients]
   }
 
   /**
-   * Takes the lock on all `resources` for `duration` milliseconds, up to a day. Nothing extends it by itself.
+   * Acquires the lock on all `resources` for `duration` milliseconds, up to a day. The lock is not renewed.
    *
-   * @throws {ExecutionError} where somebody else has one of them, or too few servers answered
+   * @throws {ExecutionError} if a resource is locked, or too few servers responded
    */
   acquire(
     resources: string | readonly string[],
@@ -208,78 +102,89 @@ export class Redlock extends EventEmitter {
     settings?: Partial<Settings> | Callback<Lock>,
     callback?: Callback<Lock>,
   ): Promise<Lock> {
-    const [given, told] = lastOf(settings, callback)
-    return tell(this.#acquire(resources, duration, given), told)
+    const [given, done] = lastOf(settings, callback)
+    // Both versions have this method. Only redlock 4 takes a single resource or a callback.
+    const version = Array.isArray(resources) && done === undefined ? 5 : 4
+    return withCallback(this.#acquire(version, resources, duration, given), done)
   }
 
-  /** {@link Redlock.acquire}, as version 4 calls it. */
+  /** The name of {@link Redlock.acquire} in redlock 4. */
   lock(
     resources: string | readonly string[],
     duration: number,
     callback?: Partial<Settings> | Callback<Lock>,
   ): Promise<Lock> {
-    return this.acquire(resources, duration, callback)
+    const [given, done] = lastOf(callback)
+    return withCallback(this.#acquire(4, resources, duration, given), done)
   }
 
-  /** {@link Redlock.acquire}, as version 4 calls it. */
+  /** An alias of {@link Redlock.lockWithOptions}. */
   acquireWithOptions(
     resources: string | readonly string[],
     duration: number,
     settings: Partial<Settings>,
     callback?: Callback<Lock>,
   ): Promise<Lock> {
-    return this.acquire(resources, duration, settings, callback)
+    return this.lockWithOptions(resources, duration, settings, callback)
   }
 
-  /** {@link Redlock.acquire}, as version 4 calls it. */
+  /** {@link Redlock.lock} with settings for this call. */
   lockWithOptions(
     resources: string | readonly string[],
     duration: number,
     settings: Partial<Settings>,
     callback?: Callback<Lock>,
   ): Promise<Lock> {
-    return this.acquire(resources, duration, settings, callback)
+    const [given, done] = lastOf(settings, callback)
+    return withCallback(this.#acquire(4, resources, duration, given), done)
   }
 
   /**
-   * The lock for `using` of Bluebird, as version 4 gives it; {@link Redlock.using} needs no Bluebird.
+   * Acquires the lock for Bluebird's `using`, as in redlock 4. {@link Redlock.using} does not need Bluebird.
    *
-   * @param onError hears of a lock that could not be given back
+   * @param onError called if the release fails
    */
   disposer(
     resources: string | readonly string[],
     duration: number,
     onError?: (error: unknown) => unknown,
   ): Promise<Disposer<Lock>> {
-    const heard = callbackOf(onError) ?? ((): undefined => undefined)
-    return disposerOf(this.acquire(resources, duration), (lock) => lock.release().catch(heard))
+    const handler = callbackOf(onError) ?? ((): undefined => undefined)
+    return disposerOf(this.lock(resources, duration), (lock) => lock.unlock().catch(handler))
   }
 
-  /** {@link Lock.release}. Settings are taken and not needed. */
+  /** Releases `lock`. See {@link Lock.release}. */
   release(lock: Lock, settings?: Partial<Settings> | Callback): Promise<ExecutionResult> {
-    const [, told] = lastOf(settings)
-    return lock.release(told)
+    const [given, done] = lastOf(settings)
+    const release = async (): Promise<ExecutionResult> => this.#restored(lock).releaseWith(given)
+    return withCallback(release(), done, false)
   }
 
-  /** {@link Lock.release}, as version 4 calls it. */
+  /** The name of {@link Redlock.release} in redlock 4. */
   unlock(lock: Lock, callback?: Callback): Promise<ExecutionResult> {
-    return this.release(lock, callback)
+    const unlock = async (): Promise<ExecutionResult> => this.#restored(lock).unlock()
+    return withCallback(unlock(), callbackOf(callback), false)
   }
 
-  /** {@link Lock.extend}. Settings are taken and not needed. */
+  /** Extends `lock`. See {@link Lock.extend}. */
   extend(
     lock: Lock,
     duration: number,
     settings?: Partial<Settings> | Callback<Lock>,
   ): Promise<Lock> {
-    const [, told] = lastOf(settings)
-    return lock.extend(duration, told)
+    const [given, done] = lastOf(settings)
+    const extend = async (): Promise<Lock> => {
+      const extended = await this.#restored(lock).extendWith(duration, given)
+      lock.expiration = extended.expiration
+      return extended
+    }
+    return withCallback(extend(), done)
   }
 
   /**
-   * Runs `routine` under the lock, which is extended for as long as it takes, and gives it back.
+   * Acquires the lock, renews it while `routine` runs, and releases it.
    *
-   * @throws {ExecutionError} also where the lock was lost before `routine` returned
+   * @throws {ExecutionError} if the lock cannot be acquired, or is lost before `routine` returns
    */
   using<T>(resources: string | readonly string[], duration: number, routine: Routine<T>): Promise<T>
   using<T>(
@@ -296,116 +201,96 @@ export class Redlock extends EventEmitter {
   ): Promise<T> {
     const [settings, given] = typeof first === 'function' ? [undefined, first] : [first, second]
     const routine = input.callable('routine', given)
-    const guard = await this.#take(namesOf(resources), duration, true, settings)
-    const { signal } = guard
+    const call = { version: 5, settings: merged(this.settings, settings) } as const
+    const ttlMs = numberOf('duration', duration)
+    const lease = await this.#session.acquire(call, namesOf(resources), ttlMs, true)
+    const { guard, interruption } = lease
+    const { signal } = interruption
+    const onLoss = (): void => {
+      interruption.abort(guard.signal.reason)
+    }
+    if (guard.signal.aborted) onLoss()
+    else guard.signal.addEventListener('abort', onLoss, { once: true })
     let lost: ExecutionError | undefined
     const error = (): ExecutionError | undefined => {
-      if (signal.aborted)
-        lost ??= new ExecutionError('the lock was lost', [], { cause: signal.reason })
-      return lost
+      if (!signal.aborted) return undefined
+      return (lost ??= new ExecutionError('the lock was lost', [], { cause: signal.reason }))
     }
     Object.defineProperty(signal, 'error', { get: error, configurable: true })
+    const work = async (): Promise<T> => {
+      signal.throwIfAborted()
+      const result = await routine(signal)
+      // `hold` reports a loss itself, but cannot know that `quit()` released the lock.
+      if (guard.loss === null) signal.throwIfAborted()
+      return result
+    }
     try {
-      return await hold(guard, () => routine(signal), { field: 'routine' })
+      return await hold(guard, work, { field: 'routine' })
     } catch (thrown) {
-      throw thrown instanceof LeaseLostError ? (error() ?? thrown) : thrown
+      if (thrown instanceof LeaseLostError && guard.loss !== null) interruption.abort(thrown)
+      throw thrown instanceof LeaseLostError || thrown === signal.reason
+        ? (error() ?? thrown)
+        : thrown
+    } finally {
+      lease.unregisterWhenReleased()
     }
   }
 
-  /** Gives all locks back, and has the clients that were given `quit`. */
+  /** Releases this object's locks and calls `quit()` on its clients. Other `Redlock` objects keep their locks. */
   quit(callback?: Callback): Promise<void> {
-    const told = callbackOf(callback)
-    return tell(this.#quit(), told, false)
+    return withCallback(this.#quit(), callbackOf(callback), false)
   }
 
   async #quit(): Promise<void> {
-    await this.#client.close()
+    await this.#session.close()
     const clients = [...this.clients] as { quit?: () => Promise<unknown> }[]
     await Promise.all(clients.map(async (client) => client.quit?.()))
   }
 
   async #acquire(
+    version: Version,
     resources: string | readonly string[],
     duration: number,
-    settings: Partial<Settings> | undefined,
-  ): Promise<Lock> {
-    const all = namesOf(resources)
-    const guard = await this.#take(all, duration, false, settings)
-    return new Lock(this, all, [Promise.resolve(statsOf([...this.clients]))], guard, duration)
-  }
-
-  async #take(
-    resources: readonly string[],
-    duration: number,
-    renew: boolean,
     given: Partial<Settings> | undefined,
-  ): Promise<Guard> {
-    const { retryCount, retryDelay } = merged(this.settings, given)
-    // Where tries follow at once, each takes its time all the same.
-    const waitMs = retryCount < 0 ? WAIT_MS_MAX : Math.ceil(retryCount * Math.max(retryDelay, 1))
-    const options: AcquireOptions = {
-      ttlMs: input.number('duration', duration),
-      waitMs: Math.min(waitMs, WAIT_MS_MAX),
-      renew,
-    }
-    const [first = '', ...others] = resources.map((name) => this.#keyPrefix + name)
-    const lock =
-      others.length === 0 ? this.#client.mutex(first) : this.#client.multi([first, ...others])
-    return this.attempt(() => lock.acquire(options))
+  ): Promise<Lock> {
+    const settings = merged(this.settings, given)
+    const ttlMs = numberOf('duration', duration)
+    const started = performance.now()
+    const lease = await this.#session.acquire(
+      { version, settings },
+      namesOf(resources),
+      ttlMs,
+      false,
+    )
+    const expiration = lease.expireAfter(ttlMs)
+    // The engine waits instead of retrying. This is the number of attempts that fit into the wait.
+    const { retryCount, retryDelay } = settings
+    const retries = Math.floor((performance.now() - started) / Math.max(retryDelay, 1))
+    const count = 1 + (retryCount === -1 ? retries : Math.max(Math.min(retries, retryCount), 0))
+    const rest =
+      version === 4
+        ? [expiration, count, retryCount - count]
+        : [attemptsOf(Math.floor(count), statsOf(this.#session.clients)), expiration]
+    return new Lock(this, resources, lease.value, ...rest).heldBy(lease)
   }
 
-  /** @internal What comes of `operation`; where it fails, as `redlock` tells it. */
-  async attempt<T>(operation: () => Promise<T>): Promise<T> {
-    try {
-      return await operation()
-    } catch (error) {
-      if (!(error instanceof QuorlockError)) throw error
-      // A wrong argument is no vote. What the engine calls a ttl is a duration here.
-      if (error.field?.endsWith('.ttl_ms') === true) {
-        throw invalid('duration', error.message.replace(/^.*ttlMs: /, ''))
-      }
-      if (error.field !== null) throw error
-      const stats = statsOf([...this.clients], error)
-      for (const vote of stats.votesAgainst.values()) {
-        this.emit('error', vote)
-        // As version 4 calls it, which tells of servers that fail and not of locks that are taken.
-        if (!(vote instanceof ResourceLockedError)) this.emit('clientError', vote)
-      }
-      throw new ExecutionError(error.message, [Promise.resolve(stats)], { cause: error })
-    }
+  /** Returns `lock` as a {@link Lock}. redlock also accepts a plain object with the same properties. */
+  #restored(lock: Lock): Lock {
+    if (lock instanceof Lock) return lock
+    const { resources, resource, value, expiration, attempts } = lock as Partial<Lock>
+    const isVersion4 = resources === undefined || typeof attempts === 'number'
+    if (isVersion4) return new Lock(this, resource ?? resources, value, expiration)
+    return new Lock(this, resources, value, [], expiration)
   }
 }
 
 export { Redlock as default }
 
-// What `require` gives is the class itself, as with version 4, and has all the rest as its properties.
+// As in redlock 4, `require` returns the class. The other exports are its properties.
 const entry: unknown = Object.assign(Redlock, exports)
 module.exports = Object.defineProperty(entry, '__esModule', { value: true })
 
-/** `settings` over `defaults`, where they are set. */
-function merged(defaults: Settings, settings: Partial<Settings> = {}): Settings {
-  const known = new Set(Object.keys(DEFAULTS))
-  const given = Object.entries(input.options('settings', settings, known))
-  for (const [name, value] of given) {
-    if (Number.isNaN(input.optionalNumber(`settings.${name}`, value))) {
-      throw invalid(`settings.${name}`, 'must be a number, is NaN')
-    }
-  }
-  const set = given.filter(([, value]) => (value as unknown) !== undefined)
-  return { ...defaults, ...Object.fromEntries(set) }
-}
-
-/** The names, each once: `redlock` minds none that is there twice. */
-function namesOf(resources: string | readonly string[]): string[] {
-  const all =
-    typeof resources === 'string'
-      ? [names.nameOf('resources', resources)]
-      : names.namesOf('resources', resources)
-  if (all.length === 0) throw invalid('resources', 'names nothing to lock')
-  return [...new Set(all)]
-}
-
-/** The settings and the callback, which version 4 also takes in their place. */
+/** Returns the settings and the callback. In redlock 4 the callback is in the position of the settings. */
 function lastOf<T>(
   settings: Partial<Settings> | Callback<T> | undefined,
   callback?: Callback<T>,

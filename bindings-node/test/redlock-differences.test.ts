@@ -1,0 +1,280 @@
+// Demonstrates each difference that docs/migrating-from-redlock.md lists, on the original and on `quorlock/redlock`.
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { createRequire } from 'node:module'
+import { before, test } from 'node:test'
+import { promisify } from 'node:util'
+import { compileFunction } from 'node:vm'
+
+import type { Redis } from 'ioredis'
+import type { Server } from 'quorlock-test-servers'
+
+import { later } from './nodes.js'
+import {
+  ioredis,
+  newServer,
+  Node,
+  ours,
+  redlock4,
+  redlock5,
+  until,
+  type Library,
+} from './redlock-fixtures.js'
+import { documentedDifferences, GUIDE } from './redlock-guide.js'
+
+const LONG_MS = 60_000
+const INVALID = 'InvalidArgumentError'
+
+let server: Server
+let lastPrefix = 0
+
+before(async () => {
+  server = await newServer()
+})
+
+/** Returns a client with a key prefix that no other test uses. */
+function isolated(): Redis {
+  return ioredis(server, { keyPrefix: `test${++lastPrefix}:` })
+}
+
+/** Returns `'ok'`, or the name of the error. */
+async function outcome(call: () => unknown): Promise<string> {
+  try {
+    await call()
+    return 'ok'
+  } catch (error) {
+    return (error as Error).name
+  }
+}
+
+interface Difference {
+  readonly original: Library
+  /** What the original does, and what Quorlock does. */
+  readonly expected: readonly [unknown, unknown]
+  observe(library: Library, redis: Redis): Promise<unknown>
+}
+
+const DIFFERENCES: Record<string, Difference> = {
+  exit: {
+    original: redlock4,
+    expected: [2, 0],
+    async observe(library, redis) {
+      const options = { host: '127.0.0.1', port: server.port, keyPrefix: redis.options.keyPrefix }
+      const program = `
+        const Redlock = require('${library.name}'), Redis = require('ioredis')
+        new Redlock([new Redis(${JSON.stringify(options)})], { retryCount: -1 })
+          .lock('exit', ${LONG_MS}).then(() => process.exit(0))`
+      await promisify(execFile)(process.execPath, ['-e', program], { cwd: __dirname })
+      const redlock = library.create([redis.duplicate()])
+      await redlock.lock('quit', LONG_MS)
+      await redlock.quit()
+      return redis.exists('exit', 'quit')
+    },
+  },
+  waiting: {
+    original: redlock5,
+    expected: ['asleep', 'acquired'],
+    async observe(library, redis) {
+      const redlock = library.create([redis])
+      const held = await redlock.acquire(['a'], LONG_MS)
+      const settings = { retryCount: 1, retryDelay: 2_000, retryJitter: 0 }
+      const waiter = redlock.acquire(['a'], LONG_MS, settings).then(() => 'acquired')
+      await held.release()
+      const state = await Promise.race([waiter, later(1_500).then(() => 'asleep')])
+      await waiter
+      return state
+    },
+  },
+  restart: {
+    original: redlock5,
+    expected: ['ok', 'ExecutionError'],
+    async observe(library) {
+      const nodes = await Promise.all([Node.start(), Node.start(), Node.start()])
+      const clients = await Promise.all(nodes.map((node) => node.client()))
+      const redlock = library.create(clients)
+      await until('all servers have the lock', async () => {
+        const lock = await redlock.acquire(['a'], LONG_MS, { retryCount: -1 })
+        const found = await Promise.all(nodes.map(({ admin }) => admin.exists('a')))
+        if (found.includes(0)) await lock.release()
+        return !found.includes(0)
+      })
+      await Promise.all([nodes[0].restart(), nodes[1].restart()])
+      await until('the clients are ready', () => clients.every(({ status }) => status === 'ready'))
+      const second = library.create(clients, { retryCount: 3, quorlock: { label: 'second' } })
+      return outcome(() => second.acquire(['a'], LONG_MS))
+    },
+  },
+  limits: {
+    original: redlock5,
+    expected: [
+      ['ok', 'ok', 'ok', 'ok', 'Error'],
+      [INVALID, INVALID, INVALID, INVALID, INVALID],
+    ],
+    observe(library, redis) {
+      const redlock = library.create([redis])
+      const many = Array.from({ length: 65 }, (_, index) => index)
+      const calls: [unknown[], number][] = [
+        [['days'], 2 * 86_400_000],
+        [many, LONG_MS],
+        [['order:undefined'], LONG_MS],
+        [['x'.repeat(2_000)], LONG_MS],
+        [['fraction'], 1_000.5],
+      ]
+      return Promise.all(calls.map((call) => outcome(() => redlock.acquire(...call))))
+    },
+  },
+  unsupported: {
+    original: redlock5,
+    expected: [
+      ['ok', 'ok', 'ok'],
+      [INVALID, INVALID, INVALID],
+    ],
+    observe(library, redis) {
+      const tls = { ciphers: 'HIGH' }
+      return Promise.all([
+        outcome(() => library.create([redis], {}, { acquireScript: String })),
+        outcome(() => library.create([redis], { lockScript: String })),
+        outcome(() => library.create([ioredis(server, { tls, lazyConnect: true })])),
+      ])
+    },
+  },
+  settings: {
+    original: redlock4,
+    expected: [
+      [11, 3],
+      [2, 1],
+    ],
+    async observe(library, redis) {
+      await redis.set('a', 'other')
+      const quick = { retryDelay: 1, retryJitter: 0 }
+      const calls = [
+        library.create([redis], { ...quick, retryCount: '1' }).lock('a', String(LONG_MS)),
+        library
+          .create([redis], { ...quick, retryCount: 2 })
+          .lockWithOptions('a', LONG_MS, { retryCount: 0 }),
+      ]
+      const errors = await Promise.all(calls.map((call) => call.catch((error: unknown) => error)))
+      return errors.map((error) => (error as { attempts: number }).attempts)
+    },
+  },
+  'second-release': {
+    original: redlock5,
+    expected: ['ExecutionError', 'ok'],
+    async observe(library, redis) {
+      const lock = await library.create([redis]).acquire(['a'], LONG_MS)
+      await lock.release()
+      return outcome(() => lock.release())
+    },
+  },
+  extend: {
+    original: redlock5,
+    expected: [false, true],
+    async observe(library, redis) {
+      const lock = await library.create([redis]).acquire(['a'], LONG_MS)
+      return (await lock.extend(LONG_MS)) === lock
+    },
+  },
+  using: {
+    original: redlock5,
+    expected: [
+      ['Error', 'ExecutionError', 'ExecutionError'],
+      ['ok', 'RangeError', 'ok'],
+    ],
+    observe(library, redis) {
+      const redlock = library.create([redis])
+      const failing = (): Promise<never> =>
+        redis.del('b').then(() => Promise.reject(new RangeError()))
+      return Promise.all([
+        outcome(() => redlock.using(['a'], 550, () => undefined)),
+        outcome(() => redlock.using(['b'], LONG_MS, failing)),
+        outcome(() => redlock.using(['c'], LONG_MS, () => redis.del('c'))),
+      ])
+    },
+  },
+  results: {
+    original: redlock5,
+    expected: [[0], [1]],
+    async observe(library, redis) {
+      const rows = await library.create([redis]).using(['a'], LONG_MS, async function* () {
+        yield await redis.exists('a')
+      })
+      const seen: unknown[] = []
+      for await (const row of rows as AsyncIterable<unknown>) seen.push(row)
+      return seen
+    },
+  },
+  events: {
+    original: redlock4,
+    expected: [true, false],
+    async observe(library) {
+      const nodes = await Promise.all([Node.start(), Node.start(), Node.start()])
+      const clients = await Promise.all(nodes.map((node) => node.client()))
+      const redlock = library.create(clients, { retryCount: -1, quorlock: { restartGuard: 'off' } })
+      const errors: Error[] = []
+      redlock.on('clientError', (error) => errors.push(error))
+      nodes[0].down()
+      await redlock.lock('a', LONG_MS)
+      return errors.length > 0
+    },
+  },
+  'version-4': {
+    original: redlock4,
+    expected: [
+      ['LockError', false, 'undefined'],
+      ['ExecutionError', true, 'object'],
+    ],
+    async observe(library, redis) {
+      const redlock = library.create([redis])
+      const pending = redlock.lock('a', LONG_MS)
+      const lock = await pending
+      const name = await outcome(() => redlock.acquire(['a'], LONG_MS))
+      return [name, pending instanceof Promise, typeof (await lock.unlock())]
+    },
+  },
+}
+
+test('the guide lists exactly the differences that are demonstrated here', () => {
+  assert.deepEqual(documentedDifferences(), Object.keys(DIFFERENCES))
+})
+
+for (const [name, difference] of Object.entries(DIFFERENCES)) {
+  test(`documented difference: ${name}`, async () => {
+    const libraries = [difference.original, ours]
+    const observed = await Promise.all(libraries.map((one) => difference.observe(one, isolated())))
+    assert.deepEqual(observed, difference.expected)
+    assert.notDeepEqual(observed[0], observed[1])
+  })
+}
+
+test('ids and durations are converted as in redlock 4', async () => {
+  const id = { toString: () => '65f1c0de' }
+  for (const library of [redlock4, ours]) {
+    const redis = isolated()
+    const redlock = library.create([redis])
+    const lock = await redlock.lock([0, 1.5, 2n ** 64n, id, Buffer.from('ä')], '60000')
+    assert.equal(await redis.exists('0', '1.5', '18446744073709551616', '65f1c0de', 'ä'), 5)
+    await lock.extend('600000')
+    assert.ok((await redis.pttl('0')) > LONG_MS)
+    await redlock.unlock({ resource: lock.resource, value: lock.value })
+    assert.equal(await redis.exists('0'), 0)
+  }
+  const redlock = ours.create([isolated()])
+  for (const resource of [NaN, {}, null, [['a']], Buffer.from([0xff])]) {
+    assert.equal(await outcome(() => redlock.lock(resource, LONG_MS)), INVALID)
+  }
+  for (const duration of ['', '5s', null]) {
+    assert.equal(await outcome(() => redlock.lock('a', duration)), INVALID)
+  }
+})
+
+test('the examples in the guide run', async () => {
+  const blocks = [...GUIDE.matchAll(/^```js\n(.*?)^```/gms)].map(([, block = '']) => block)
+  assert.equal(blocks.length, 3)
+  const redis = isolated()
+  let runs = 0
+  const given = { require: createRequire(__filename), redis, work: () => ++runs }
+  const run = compileFunction(`return (async () => {${blocks.join('\n')}})()`, Object.keys(given))
+  await (run as (...values: unknown[]) => Promise<void>)(...Object.values(given))
+  assert.equal(runs, 2)
+  assert.equal(await redis.exists('account:1', 'invoice:42', 'workflow:9'), 0)
+})

@@ -1,0 +1,83 @@
+import type { Guard } from '../guard.js'
+import type { Released } from '../reports.js'
+import type { Engine } from './engines.js'
+import type { Nodes } from './nodes.js'
+
+/** How often to check whether a lock that `using` kept for its result has been released. */
+const KEPT_POLL_MS = 1_000
+
+/** A lock that an engine holds for one `Redlock`. It is registered with both until it ends. */
+export class Lease {
+  readonly value: string
+  /** Controls the signal that `using` passes to its routine. */
+  readonly interruption = new AbortController()
+  readonly #owned: Set<Lease>
+  #timer: NodeJS.Timeout | undefined
+  #wasHeld: boolean | undefined
+  /** True while `using` keeps the lock for a result that is still in progress, such as a stream. */
+  #isKept = false
+
+  /**
+   * @param names the resources, with the clients' key prefix
+   * @param owned the leases of the same `Redlock`
+   */
+  constructor(
+    readonly engine: Engine,
+    readonly nodes: Nodes,
+    readonly names: readonly string[],
+    readonly guard: Guard,
+    owned: Set<Lease>,
+  ) {
+    this.value = guard.value
+    this.#owned = owned.add(this)
+    engine.leases.set(this.value, this)
+  }
+
+  /** Ends the lock after `duration` ms at most, and returns that time as a timestamp. */
+  expireAfter(duration: number): number {
+    clearTimeout(this.#timer)
+    const leftMs = Math.min(this.guard.remainingMs, duration)
+    // The timer also keeps the guard from being collected, which would release the lock early.
+    this.#timer = setTimeout(() => {
+      this.guard.abandon()
+      this.#unregister()
+    }, leftMs).unref()
+    return Date.now() + Math.floor(leftMs)
+  }
+
+  /** Unregisters the lease once other code has released its guard. */
+  unregisterWhenReleased(): void {
+    if (!this.guard.isHeld) {
+      this.#unregister()
+      return
+    }
+    this.#isKept = true
+    this.#timer = setTimeout(() => {
+      this.unregisterWhenReleased()
+    }, KEPT_POLL_MS).unref()
+  }
+
+  /** Releases the lock. Repeated calls return the same result. */
+  async release(): Promise<Released> {
+    this.#wasHeld ??= this.guard.isHeld
+    this.#unregister()
+    const released = await this.engine.run(() => this.guard.release())
+    return this.#wasHeld ? released : { result: 'already_expired', nodes: [] }
+  }
+
+  /** Notifies the holder, and then releases the lock. */
+  async interrupt(reason: Error): Promise<void> {
+    this.#wasHeld ??= false
+    this.interruption.abort(reason)
+    // A release would not stop the result, which would then continue without its lock.
+    if (this.#isKept) return
+    // `release` rejects only for a guard that was handed over, which no longer holds the lock.
+    await this.release().catch(() => undefined)
+  }
+
+  #unregister(): void {
+    clearTimeout(this.#timer)
+    this.#owned.delete(this)
+    if (this.engine.leases.get(this.value) === this) this.engine.leases.delete(this.value)
+  }
+}
