@@ -56,6 +56,16 @@ def keyless(*_: object) -> str:
     return Guard.current().resource
 
 
+def opaque(function: Any) -> Any:
+    """A decorator that does not use `functools.wraps`."""
+    return lambda: function()
+
+
+@opaque
+@rq.locked_job(CLIENT)
+def decorated() -> None: ...
+
+
 def ran() -> str:
     return "ran"
 
@@ -103,6 +113,11 @@ def test_rq_locks_or_rejects_a_callback(queue: Queue) -> None:
         keyless(job, job.connection, None)
     with pytest.raises(LookupError, match="is_async=False"):
         keyless()
+
+
+def test_rq_recognizes_its_job_under_another_decorator(queue: Queue) -> None:
+    with pytest.raises(NotHeldError, match="publish it with enqueue_locked"):
+        Job.create(f"{__name__}.decorated", connection=queue.connection).perform()
 
 
 def test_rq_delays_grow(queue: Queue) -> None:

@@ -404,4 +404,4 @@ def test_a_task_whose_work_would_run_later_fails(client: Client) -> None:
 
     app = Celery(broker="memory://", set_as_current=False)
     task = app.task(later, base=locked_task(client, key="a"))
-    assert "runs after the call and so without the lock" in str(task.apply().result)
+    assert "never awaited" in str(task.apply().result)

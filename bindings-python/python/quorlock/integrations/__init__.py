@@ -1,49 +1,51 @@
-"""Locks that travel with a job: held from the moment it is published until it is done.
+"""Locks for queued jobs: ``celery``, ``rq``, ``arq`` and ``dramatiq``.
 
-The publisher takes the lock and hands it over as a ticket inside the job; the worker adopts it,
-renews it while the job runs, and gives it back at the end. One module per queue: ``celery``,
-``rq``, ``arq``, ``dramatiq``; each needs its queue installed, and nothing is imported before.
+Each module requires its queue library. A job gets its lock in one of two ways:
 
-A ticket is good for the time its job may wait in the queue, ``ticket_ttl``, and for the job's delay
-where it has one. After that the lock is free although the job still waits: the same work can be
-scheduled again, and both run, one after the other. So make it longer than a job waits at worst, and
-let the job look first whether its work is done.
+* **When it is published.** The publisher acquires the lock and stores a *ticket* in the job. The worker
+  adopts the ticket, renews the lock while the job runs, and releases it at the end.
+* **When it runs.** Give the adapter a ``key``, such as ``"invoice:{invoice}"``. The function then
+  acquires that lock on every path: as a job, as a callback, and in a direct call. A redelivery runs the
+  job again, because only a ticket records that a job is done.
 
-What happens to a job is the same with every queue:
+A ticket is valid for ``ticket_ttl`` plus the job's delay. After that, the lock is free although the job
+is still queued, so the same work can be published again and both jobs run in turn. Set ``ticket_ttl``
+higher than the longest time in the queue, and let the job check whether its work is already done.
+
+All queues behave in the same way:
 
 ==================================  =============================================================
-The lock is taken already           publishing returns ``None``: it is scheduled, do nothing
-Publishing fails                    the lock is given back at once
-Published without a lock            ``unlocked``: ``"lock"`` takes the lock of ``key`` when the job
-                                    runs, ``"fail"`` fails it, ``"run"`` runs it unlocked
-The job runs                        under the lock; ``Guard.current()`` is the guard inside
-The job ends well                   the lock is given back, and the ticket is used up; callbacks of the
-                                    queue come after that
-The job will be tried again         the lock is kept for the next try, under a new ticket; where that
-                                    is not possible, or comes too late, the next try takes it afresh
-The job fails for good              the lock is given back
-Delivered again, the work is done   the job does nothing, and its result stays
-Others have the lock, or another    ``when_held``: ``"retry"`` puts the job back and looks again
-delivery of the job works           later, ``"skip"`` leaves it out, ``"wait"`` waits in the worker,
-                                    ``"fail"`` fails it; skip only jobs that may be left out
-The ticket has run out              ``expired``: ``"relock"`` takes the lock afresh, ``"fail"`` raises
-                                    `NotHeldError`, ``"skip"`` does nothing
-Too few nodes answer, or they       the job is put back, as by ``"retry"``, unless it is to fail
-refuse the login                    where others have the lock
-A newer version made its ticket     the job is put back, for a worker that is upgraded
-It runs for long                    it keeps its lock for as long as its queue lets it run; where that
-                                    has no limit, for the client's ``hold_max``, an hour by default
-The lock is lost while it runs      ``Guard.current().check()`` raises `LeaseLostError`, and so does
-                                    the job at its end
-The worker dies                     the lock runs out with its ttl; a redelivery finds the ticket
-                                    in use until then, and run out after
-It will never run                   the lock is given back where the queue tells, and by ``give_back``
+The lock is held when publishing    publishing returns ``None``
+Publishing fails                    the lock is released immediately
+The job has no ticket               ``unlocked``: ``"lock"`` acquires ``key`` when the job runs,
+                                    ``"fail"`` fails the job, ``"run"`` runs it without a lock
+The job runs                        ``Guard.current()`` returns its guard
+The job succeeds                    the lock is released and the ticket is consumed, before the
+                                    queue's callbacks run
+The job returns unfinished work     a future, thread or process keeps the lock until it finishes,
+                                    unless ``inspect_result=False``
+The job will be retried             a new ticket keeps the lock; if that ticket cannot be created
+                                    or expires, the next attempt acquires the lock again
+The job fails permanently           the lock is released
+A completed job is redelivered      the job does nothing, and its result is kept
+The lock is held when the job       ``when_held``: ``"retry"`` requeues the job, ``"skip"`` drops
+starts                              it, ``"wait"`` waits in the worker, ``"fail"`` fails it
+The job is requeued                 the delay has jitter and grows to 5 s, unless ``busy_delay``
+                                    sets a fixed delay
+The function is called directly     with a ``key``, it acquires or re-enters the lock, and
+                                    ``"retry"`` acts as ``"wait"``; otherwise it runs without a lock
+The ticket has expired              ``expired``: ``"relock"`` acquires the lock again, ``"fail"``
+                                    raises `NotHeldError`, ``"skip"`` drops the job
+There is no quorum, or the nodes    the job is requeued, unless ``when_held="fail"``
+reject the credentials
+The ticket is from a newer version  the job is requeued for an upgraded worker
+The job runs for a long time        it keeps the lock until its time limit, or without a limit for
+                                    the client's ``hold_max`` (default: one hour)
+The lock is lost during the job     ``Guard.current().check()`` raises `LeaseLostError`, and so does
+                                    the job when it returns
+The worker dies                     the lock expires after its TTL; with ``"skip"``, a redelivered
+                                    job waits for that instead of being dropped
 ==================================  =============================================================
-
-**Ordinary jobs**, published as ever, by a timer or before there were locks, take their lock when they
-run: give the adapter a ``key``, such as ``"invoice:{invoice}"``. A redelivery does their work again:
-only a ticket tells that it is done. With ``when_held="skip"`` a timer's job that others are at is left
-out, without an error.
 
 **Jobs that never run** keep their lock until their ticket runs out, unless somebody gives it back:
 

@@ -7,13 +7,13 @@ import traceback
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorlock import _work
+from quorlock._deferred_results import follow
 from quorlock._holding import Holding
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.integrations._jobs import (
     Delivery,
     LeftOut,
     Policy,
-    inspect_returned,
     lock_now,
     lock_now_async,
     under,
@@ -86,9 +86,13 @@ def call_locked(lock: Lock, policy: Policy, call: Callable[[], T]) -> T | None:
     if guard is None:
         return None
     with guard, under(guard):
-        result = call()
-        inspect_returned(result, guard, policy)
-        return result
+        return for_caller(call(), guard, policy)
+
+
+def for_caller(result: T, guard: Guard | AsyncGuard, policy: Policy) -> T:
+    """Returns the result of a direct call. Unlike a queue, the caller can read a generator."""
+    followed: T = follow(result, guard, is_current=True) if policy.inspect_result else result
+    return followed
 
 
 @contextlib.contextmanager

@@ -111,7 +111,8 @@ def class_run(task: Any) -> Callable[..., Any]:
 
 def intercepted(run: Callable[..., Any], invoke: Callable[..., Any]) -> Callable[..., Any]:
     """Returns a replacement for ``run`` that calls ``invoke(run, args, kwargs)``."""
-    if getattr(run, _WRAPPER, None) is run:
+    is_intercepted = getattr(run, _WRAPPER, None) is run
+    if is_intercepted:
         return run
 
     @functools.wraps(run)
@@ -123,7 +124,7 @@ def intercepted(run: Callable[..., Any], invoke: Callable[..., Any]) -> Callable
 
 
 def without_wrappers(run: Any) -> Any:
-    """Returns ``run`` without this module's wrappers, whose parameters would hide those of ``run``."""
+    """Returns ``run`` without this module's wrappers, which would hide its parameters."""
     return inspect.unwrap(run, stop=lambda link: getattr(link, "__globals__", None) is not globals())
 
 

@@ -29,6 +29,7 @@ from quorlock.errors import (
 )
 from quorlock.lock import Lock, Multi, Mutex
 from quorlock.locked import Locking
+from quorlock.options import flag_of
 from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
@@ -81,6 +82,8 @@ class Policy:
     """Whether it was delivered before, to a worker that may have died and have its lock still."""
     has_queue: bool = True
     """Whether there is a queue that the job can be put back into."""
+    inspect_result: bool = True
+    """Whether unfinished work in the job's result keeps the lock."""
 
     @staticmethod
     def of(
@@ -89,6 +92,7 @@ class Policy:
         expired: Expired,
         unlocked: Unlocked | None = None,
         key: Any = None,
+        inspect_result: bool = True,
     ) -> Policy:
         """The options of an adapter, checked together; ``busy`` is the older name of ``when_held``."""
         if busy is not None and when_held is not None:
@@ -105,7 +109,7 @@ class Policy:
             raise invalid("unlocked", "must be fail, run or lock")
         if (unlocked == "lock") != (key is not None):
             raise invalid("key", 'says what unlocked="lock" locks: give both, or the key alone')
-        return Policy(held, expired, unlocked)
+        return Policy(held, expired, unlocked, inspect_result=flag_of("inspect_result", inspect_result))
 
     def after(self, tries: int) -> Policy:
         """The policy after so many tries: the work has begun, so the next one takes the lock afresh."""
@@ -431,9 +435,13 @@ async def lock_now_async(
     return await _outlast_dead_worker_async(acquire, lock, policy)
 
 
-def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy) -> None:
-    """Applies the rule for return values to the result of a job."""
-    hold_for(result, guard)
+def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy, function: Any) -> None:
+    """Keeps the lock for unfinished work in the result of ``function``, which a queue has run.
+
+    Raises:
+        InvalidArgumentError: The call only created a generator or coroutine, so the job has not run.
+    """
+    hold_for(result, guard, inspect_result=policy.inspect_result, function=function)
 
 
 def hand_on(guard: Guard, seconds: float) -> str | None:

@@ -36,7 +36,7 @@ from redis.exceptions import RedisError
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
-from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard
+from quorlock.integrations._calls import acquire_for_call_async, explain_missing_guard, for_caller
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
@@ -223,6 +223,7 @@ def locked_job(
     unlocked: Unlocked | None = None,
     busy_delay: float = BACKOFF,
     retry_ttl: float = 600.0,
+    inspect_result: bool = True,
 ) -> Callable[[Callable[..., Coroutine[Any, Any, Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
     """Decorates a job coroutine so that it runs under its lock.
 
@@ -244,11 +245,13 @@ def locked_job(
             job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
             for the retry's delay plus ``busy_delay``. A later attempt acquires the lock again.
+        inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
+            lock until it finishes. See ``docs/return-values.md``.
     """
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)
     longest = seconds_of("retry_ttl", retry_ttl)
-    policy = Policy.of(when_held, busy, expired, unlocked, key)
+    policy = Policy.of(when_held, busy, expired, unlocked, key, inspect_result)
 
     def decorated(
         function: Callable[..., Coroutine[Any, Any, Any]],
@@ -277,9 +280,7 @@ def locked_job(
                 return None
             async with guard:
                 with under(guard):
-                    result = await function(ctx, *args, **kwargs)
-                    inspect_returned(result, guard, policy)
-                    return result
+                    return for_caller(await function(ctx, *args, **kwargs), guard, policy)
 
         @functools.wraps(function)
         async def under_lock(ctx: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
@@ -331,7 +332,7 @@ def locked_job(
                             defer = (getattr(error, "defer_score", None) or 0) / 1000
                             await _finish(_keep(ctx, guard, first, min(defer + delay, longest)))
                         raise
-                    inspect_returned(result, guard, policy)
+                    inspect_returned(result, guard, policy, function)
                     return result
 
         return under_lock

@@ -51,6 +51,7 @@ from quorlock.integrations._calls import (
     covers,
     enclosing_guard,
     explain_missing_guard,
+    for_caller,
 )
 from quorlock.integrations._celery_calls import (
     Call,
@@ -357,7 +358,9 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 return body(*args, **kwargs)
         with guard, under(guard), calling(self, call):
             result = body(*args, **kwargs)
-            inspect_returned(result, guard, self.quorlock_policy)
+            if not is_message and (outer is not None or batch_request(self) is None):
+                return for_caller(result, guard, self.quorlock_policy)
+            inspect_returned(result, guard, self.quorlock_policy, self.run)
             return result
 
     def _check_unlocked(self, is_message: bool) -> None:
@@ -491,6 +494,7 @@ def locked_task(
     expired: Expired = "relock",
     unlocked: Unlocked | None = None,
     busy_delay: float = BACKOFF,
+    inspect_result: bool = True,
 ) -> type[LockedTask]:
     """Returns a ``base`` for tasks that lock with ``client``. Tasks keep the application's task class.
 
@@ -509,12 +513,14 @@ def locked_task(
             with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds for requeued tasks. By default, the delay has jitter and
             grows from 0.2 s to 5 s.
+        inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
+            lock until it finishes. See ``docs/return-values.md``.
     """
     check_client(client, Client)
     settings = {
         "abstract": True,
         "quorlock_client": client,
-        "quorlock_policy": Policy.of(when_held, busy, expired, unlocked, key),
+        "quorlock_policy": Policy.of(when_held, busy, expired, unlocked, key, inspect_result),
         "quorlock_busy_delay": check_delay(busy_delay),
         # A function in a class would be a method.
         "quorlock_key": staticmethod(key) if callable(key) else key,

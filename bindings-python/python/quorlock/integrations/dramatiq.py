@@ -205,6 +205,7 @@ class QuorlockMiddleware(Middleware):
         expired: Expired = "relock",
         busy_delay: float = BACKOFF,
         retry_ttl: Span = 600.0,
+        inspect_result: bool = True,
     ) -> None:
         """Locks are those of ``client``.
 
@@ -221,10 +222,12 @@ class QuorlockMiddleware(Middleware):
                 jitter and grows from 0.2 s to 5 s.
             retry_ttl: How long the lock of a message that failed is kept for its next try, 24 h at
                 most. A later try takes it afresh.
+            inspect_result: If true (default), unfinished work in an actor's result, such as a future,
+                keeps the lock until it finishes. An actor can override this option.
         """
         check_client(client, Client)
         self._client = client
-        self._policy = Policy.of(when_held, busy, expired)
+        self._policy = Policy.of(when_held, busy, expired, inspect_result=inspect_result)
         self._busy_delay = check_delay(busy_delay)
         self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
         # By thread as well: a message may be delivered again while it works.
@@ -235,11 +238,12 @@ class QuorlockMiddleware(Middleware):
         """What actors may say.
 
         ``lock_key``: what a message locks that was sent without a lock, a template over its arguments,
-        a lock or a callable, as for `Client.locked`. ``when_held``: as for the middleware.
+        a lock or a callable, as for `Client.locked`. ``when_held`` and ``inspect_result``: as for the
+        middleware.
         ``unlocked``: what such a message does: ``"lock"`` takes the lock of ``lock_key``, ``"fail"`` is
         not sent, ``"run"`` runs unlocked. ``"lock"`` where there is a ``lock_key``, else ``"run"``.
         """
-        return {"unlocked", "lock_key", "when_held"}
+        return {"unlocked", "lock_key", "when_held", "inspect_result"}
 
     def before_declare_actor(self, broker: Broker, actor: Actor[..., Any]) -> None:
         """Checks the options of an actor."""
@@ -319,7 +323,8 @@ class QuorlockMiddleware(Middleware):
             return self._policy
         key, unlocked = actor.options.get("lock_key"), actor.options.get("unlocked")
         when_held = actor.options.get("when_held") or self._policy.when_held
-        return Policy.of(when_held, None, self._policy.expired, unlocked, key)
+        inspect_result = actor.options.get("inspect_result", self._policy.inspect_result)
+        return Policy.of(when_held, None, self._policy.expired, unlocked, key, inspect_result)
 
     def _take(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
         # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
@@ -356,10 +361,7 @@ class QuorlockMiddleware(Middleware):
         if guard is None:
             return
         if exception is None:
-            try:
-                inspect_returned(result, guard, self._policy_of(broker.actors.get(message.actor_name)))
-            finally:
-                guard.release()
+            self._complete(guard, broker.actors.get(message.actor_name), message, result)
             if guard.loss is not None:
                 # The message ran and cannot fail any more; Dramatiq logs this as critical.
                 raise lost_in_block(guard)
@@ -371,6 +373,21 @@ class QuorlockMiddleware(Middleware):
                 message.options[FIELD] = ticket
         else:
             guard.abandon()
+
+    def _complete(
+        self, guard: Guard, actor: Actor[..., Any] | None, message: MessageProxy, result: Any
+    ) -> None:
+        """Releases the lock after the actor has returned, or after its unfinished work."""
+        if guard.loss is not None:
+            guard.release()
+            return
+        with guard:
+            try:
+                inspect_returned(result, guard, self._policy_of(actor), actor and _body(actor))
+            except InvalidArgumentError:
+                # Dramatiq only logs an error from this hook, and would acknowledge the message.
+                message.fail()
+                raise
 
     def after_skip_message(self, broker: Broker, message: MessageProxy) -> None:
         """Gives back the lock of a message that another middleware has skipped."""

@@ -40,7 +40,12 @@ from quorlock._hearing import logger
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
-from quorlock.integrations._calls import acquire_for_call, call_locked, explain_missing_guard
+from quorlock.integrations._calls import (
+    acquire_for_call,
+    call_locked,
+    explain_missing_guard,
+    for_caller,
+)
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
@@ -73,7 +78,7 @@ from quorlock.integrations._requeue import (
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable
 
     from redis import Redis
     from rq import Queue
@@ -232,6 +237,7 @@ def locked_job(
     unlocked: Unlocked | None = None,
     busy_delay: int = BACKOFF_WHOLE_SECONDS,
     retry_ttl: Span = 600.0,
+    inspect_result: bool = True,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Retry | None]]:
     """Decorates a job function so that it runs under its lock.
 
@@ -254,10 +260,12 @@ def locked_job(
             jitter and grows from 1 s to 5 s.
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. A later
             attempt acquires the lock again.
+        inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
+            lock until it finishes. See ``docs/return-values.md``.
     """
     check_client(client, Client)
     delay = check_delay(busy_delay)
-    declared = Policy.of(when_held, busy, expired, unlocked, key)
+    declared = Policy.of(when_held, busy, expired, unlocked, key, inspect_result)
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
@@ -293,8 +301,8 @@ def locked_job(
             if job is None or is_under(job.id):
                 return cast("R | None", call_directly(args, kwargs))
             ticket = job.meta.get(FIELD)
-            if ticket is None and getattr(job.func, _LOCKED, None) is not function:
-                # The job runs another function, or a wrapper, which calls this function.
+            if ticket is None and not _is_job_of(job, function):
+                # The job's function, or its class, calls this function.
                 return cast("R | None", call_directly(args, kwargs))
             # A queue with is_async=False runs its jobs itself, and none a second time.
             is_in_place = getattr(job, "worker_name", None) == "sync"
@@ -329,9 +337,9 @@ def locked_job(
                     job.meta[_BEGUN] = True
                     job.save_meta()  # type: ignore[no-untyped-call]
                 if ticket is None:
-                    return _ended(function(*args, **kwargs), guard, policy)
+                    return _ended(function(*args, **kwargs), guard, policy, function)
                 try:
-                    result = _ended(function(*args, **kwargs), guard, policy)
+                    result = _ended(function(*args, **kwargs), guard, policy, function)
                 except Exception:
                     if job.retries_left:
                         keep(job, guard, ticket)
@@ -354,6 +362,12 @@ def locked_job(
     return decorated
 
 
+def _is_job_of(job: Job, function: Any) -> bool:
+    """Returns True if ``job`` was enqueued for ``function``, possibly under other decorators."""
+    name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}"
+    return getattr(job, "func_name", None) == name or getattr(job.func, _LOCKED, None) is function
+
+
 def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
     """Fails a job that came with another lock than its own, and gives that back."""
     try:
@@ -363,15 +377,14 @@ def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
         raise
 
 
-async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Awaitable[Any]]) -> Any:
+async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> Any:
     """Awaits ``call`` under ``lock``. The blocking client's I/O runs outside the event loop."""
     guard = await asyncio.to_thread(acquire_for_call, lock, policy)
     if guard is None:
         return None
     try:
         with under(guard):
-            result = await call()
-            inspect_returned(result, guard, policy)
+            result = for_caller(await call(), guard, policy)
     except BaseException:
         guard.abandon()
         raise
@@ -379,11 +392,12 @@ async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Awaitable
     return result
 
 
-def _ended(result: R, guard: Guard, policy: Policy) -> R:
+def _ended(result: R, guard: Guard, policy: Policy, function: Any) -> R:
     """Returns a job's final result. Runs a coroutine now, because RQ would run it without the lock."""
-    if asyncio.iscoroutine(result):
+    # Before Python 3.12, `iscoroutine` is also true for generators, so RQ runs those too.
+    if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(function)):
         result = cast("R", asyncio.run(result))
-    inspect_returned(result, guard, policy)
+    inspect_returned(result, guard, policy, function)
     return result
 
 
