@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 root=$PWD
-default_pythons=(python3.10 python3.15 python3.14t python3.15t)
+default_pythons=(python3.10 python3.15 python3.14t)
 default_nodes=(node20 node22 node24)
 
 fail() {
@@ -40,7 +40,9 @@ install_libraries() { # prefix
     "${pip[@]}" "${pins[@]}" || separate+=("${pins[@]}")
     : >"$prefix/.missing"
     for pin in "${separate[@]}"; do
-        "${pip[@]}" "$pin" || echo "$pin" >>"$prefix/.missing"
+        if "${pip[@]}" "$pin"; then continue; fi
+        echo "test-versions: $pin is not available for ${prefix##*/}, trying another release"
+        "${pip[@]}" "${pin%%==*}" || echo "$pin" >>"$prefix/.missing"
     done
     if grep -q '^pytest' "$prefix/.missing"; then fail "pip could not install pytest for ${prefix##*/}"; fi
     echo "$root/bindings-python/python" >"$("$prefix/bin/python3" -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"

@@ -82,9 +82,7 @@ jobs:
           - { system: macos-15-intel, server: valkey-server }
           - { system: ubuntu-24.04-arm, server: redis-server }
           - { system: ubuntu-24.04, server: redis-server, python: 3.14t }
-          - { system: ubuntu-24.04, server: redis-server, python: 3.15t }
           - { system: ubuntu-24.04-arm, server: redis-server, python: 3.14t }
-          - { system: ubuntu-24.04-arm, server: redis-server, python: 3.15t }
           - { system: windows-2025 } # no server runs there
     defaults:
       run:

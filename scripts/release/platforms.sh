@@ -13,4 +13,4 @@ win32-x64        x86_64-pc-windows-gnu      10    win_amd64
 '
 
 # Free-threaded CPython cannot load the abi3 wheel. Each of these versions gets a separate wheel on Linux.
-free_threaded=(3.14t 3.15t)
+free_threaded=(3.14t)
