@@ -66,7 +66,7 @@ class Host extends LockedWorkerHost<object, Logger> {
 class Decorated extends WorkerHost {
   @Locked('{0.name}')
   process(job: Job): Promise<Logger> {
-    return Promise.resolve(logger.child({ id: job.id }).info(job.name))
+    return Promise.resolve(logger.info(job.name))
   }
 }
 
@@ -123,6 +123,8 @@ test('a job that returns the logger completes once and releases its lock', async
     assert.ok(job)
     while (!['completed', 'failed'].includes(await job.getState())) await later(10)
     assert.equal(await job.getState(), 'completed')
+    const stored = await (job.name === 'first' ? host : decorated).getJob(job.id ?? '')
+    assert.equal(stored?.attemptsMade, 1, job.name)
     assert.ok(await isFree(job.name), job.name)
   }
   assert.deepEqual(lines.splice(0).sort(), ['first', 'second'])
