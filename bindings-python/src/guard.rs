@@ -171,13 +171,6 @@ impl NativeGuard {
             .is_err_and(|error| error.kind() == ErrorKind::Forked)
     }
 
-    /// Leaves the lock to its ttl: nothing that becomes of this guard gives it back any more.
-    fn leave(&self) {
-        if let Ok(one_more) = self.guard.reenter() {
-            std::mem::forget(one_more);
-        }
-    }
-
     #[pyo3(signature = (ttl))]
     fn detach(&self, ttl: Option<&Bound<'_, PyAny>>) -> Raising<NativeCall> {
         let ttl = ttl.map(|ttl| span("detach.ttl_ms", ttl)).transpose()?;

@@ -97,10 +97,10 @@ impl EnvFile {
             None => (without_comment(raw).trim().to_owned(), None, line.len()),
         };
         // As in `export A=1 QUORLOCK_TTL=5s`, or systemd's `Environment="QUORLOCK_TTL=5s"`.
-        if quote.is_none() || name == "Environment" {
-            if let Some(name) = value.split_whitespace().find_map(assigned) {
-                return unreadable(name);
-            }
+        if (quote.is_none() || name == "Environment")
+            && let Some(name) = value.split_whitespace().find_map(assigned)
+        {
+            return unreadable(name);
         }
         if name.to_ascii_uppercase().starts_with(PREFIX) {
             let assignment = Assignment {

@@ -297,8 +297,10 @@ async fn a_relock_outlasts_a_stall_while_it_registers_its_worker() {
 #[tokio::test(start_paused = true)]
 async fn an_error_after_waiting_has_an_outcome_from_every_node() {
     for wait_ms in (10..200).step_by(10) {
-        let mut settings = Settings::default();
-        settings.node_timeout = Some(Duration::from_millis(30));
+        let settings = Settings {
+            node_timeout: Some(Duration::from_millis(30)),
+            ..Settings::default()
+        };
         let slow = |_, _: &Command| Delivery::LateReply(Duration::from_secs(1));
         let client = Servers::start().client_with(settings, slow);
         let options = AcquireOptions::new().wait(Duration::from_millis(wait_ms));
