@@ -184,7 +184,7 @@ test('garbage collection releases the lock of a dropped result only', async (t) 
     })
   const works: (() => AsyncIterable<unknown> | Response)[] = [
     endless,
-    () => ({ [Symbol.asyncIterator]: endless }),
+    () => ({ [Symbol.asyncIterator]: () => endless() }),
     () => {
       const iterator = {
         next: () => Promise.resolve({ value: 1 }),
