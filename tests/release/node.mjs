@@ -16,7 +16,11 @@ const ENTRIES = ['', 'nestjs', 'bullmq', 'nestjs-bullmq', 'redlock']
 const WORDS = /(?:\|\s*)?'[^'\n]*'(?:\s*\|\s*'[^'\n]*'){4,}/g
 
 /** Intended differences from the last release, each with the reason why it breaks no program. */
-const MEANT = new Map()
+const MEANT = new Map(
+  ['Lock.using', 'ModeLock.using', 'Multi.using', 'Mutex.using', 'Semaphore.using', 'Once.run'].map(
+    (method) => [`quorlock ${method}(), way 2 takes 0`, 'adds the optional `inspectResult`'],
+  ),
+)
 
 /** What breaks a program: what is replaced in today's types, by what, and where it has to be noticed. */
 const PLANTED = [

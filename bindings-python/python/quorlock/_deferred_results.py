@@ -16,7 +16,8 @@ import itertools
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Generator
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
+from weakref import WeakKeyDictionary
 
 from quorlock import _running
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
@@ -56,11 +57,11 @@ def follow(result: Any, guard: Any, *, is_current: bool) -> Any:
 
     def wrap(source: Any) -> Any:
         reading = Reading(guard, guard._hold(), is_current=is_current)
-        if type(source) is CoroutineType:
+        if _is(source, CoroutineType):
             return locked_coroutine(source, reading)
-        if issubclass(type(source), AsyncGenerator):
+        if _is(source, AsyncGenerator):
             return LockedAsyncGenerator(source, reading)
-        if issubclass(type(source), Generator):
+        if _is(source, Generator):
             return LockedGenerator(source, reading)
         return LockedGenerator((item for item in source), reading)
 
@@ -78,10 +79,10 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
     """
     if type(result) in _SCALARS:
         return
-    if type(result) is CoroutineType and inspect.getcoroutinestate(result) == inspect.CORO_CREATED:
+    if _is(result, CoroutineType) and inspect.getcoroutinestate(result) == inspect.CORO_CREATED:
         result.close()
         raise invalid("function", "returned a coroutine that is never awaited, so it would not run")
-    if function is not None and issubclass(type(result), (Generator, AsyncGenerator)):
+    if function is not None and _is(result, Generator, AsyncGenerator):
         body = inspect.unwrap(function)
         if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
             raise invalid("function", "is a generator function, so its body would never run")
@@ -109,12 +110,13 @@ class _Inspection:
             _running.hold_while_running(self._polled, self._guard._hold())
         return result
 
-    def _visit(self, part: Any, depth: int) -> Any:
-        kind: type = type(part)
+    def _visit(self, part: object, depth: int) -> Any:
+        kind = type(part)
         if kind in _SCALARS:
             return part
         try:
-            return _visitor_of(kind)(self, part, depth)
+            visitor = _visitors.get(kind) or _visitors.setdefault(kind, _visitor_of(kind))
+            return visitor(self, part, depth)
         except Exception:
             # An object that only resembles a known type must not fail the completed function.
             # If the cause is a lost lock, the guard raises that error when its block ends.
@@ -125,23 +127,25 @@ class _Inspection:
         if depth == 0:
             return container
         # The methods of the built-in type are used, because a subclass may load its items lazily.
-        base = next(base for base in _CONTAINERS if issubclass(type(container), base))
-        items = [*dict.keys(container), *dict.values(container)] if base is dict else None
-        items = items or list(base.__iter__(container))
+        base = next(base for base in _CONTAINERS if _is(container, base))
+        is_dict, is_set, is_immutable = base in (dict,), base in (set,), base in (tuple, frozenset)
+        items: list[object] = list(base.__iter__(container))
+        if is_dict:
+            items += base.values(container)
         if _SCALARS.issuperset(map(type, items)):
             return container
         visited = [self._visit(item, depth - 1) for item in items]
         if all(new is old for new, old in zip(visited, items, strict=True)):
             return container
-        if base in (tuple, frozenset):
-            return base.__new__(type(container), visited)
+        if is_immutable:
+            return base.__new__(container.__class__, visited)
         replaced = copy.copy(container)
         replaced.clear()
-        if base is dict:
+        if is_dict:
             half = len(visited) // 2
             replaced.update(zip(visited[:half], visited[half:], strict=True))
         else:
-            (replaced.update if base is set else replaced.extend)(visited)
+            (replaced.update if is_set else replaced.extend)(visited)
         return replaced
 
     def _future(self, future: Any, _: int) -> Any:
@@ -149,7 +153,7 @@ class _Inspection:
             _running.hold_until_done(future, self._guard._hold())
         return future
 
-    def _background(self, work: Any, _: int) -> Any:
+    def _background(self, work: object, _: int) -> Any:
         poll, baseline = _running.poll_of(type(work)), self._guard._baseline
         is_old = baseline is not None and baseline.includes(work)
         if poll is not None and not is_old and poll(work) is None:
@@ -173,17 +177,27 @@ class _Inspection:
             attributes = object.__getattribute__(part, "__dict__")
         except AttributeError:
             return part
-        is_manager = issubclass(type(part), contextlib._GeneratorContextManagerBase)
+        is_manager = _is(part, contextlib._GeneratorContextManagerBase)
         for name in ("gen",) if is_manager else _RESPONSE_BODIES:
-            if name in attributes and issubclass(type(attributes[name]), (Generator, AsyncGenerator)):
+            if name in attributes and _is(attributes[name], Generator, AsyncGenerator):
                 if not is_manager and not hasattr(part, "status_code"):
                     return self._unsupported(part, depth)
                 attributes[name] = self._lazy(attributes[name], depth)
         return part
 
 
-@functools.lru_cache(maxsize=256)
-def _visitor_of(kind: type) -> Callable[[_Inspection, Any, int], Any]:
+_Visitor: TypeAlias = "Callable[[_Inspection, Any, int], Any]"
+
+_visitors: WeakKeyDictionary[type[object], _Visitor] = WeakKeyDictionary()
+_warned: set[tuple[str, str]] = set()
+
+
+def _is(value: object, *kinds: Any) -> bool:
+    """Like ``isinstance``, but does not evaluate lazy proxies or accept mocks."""
+    return issubclass(type(value), kinds)
+
+
+def _visitor_of(kind: type[object]) -> _Visitor:
     if issubclass(kind, _CONTAINERS):
         return _Inspection._container
     if _running.is_future(kind):
@@ -197,8 +211,10 @@ def _visitor_of(kind: type) -> Callable[[_Inspection, Any, int], Any]:
     return _Inspection._object
 
 
-@functools.lru_cache(maxsize=256)
 def _warn_once(kind: str, problem: str) -> None:
+    if (kind, problem) in _warned:
+        return
+    _warned.add((kind, problem))
     # Logged, because `warnings.warn` would fail the completed function under `-W error`.
     logger.warning(
         "a locked function returned an object of type %s %s, or pass inspect_result=False",

@@ -113,7 +113,7 @@ class Reading:
 
 class _Wrapper:
     def __init__(self, source: Any, reading: Reading) -> None:
-        self._source = source
+        self._source: Any = source
         self._reading = reading
 
     def __del__(self) -> None:

@@ -80,7 +80,7 @@ def hold_until_done(future: Any, hold: Hold) -> None:
         raise
 
 
-def poll_of(kind: type) -> Poll | None:
+def poll_of(kind: type[object]) -> Poll | None:
     """Returns the function that polls work of type ``kind``, or ``None`` for other types."""
     if issubclass(kind, subprocess.Popen):
         return lambda process: _succeeded(process.poll())
@@ -143,5 +143,5 @@ def _succeeded(returncode: int | None) -> bool | None:
     return None if returncode is None else returncode == 0
 
 
-def _has(kind: type, *methods: str) -> bool:
+def _has(kind: type[object], *methods: str) -> bool:
     return all(callable(getattr(kind, method, None)) for method in methods)
