@@ -14,18 +14,15 @@ import functools
 import inspect
 import itertools
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Generator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
 from quorlock import _running
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
 from quorlock._hearing import logger
 from quorlock.errors import invalid
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 __all__: list[str] = []
 
@@ -186,7 +183,7 @@ class _Inspection:
         return part
 
 
-_Visitor: TypeAlias = "Callable[[_Inspection, Any, int], Any]"
+_Visitor: TypeAlias = Callable[[_Inspection, Any, int], Any]
 
 _visitors: WeakKeyDictionary[type[object], _Visitor] = WeakKeyDictionary()
 _warned: set[tuple[str, str]] = set()
