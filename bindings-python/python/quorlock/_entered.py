@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
+from quorlock import _open_blocks
 from quorlock.errors import InvalidArgumentError, invalid
 
 if TYPE_CHECKING:
@@ -29,6 +30,7 @@ def enter(entered: Entered[G], who: object, guard: G) -> None:
     # The frame itself, not its id: another one may be where a frame was that has ended.
     one = (frame, None if _is_pool(frame) else who, guard)
     try:
+        _open_blocks.opened(guard, frame)
         entered.append(one)
     except BaseException:
         # A signal between two steps: nobody will leave this block.

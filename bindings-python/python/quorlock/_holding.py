@@ -14,6 +14,7 @@ from quorlock.errors import invalid
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from types import FrameType
 
     from typing_extensions import Self
 
@@ -32,6 +33,8 @@ class Holding:
     # What was running when the locked function was called.
     _baseline: _running.Baseline | None = None
     _retention: Retention | None = None
+    # The frame that is inside a `with` block of this guard.
+    _block_frame: FrameType | None = None
     # The release has started in the background, and `is_held` may still be true for a moment.
     _is_releasing = False
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from typing import TYPE_CHECKING, Any
 from weakref import WeakMethod
 
+from quorlock import _open_blocks
 from quorlock._holding import Holding
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError
@@ -228,6 +230,7 @@ class AsyncGuard(Holding):
         return False
 
     async def __aenter__(self) -> Self:
+        _open_blocks.opened(self, sys._getframe(1))
         return self
 
     async def __aexit__(
@@ -236,6 +239,7 @@ class AsyncGuard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        _open_blocks.closed(self)
         if self._is_detached or self._defer_exit(error):
             return
         native = self._native

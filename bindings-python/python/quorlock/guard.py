@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import math
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
+from quorlock import _open_blocks
 from quorlock._greenlets import until_readable
 from quorlock._holding import Holding
 from quorlock._quorlock import seconds_of
@@ -180,6 +182,7 @@ class Guard(Holding):
         return self._client._run(begin, *arguments, **options)
 
     def __enter__(self) -> Self:
+        _open_blocks.opened(self, sys._getframe(1))
         return self
 
     def __exit__(
@@ -188,6 +191,7 @@ class Guard(Holding):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        _open_blocks.closed(self)
         if self._is_detached or self._defer_exit(error):
             return
         if error is not None or self.loss is not None:

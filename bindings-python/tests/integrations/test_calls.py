@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
@@ -14,6 +15,7 @@ from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
+from holders import held_elsewhere
 from quorlock import AsyncClient, AsyncGuard, Client, Guard, LockTimeoutError, NotHeldError
 from quorlock.integrations import arq, rq
 from quorlock.integrations._calls import covers
@@ -97,7 +99,7 @@ RQ_CALLS: dict[str, Callable[[Any], Any]] = {
 @pytest.mark.parametrize("way", RQ_CALLS)
 def test_rq_locks_a_call_that_is_not_the_job(way: str, queue: Queue) -> None:
     assert RQ_CALLS[way](queue.connection) == ["account:7"]
-    with CLIENT.mutex("account:7"), pytest.raises(LockTimeoutError):
+    with held_elsewhere(CLIENT, "account:7"), pytest.raises(LockTimeoutError):
         RQ_CALLS[way](queue.connection)
 
 
@@ -143,6 +145,7 @@ def test_arq_locks_direct_and_nested_calls(ctx: Any, memory: list[str]) -> None:
 
         assert await work(context, "1", "2", "1") == ["account:1", "account:2", "account:1"]
         async with client.mutex("account:2"):
+            assert await work(None, "2") == ["account:2"]
             with pytest.raises(LockTimeoutError):
                 await work(context, "1", "2")
 
@@ -185,7 +188,7 @@ def test_dramatiq_locks_a_direct_call(way: str) -> None:
     )
     call = {"call": actor, "fn": actor.fn, "class": generic, "perform": generic.perform}[way]
     assert call("7") == "account:7"
-    with CLIENT.mutex("account:7"), pytest.raises(LockTimeoutError):
+    with held_elsewhere(CLIENT, "account:7"), pytest.raises(LockTimeoutError):
         call("7")
 
 
@@ -278,3 +281,39 @@ def test_a_redelivered_job_is_skipped_for_a_live_holder(kind: str, memory: list[
     with KINDS[kind](Client(memory)).using(ttl=600), pytest.raises(Refused) as refused:
         lock_now(KINDS[kind](Client(memory, ttl=0.3)), Policy("skip").delivered(before=True))
     assert not refused.value.again
+
+
+def test_a_direct_call_reenters_the_lock_of_an_enclosing_block() -> None:
+    @Celery(broker="memory://").task(base=locked_task(CLIENT, key=KEY), shared=False)  # type: ignore[untyped-decorator]
+    def task(account: str) -> int | None:
+        return Guard.current().fencing_token
+
+    mutex = CLIENT.mutex("account:7")
+    for block in (lambda: mutex, mutex.using, mutex.acquire, lambda: CLIENT.multi(["account:7", "b"])):
+        with block() as guard:
+            assert task("7") == guard.fencing_token
+            assert debit("7") == [guard.resource]
+            assert asyncio.run(debit_async("7")) == [guard.resource]
+            assert guard.is_held
+
+
+def test_a_direct_call_does_not_reenter_a_block_that_runs_elsewhere() -> None:
+    def suspended() -> Any:
+        with CLIENT.mutex("account:7"):
+            yield
+
+    generator = suspended()
+    next(generator)
+    with pytest.raises(LockTimeoutError):
+        debit("7")
+    generator.close()
+
+    with CLIENT.mutex("account:7"), ThreadPoolExecutor() as pool, pytest.raises(LockTimeoutError):
+        pool.submit(debit, "7").result()
+
+    pending: Future[None] = Future()
+    with CLIENT.mutex("account:7") as guard:
+        guard.keep_until(pending)
+    with pytest.raises(LockTimeoutError):
+        debit("7")
+    pending.set_result(None)

@@ -12,6 +12,7 @@ import pytest
 from celery import Celery, Task, chord, group, shared_task
 from celery.contrib.testing.worker import start_worker
 from celery.exceptions import Ignore
+from holders import held_elsewhere
 from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
 from quorlock.integrations.celery import locked_task
 from servers import eventually
@@ -180,7 +181,7 @@ IN_PROCESS: dict[str, Callable[[Any], Any]] = {
 def test_a_body_in_this_process_holds_its_lock(way: str, options: Any, locks: Client) -> None:
     task = new_app().task(debit, base=locked_task(locks, key=KEY), shared=False, **options)
     assert IN_PROCESS[way](task) == "account:7"
-    with locks.mutex("account:7"), pytest.raises(LockTimeoutError):
+    with held_elsewhere(locks, "account:7"), pytest.raises(LockTimeoutError):
         IN_PROCESS[way](task)
 
 

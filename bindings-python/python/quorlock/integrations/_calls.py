@@ -6,7 +6,7 @@ import contextlib
 import traceback
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorlock import _work
+from quorlock import _open_blocks, _work
 from quorlock._deferred_results import follow
 from quorlock._holding import Holding
 from quorlock.async_semaphore import AsyncSemaphore
@@ -43,26 +43,34 @@ def covers(guard: Holding, lock: Lock | AsyncLock) -> bool:
     return guard.mode is None and bool(guard.slots) == isinstance(lock, (Semaphore, AsyncSemaphore))
 
 
-def enclosing_guard(lock: Lock | AsyncLock) -> Any:
-    """Returns the guard of an enclosing job or locked function that covers ``lock``, or ``None``.
+def _can_reenter(guard: Holding, lock: Lock | AsyncLock) -> bool:
+    """Returns True for a lost guard too, so that re-entering it raises `LeaseLostError`."""
+    is_released = not guard.is_held and guard.loss is None
+    return guard._client is lock._client and not is_released and covers(guard, lock)
 
-    A lost guard is returned too, so that re-entering it raises `LeaseLostError`.
-    """
+
+def enclosing_guard(lock: Lock | AsyncLock) -> Any:
+    """Returns the guard of an enclosing job or locked function that covers ``lock``, or ``None``."""
     work = _work._work.get()
     while work is not None:
-        guard = work.guard
-        is_released = not guard.is_held and guard.loss is None
-        if guard._client is lock._client and not is_released and covers(guard, lock):
-            return guard
+        if _can_reenter(work.guard, lock):
+            return work.guard
         work = work.outer
     return None
 
 
+def reenter_enclosing(lock: Lock | AsyncLock) -> Any:
+    """Re-enters ``lock`` if an enclosing job, function or block holds it, else returns ``None``."""
+    blocks = (guard for guard in _open_blocks.enclosing() if _can_reenter(guard, lock))
+    guard = enclosing_guard(lock) or next(blocks, None)
+    return None if guard is None else guard.reenter()
+
+
 def acquire_for_call(lock: Lock, policy: Policy, delivery: Delivery | None = None) -> Guard | None:
     """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
-    enclosing: Guard | None = enclosing_guard(lock)
-    if enclosing is not None:
-        return enclosing.reenter()
+    reentered: Guard | None = reenter_enclosing(lock)
+    if reentered is not None:
+        return reentered
     try:
         return lock_now(lock, policy.in_place(), delivery or Delivery())
     except LeftOut:
@@ -71,9 +79,9 @@ def acquire_for_call(lock: Lock, policy: Policy, delivery: Delivery | None = Non
 
 async def acquire_for_call_async(lock: AsyncLock, policy: Policy) -> AsyncGuard | None:
     """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
-    enclosing: AsyncGuard | None = enclosing_guard(lock)
-    if enclosing is not None:
-        return enclosing.reenter()
+    reentered: AsyncGuard | None = reenter_enclosing(lock)
+    if reentered is not None:
+        return reentered
     try:
         return await lock_now_async(lock, policy.in_place())
     except LeftOut:

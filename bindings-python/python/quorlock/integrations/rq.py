@@ -45,6 +45,7 @@ from quorlock.integrations._calls import (
     call_locked,
     explain_missing_guard,
     for_caller,
+    reenter_enclosing,
 )
 from quorlock.integrations._jobs import (
     FIELD,
@@ -379,7 +380,7 @@ def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
 
 async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> Any:
     """Awaits ``call`` under ``lock``. The blocking client's I/O runs outside the event loop."""
-    guard = await asyncio.to_thread(acquire_for_call, lock, policy)
+    guard = reenter_enclosing(lock) or await asyncio.to_thread(acquire_for_call, lock, policy)
     if guard is None:
         return None
     try:
