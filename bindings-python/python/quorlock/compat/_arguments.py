@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import functools
-import inspect
 from typing import TYPE_CHECKING, Any
 
+from quorlock._signature import signature_of
 from quorlock.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def _read_defaults(kind: type) -> dict[str, Any]:
         parameter.name: parameter.default
         for base in reversed(kind.__mro__)
         if "__init__" in vars(base)
-        for parameter in inspect.signature(vars(base)["__init__"]).parameters.values()
+        for parameter in signature_of(vars(base)["__init__"]).parameters.values()
         if parameter.default is not parameter.empty
     }
 
