@@ -24,7 +24,6 @@ interface Rate { rate: number }
 interface Price { price: number }
 declare class ConfigService { getOrThrow(name: string): string }
 declare const client: quorlock.Client, locks: quorlock.Client
-declare const redisA: object, redisB: object, redisC: object
 declare const queue: Queue & { send(job: object): Promise<void> }
 declare const order: Order, id: string, job: { ticket: string }
 declare const app: { post(path: string, work: (request: any, response: any) => unknown): void }
