@@ -27,6 +27,8 @@ pub(crate) struct EnvFile {
     pub(crate) variables: BTreeMap<String, Assignment>,
     /// The number of the first line that has a node's URL outside of an assignment.
     pub(crate) bare_url_line: Option<usize>,
+    /// True if the file assigns any variable, including another program's.
+    pub(crate) has_assignments: bool,
 }
 
 impl Assignment {
@@ -36,6 +38,19 @@ impl Assignment {
         let mut after_dollars = self.value.split('$').skip(1);
         self.quote != Some('\'')
             && (self.value.contains('`') || after_dollars.any(|rest| rest.starts_with(starts_name)))
+    }
+
+    /// Returns true if the value starts with a typographic quotation mark, which no reader treats as a quote.
+    pub(crate) fn has_curly_quotes(&self) -> bool {
+        self.quote.is_none()
+            && self
+                .value
+                .starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»'])
+    }
+
+    /// Returns true if the value contains a `#` that shells keep and some dotenv libraries treat as a comment.
+    pub(crate) fn has_unquoted_hash(&self) -> bool {
+        self.quote.is_none() && self.value.contains('#')
     }
 
     /// Returns true if shells and dotenv libraries disagree about the exact characters of the value.
@@ -91,6 +106,7 @@ impl EnvFile {
             }
             return Ok(line.len());
         };
+        self.has_assignments = true;
         let start = line.len() - raw.trim_start().len();
         let (value, quote, length) = match quoted(&text[start..]) {
             Some((value, quote, length)) => (value, Some(quote), start + length),

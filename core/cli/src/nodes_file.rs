@@ -8,6 +8,7 @@ use quorlock::split_nodes;
 use crate::env_file::{self, Assignment};
 use crate::exit;
 use crate::failure::Failure;
+use crate::output;
 use crate::text;
 
 /// The variable that lists the nodes.
@@ -40,12 +41,17 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
         (Some(nodes), ..) if nodes.quote.is_none() => &nodes.raw,
         (Some(nodes), ..) => &nodes.value,
         (None, _, Some(name)) => {
-            let message = format!("sets {name} but not {NODES}. Add {NODES}=URL,URL,URL");
+            let message = format!("sets {name}, but {NODES} is missing. Add {NODES}=URL,URL,URL");
             return Err(invalid(path, &message));
         }
+        (None, None, None) if file.has_assignments => return Err(missing_nodes(path)),
         (None, _, None) => &text,
     };
-    let urls = split_nodes(listed).map_err(|error| of_file(error.into(), path))?;
+    let urls = split_nodes(listed);
+    if let Some(nodes) = &nodes {
+        check_nodes(path, nodes, urls.as_deref().unwrap_or_default())?;
+    }
+    let urls = urls.map_err(|error| of_file(error.into(), path))?;
     if let Some(index) = urls
         .iter()
         .position(|url| url.contains(char::REPLACEMENT_CHARACTER))
@@ -54,9 +60,50 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
         return Err(of_file(Failure::new(exit::USAGE, message), path));
     }
     if urls.iter().all(String::is_empty) {
-        return Err(invalid(path, "lists no node"));
+        let is_commented_out = nodes.is_none() && text.contains(NODES);
+        return Err(if is_commented_out {
+            missing_nodes(path)
+        } else {
+            invalid(path, "lists no node")
+        });
     }
     Ok(NodesFile { urls, settings })
+}
+
+fn missing_nodes(path: &Path) -> Failure {
+    invalid(
+        path,
+        &format!("{NODES} is missing or commented out. Add {NODES}=URL,URL,URL"),
+    )
+}
+
+/// Rejects a variable in place of a URL or host. `urls` is empty if the value could not be split.
+fn check_nodes(path: &Path, nodes: &Assignment, urls: &[String]) -> Result<(), Failure> {
+    let at_line = |problem: &str| format!("line {}: {NODES}: {problem}", nodes.line);
+    if !nodes.has_expansion() {
+        return Ok(());
+    }
+    if urls.is_empty() || urls.iter().any(|url| has_variable_address(url)) {
+        let problem = "variables and commands are not expanded. Write the final URLs";
+        return Err(invalid(path, &at_line(problem)));
+    }
+    // A password may contain any characters, so this is not an error.
+    if nodes.value.contains("${") {
+        let problem = at_line(
+            "variables are not expanded, so ${...} is literal text. Use single quotes if that is intended",
+        );
+        output::tell(&format!("warning: {}: {problem}", place(path)));
+    }
+    Ok(())
+}
+
+/// Returns true if a variable or command replaces the whole URL, its host or its port.
+fn has_variable_address(url: &str) -> bool {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
+    let address = rest.split('/').next().unwrap_or_default();
+    // A query can contain a password.
+    url.starts_with(['$', '`']) || (!url.contains('?') && address.contains(['$', '`']))
 }
 
 /// Returns the name of the file for messages.
@@ -124,6 +171,40 @@ mod tests {
                     assert_eq!(file.settings["QUORLOCK_KEY_PREFIX"].value, "büro:");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn errors_about_the_nodes_variable_name_the_cause() {
+        let missing = "QUORLOCK_NODES is missing";
+        let unexpanded = "line 2: QUORLOCK_NODES: variables and commands are not expanded";
+        for (text, cause) in [
+            ("REDIS_URL=redis://hunter2\nDEBUG=1", missing),
+            ("#QUORLOCK_NODES=redis://hunter2\nDEBUG=1", missing),
+            ("# export QUORLOCK_NODES=redis://hunter2\n", missing),
+            ("QUORLOCK_TTL=5s", missing),
+            ("A=1\nQUORLOCK_NODES=${hunter2}", unexpanded),
+            ("A=1\nQUORLOCK_NODES=\"redis://a,$hunter2\"", unexpanded),
+            ("A=1\nQUORLOCK_NODES=${A:-redis://hunter2}", unexpanded),
+            (
+                "A=1\nQUORLOCK_NODES=redis://:hunter2@${HOST}:6379",
+                unexpanded,
+            ),
+            ("A=1\nQUORLOCK_NODES=$(cat hunter2)", unexpanded),
+        ] {
+            let failure = format!("{:?}", read_from(text.as_bytes()).expect_err(text));
+            assert!(
+                failure.contains(cause) && !failure.contains("hunter2"),
+                "{failure}"
+            );
+        }
+    }
+
+    #[test]
+    fn passwords_in_urls_are_literal_text() {
+        for url in ["redis://:pa#ss@a", "redis://:pa$word@a", "redis://u:${x}@a"] {
+            let file = read_from(format!("QUORLOCK_NODES={url}").as_bytes()).expect(url);
+            assert_eq!(file.urls, [url]);
         }
     }
 

@@ -198,12 +198,18 @@ impl Setting<'_> {
         let Assignment { value, quote, .. } = self.assignment;
         // The password command is passed to a shell, which expands its variables.
         let is_literal = self.name != "QUORLOCK_PASSWORD_COMMAND";
+        // A password command or path that is read incorrectly fails authentication, so it needs no check for `#`.
+        let is_password = self.name.starts_with("QUORLOCK_PASSWORD_");
         let problem = if value.contains(char::REPLACEMENT_CHARACTER) {
             "the value is not valid UTF-8"
         } else if quote.is_none() && value.starts_with(['"', '\'']) {
             "the value must end with its closing quotation mark"
+        } else if self.assignment.has_curly_quotes() {
+            "the value is in curly quotes. Replace them with straight quotes"
         } else if is_literal && self.assignment.has_expansion() {
             "variables and commands are not expanded. Write the final value, in single quotes if it contains $ or `"
+        } else if !is_password && self.assignment.has_unquoted_hash() {
+            "some dotenv libraries treat # as the start of a comment. Put the value in single quotes, or put a space before the comment"
         } else if self.name == KEY_PREFIX && self.assignment.is_ambiguous() {
             "shells and dotenv libraries read this value differently. Put it in single quotes"
         } else {

@@ -104,6 +104,10 @@ fn a_variable_that_cannot_be_used_is_an_error_that_names_it() {
         ("QUORLOCK_KEY_PREFIX", "\"$(hunter2)\"", "not expanded"),
         ("QUORLOCK_KEY_PREFIX", "hunter2:;", "single quotes"),
         ("QUORLOCK_KEY_PREFIX", "\"hunter2", "closing quotation mark"),
+        ("QUORLOCK_KEY_PREFIX", "app:#hunter2", "start of a comment"),
+        ("QUORLOCK_LABEL", "hunter2#1 # note", "start of a comment"),
+        ("QUORLOCK_KEY_PREFIX", "“hunter2:”", "curly quotes"),
+        ("QUORLOCK_LABEL", "‘hunter2’", "curly quotes"),
         ("QUORLOCK_NODES_FILE", "hunter2", "cannot include"),
         ("QUORLOCK_TTL", "hunter2", "unit"),
         ("QUORLOCK_TLS_VERIFY", "hunter2", "yes or no"),
@@ -118,6 +122,19 @@ fn a_variable_that_cannot_be_used_is_an_error_that_names_it() {
         );
         assert!(!run.err.contains("hunter2"), "{run:?}");
     }
+}
+
+#[test]
+fn a_hash_is_accepted_in_quotes_and_in_the_password_command() {
+    for line in [
+        "QUORLOCK_KEY_PREFIX='app:#1'",
+        "QUORLOCK_LABEL=\"worker#1\"",
+    ] {
+        let run = with_file(line, &[], "run env:hash -- true");
+        assert_eq!(run.code, Some(0), "{run:?}");
+    }
+    let health = with_file("QUORLOCK_PASSWORD_COMMAND=echo pa#ss", &[], "health");
+    assert!(health.out.contains("nodes can vote"), "{health:?}");
 }
 
 #[test]
