@@ -134,7 +134,7 @@ fn shown(health: &quorlock::Health) -> String {
         "NO QUORUM"
     };
     let mut text = format!(
-        "{quorum}: {} of {} nodes answer, {} are needed\n\n{}",
+        "{quorum}: {} of {} nodes can vote, {} are needed\n\n{}",
         health.nodes.iter().filter(|node| node.votes()).count(),
         health.nodes.len(),
         health.quorum,

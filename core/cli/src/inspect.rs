@@ -1,6 +1,6 @@
 //! `quorlock inspect`: who holds a lock, node by node.
 
-use quorlock::{Fault, FencingToken, FullInspection, Inspection, NodeView, SharerView};
+use quorlock::{Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, SharerView};
 use serde::Serialize;
 
 use crate::arguments::Inspect;
@@ -8,7 +8,7 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::output;
 use crate::span::{short, whole_ms};
-use crate::summary::{all_waiters, sharers, state, summary, voters, waiters};
+use crate::summary::{sharers, state, summary, voters, waiters, waiting_suffix};
 use crate::table::{row, table};
 
 /// Prints the inspection. Exits with 69 if fewer than a quorum of nodes responded.
@@ -38,39 +38,64 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
 }
 
 fn shown(all: &FullInspection) -> String {
-    let inspection = &all.lock;
     let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
     let dash = || "-".to_owned();
-    for node in &inspection.nodes {
-        let owner = match (&node.owner, &node.fault) {
-            _ if node.not_voting().is_some() => "! does not vote".to_owned(),
-            (Some(owner), _) => owner.clone(),
-            (None, Some(fault)) => format!("! {fault}"),
-            (None, None) => node.sharers.first().map_or_else(dash, |first| {
-                let mode = first.mode.name();
-                match node.sharers.len() - 1 {
-                    0 => format!("{} ({mode})", first.owner),
-                    more => format!("{} ({mode}) and {more} more", first.owner),
-                }
-            }),
+    for (node, semaphore) in all.lock.nodes.iter().zip(&all.semaphore.nodes) {
+        let shared_for = node.sharers.iter().map(|sharer| sharer.remaining).max();
+        let counter = node.fencing_counter.or(semaphore.fencing_counter);
+        let queues = [node.waiters, node.sharers_waiting, semaphore.waiters];
+        let waiters = queues.into_iter().flatten().reduce(u64::saturating_add);
+        let slots = if semaphore.votes() {
+            &all.semaphore.slots[..]
+        } else {
+            &[]
         };
         rows.push(vec![
             node.node.clone(),
-            owner,
-            node.remaining.map_or_else(dash, short),
-            node.fencing_counter
-                .map_or_else(dash, |counter| counter.get().to_string()),
-            node.waiters
-                .map_or_else(dash, |waiters| waiters.to_string()),
+            owners(node, slots).unwrap_or_else(dash),
+            node.remaining.or(shared_for).map_or_else(dash, short),
+            counter.map_or_else(dash, |counter| counter.get().to_string()),
+            waiters.map_or_else(dash, |waiters| waiters.to_string()),
         ]);
     }
+    let note = if all.semaphore.slots.is_empty() {
+        ""
+    } else {
+        "\nSemaphore holders are confirmed by a quorum. An individual node may not have every permit.\n"
+    };
     format!(
-        "{}: {}, {} waiting\n\n{}",
-        inspection.resource,
+        "{}: {}{}\n\n{}{note}",
+        all.lock.resource,
         summary(all),
-        all_waiters(all),
+        waiting_suffix(all),
         table(&rows)
     )
+}
+
+/// Returns a node's owner column: the first holder of each kind of lock, or the reason why the node has no vote.
+fn owners(node: &NodeView, slots: &[HeldSlot]) -> Option<String> {
+    if node.not_voting().is_some() {
+        return Some("! does not vote".to_owned());
+    }
+    if let (None, Some(fault)) = (&node.owner, &node.fault) {
+        return Some(format!("! {fault}"));
+    }
+    let first_of = |count: usize, owner: &str, kind: &str| match count - 1 {
+        0 => format!("{owner} ({kind})"),
+        more => format!("{owner} ({kind}) and {more} more"),
+    };
+    let sharer = node
+        .sharers
+        .first()
+        .map(|first| first_of(node.sharers.len(), &first.owner, first.mode.name()));
+    let permit = slots
+        .first()
+        .map(|first| first_of(slots.len(), &first.holder, "semaphore"));
+    let owners: Vec<String> = [node.owner.clone(), sharer, permit]
+        .into_iter()
+        .flatten()
+        .collect();
+    (!owners.is_empty()).then(|| owners.join("; "))
 }
 
 /// An inspection as JSON.

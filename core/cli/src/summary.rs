@@ -68,6 +68,17 @@ pub(crate) fn all_waiters(all: &FullInspection) -> u64 {
     waiters(&all.lock) + waiters(&all.semaphore)
 }
 
+/// Returns the number of waiters as a suffix for [`summary`]. After node counts, the suffix names what it counts.
+pub(crate) fn waiting_suffix(all: &FullInspection) -> String {
+    let waiters = all_waiters(all);
+    let is_unknown = [all.lock.state(), semaphore_state(all)].contains(&LockState::Unknown);
+    if is_unknown || (all.lock.holder.is_none() && keys(&all.lock) > 0) {
+        format!("; waiting clients: {waiters}")
+    } else {
+        format!(", {waiters} waiting")
+    }
+}
+
 /// Returns the number of nodes whose responses count.
 pub(crate) fn voters(inspection: &Inspection) -> usize {
     inspection.nodes.iter().filter(|node| node.votes()).count()
@@ -164,9 +175,9 @@ fn unknown(inspection: &Inspection) -> String {
         inspection.quorum,
     );
     if voters < quorum {
-        format!("unknown: {voters} of {all} nodes answer, {quorum} are needed")
+        format!("unknown: {voters} of {all} nodes can vote, but the quorum is {quorum}")
     } else {
-        format!("unknown: {voters} of {all} nodes answer, but no {quorum} of them agree")
+        format!("unknown: {voters} of {all} nodes can vote, but no {quorum} of them agree")
     }
 }
 

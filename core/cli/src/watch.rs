@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::inspect::{View, fencing_token};
 use crate::output;
 use crate::span::short;
-use crate::summary::{all_waiters, summary};
+use crate::summary::{all_waiters, summary, waiting_suffix};
 use crate::table::{row, table};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -142,11 +142,15 @@ fn lines(begun: Instant, subjects: &[Subject]) -> String {
             String::new()
         };
         format!(
-            "{:8.1}s  {}: {}{since}, {} waiting\n",
+            "{:8.1}s  {}: {}{since}{}\n",
             begun.elapsed().as_secs_f64(),
             subject.key,
             subject.state(),
-            subject.waiters()
+            subject
+                .seen
+                .as_ref()
+                .map(waiting_suffix)
+                .unwrap_or_default()
         )
     };
     subjects.iter().map(line).collect()

@@ -21,7 +21,7 @@ fn a_node_that_lost_its_data_is_shown_and_can_be_admitted() {
     });
     let told = of(&["health"]);
     assert_eq!(told.code, Some(0), "two are enough: {told:?}");
-    let quorum = "quorum: 2 of 3 nodes answer, 2 are needed";
+    let quorum = "quorum: 2 of 3 nodes can vote, 2 are needed";
     assert!(told.out.starts_with(quorum), "{told:?}");
     assert!(
         told.out.contains("came back without its data"),

@@ -54,6 +54,33 @@ fn semaphores_and_read_write_locks_are_held() {
 }
 
 #[test]
+fn node_rows_show_the_holders_and_waiters_of_the_headline() {
+    let client = Client::connect(servers().urls()).expect("valid");
+    for (name, kind) in [("rows:permit", "(semaphore)"), ("rows:page", "(write)")] {
+        let acquire = || match kind {
+            "(write)" => client
+                .rwlock(name)
+                .write()
+                .acquire(AcquireOptions::new().wait(LONG)),
+            _ => client
+                .semaphore(name, 1)
+                .acquire(AcquireOptions::new().wait(LONG)),
+        };
+        std::thread::scope(|scope| {
+            let _held = acquire().expect("free");
+            scope.spawn(|| acquire().expect("released"));
+            eventually(LONG, "rows with the holder and the waiter", || {
+                let out = run(&["inspect", name]).out;
+                let rows = || out.lines().filter(|line| line.contains("://"));
+                out.contains(", 1 waiting\n")
+                    && rows().filter(|row| row.contains(kind)).count() >= 2
+                    && rows().any(|row| row.trim_end().ends_with(" 1"))
+            });
+        });
+    }
+}
+
+#[test]
 fn a_completed_job_is_done() {
     assert_eq!(
         run(&["run", "kinds:cron", "--once", "20h", "--", "true"]).code,

@@ -92,3 +92,21 @@ fn all_fails_while_any_node_is_down_or_guarded() {
         assert_eq!(report["all_voting"], false);
     }
 }
+
+#[test]
+fn nodes_that_restarted_empty_respond_but_cannot_vote() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let nodes = servers.urls().join(",");
+    let with_nodes = |words: &[&str]| run(&[words, &["--nodes", &nodes]].concat());
+    assert_eq!(
+        with_nodes(&["health", "--all", "--wait", "30s"]).code,
+        Some(0)
+    );
+    assert_eq!(with_nodes(&["ticket", "a", "--ttl", "1h"]).code, Some(0));
+    servers[1].restart_empty();
+    servers[2].restart_empty();
+    for command in [&["health"][..], &["inspect", "a"]] {
+        let ran = with_nodes(command);
+        assert!(ran.out.contains(": 1 of 3 nodes can vote"), "{ran:?}");
+    }
+}
