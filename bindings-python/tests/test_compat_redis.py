@@ -146,8 +146,12 @@ def test_a_token_belongs_to_its_thread_unless_it_is_shared(lock: Callable[..., L
     own, shared = lock(timeout=10), lock(timeout=10, thread_local=False)
     assert own.acquire()
     assert elsewhere(own.release) is LockError
+    assert elsewhere(lambda: own.extend(1)) is LockError
+    assert elsewhere(own.reacquire) is LockError
     own.release()
     assert shared.acquire()
+    assert elsewhere(lambda: shared.extend(1)) is True
+    assert elsewhere(shared.reacquire) is True
     assert elsewhere(shared.release) is None
     # The token alone is enough.
     assert own.acquire()
