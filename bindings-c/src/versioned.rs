@@ -3,6 +3,8 @@
 use std::mem::MaybeUninit;
 use std::ptr;
 
+use engine::Error;
+
 use crate::report::Report;
 
 /// A struct that C passes with its size in the first field.
@@ -33,17 +35,19 @@ pub(crate) unsafe fn size_given<T: Versioned>(
 
 /// Returns an error unless `size` can be the size of some version of `T`.
 fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), Box<Report>> {
-    if size > size_of::<T>() {
-        let message = "the struct's size is larger than this library supports. Start from the \
-                       struct's _INIT macro, and do not use a header that is newer than the library";
-        return Err(Report::misuse(argument, message));
-    }
-    if size < T::SIZE_MIN || !size.is_multiple_of(align_of::<usize>()) {
-        let message = "the struct's size is invalid. Start from the struct's _INIT macro, which \
-                       sets it to the sizeof of the struct";
-        return Err(Report::misuse(argument, message));
-    }
-    Ok(())
+    let expected = size_of::<T>();
+    let advice = if size > expected {
+        "Do not use a header that is newer than the library"
+    } else if size < T::SIZE_MIN || !size.is_multiple_of(align_of::<usize>()) {
+        "Check that your struct matches quorlock.h"
+    } else {
+        return Ok(());
+    };
+    let message = format!(
+        "the struct's size is {size} bytes, but this library expects {expected}. Use the sizeof of \
+         the struct, which its _INIT macro also sets. {advice}"
+    );
+    Err(Error::invalid(argument, message).into())
 }
 
 /// Writes the first `size` bytes of `defaults` to `place`, with `size` in the first field.

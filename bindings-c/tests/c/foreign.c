@@ -21,6 +21,9 @@ static void init_functions_stay_within_the_callers_struct(void) {
     for (size_t i = 0; i < sizeof invalid / sizeof invalid[0]; i++) {
         EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_acquire_options_init(&options, invalid[i]));
         CHECK(same(last_error().field, "size") && options.size == 0 && options.ttl_ms == 7);
+        char sizes[96];
+        snprintf(sizes, sizeof sizes, "is %zu bytes, but this library expects %zu.", invalid[i], sizeof options);
+        CHECK(strstr(last_error().message, sizes) != NULL);
     }
     OK(quorlock_acquire_options_init(&options, older));
     CHECK(options.size == older && options.ttl_ms == QUORLOCK_UNSET && options.permits == 7);
