@@ -28,8 +28,9 @@ export function untilOver(lease: Lease, signal: AbortSignal): Promise<void> {
  */
 export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
   let isPolling = false
+  const addListener = signal.addEventListener.bind(signal)
   const addEventListener = (...args: Parameters<EventTarget['addEventListener']>): void => {
-    AbortSignal.prototype.addEventListener.apply(signal, args)
+    addListener(...args)
     if (isPolling) return
     isPolling = true
     let previousMs = lease.remainingMs
