@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { createWriteStream, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { connect, createServer, type AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
 import { resolve } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -101,6 +102,66 @@ test('a logger that is created on first use does not keep the lock', async (t) =
   const mutex = clientOf(t).mutex('a')
   await mutex.using(() => newLogger().info('nothing to do'))
   assert.ok(await isFree(mutex))
+})
+
+test('a new writable that is not piped into does not keep the lock', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  await mutex.using(() => new transports.Stream({ stream: sink() }))
+  assert.ok(await isFree(mutex))
+  await mutex.using(() => sink().on('unpipe', () => undefined))
+  assert.ok(await isFree(mutex))
+})
+
+test('a new writable that has been ended keeps the lock until it has finished', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  const flushed = gate()
+  const slow = (): Writable =>
+    new Writable({
+      write: (_, __, done) =>
+        void flushed.promise.then(() => {
+          done()
+        }),
+    }).end('data')
+  const old = slow()
+  await mutex.using(() => old)
+  assert.ok(await isFree(mutex))
+  await mutex.using(slow)
+  assert.equal(await isFree(mutex), false)
+  flushed.open()
+  await untilFree(mutex)
+
+  const directory = mkdtempSync(resolve(tmpdir(), 'quorlock-'))
+  const server = createServer((socket) => socket.resume()).listen(0, '127.0.0.1')
+  t.after(() => {
+    server.close()
+    rmSync(directory, { recursive: true })
+  })
+  await once(server, 'listening')
+  for (const open of [
+    (): Writable => createWriteStream(resolve(directory, 'file')),
+    (): Writable => connect((server.address() as AddressInfo).port, '127.0.0.1'),
+  ]) {
+    const stream = await mutex.using(() => open().end(Buffer.alloc(8e6)))
+    await untilFree(mutex)
+    assert.ok(stream.writableFinished)
+  }
+})
+
+test('the output of a new child process keeps the lock until it ends', async (t) => {
+  const mutex = clientOf(t).mutex('a')
+  for (const name of ['stdout', 'stderr'] as const) {
+    let input!: Writable
+    const output = await mutex.using(() => {
+      const child = spawn(process.execPath, ['-e', `process.stdin.pipe(process.${name})`])
+      t.after(() => child.kill())
+      input = child.stdin
+      return child[name]
+    })
+    assert.equal(await isFree(mutex), false)
+    input.end('data')
+    assert.equal(await text(output), 'data')
+    await untilFree(mutex)
+  }
 })
 
 test('a new pipe into a shared stream keeps the lock, and a loss stops only its source', async (t) => {

@@ -35,11 +35,14 @@ export function deferredEmitter(emitter: EventEmitter, origin: Origin): Deferred
 function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
   if (stream.destroyed) return undefined
   const isNew = origin.isNew(stream)
-  const isPipedInto = stream.listenerCount('unpipe') > 0
-  const isSocket = stream.readable && has(stream, 'write') && !has(stream, '_transform')
-  if (isNew === false || isSocket) return isPipedInto ? pipesInto(stream, origin) : undefined
+  const isPipedInto = isPipeDestination(stream)
+  if (isNew === false) return isPipedInto ? pipesInto(stream, origin) : undefined
 
   const stop = isNew ? destroy : undefined
+  const isSocket = stream.readable && has(stream, 'write') && !has(stream, '_transform')
+  if (isSocket && !origin.isProcessOutput(stream)) {
+    return (isPipedInto ? pipesInto(stream, origin) : undefined) ?? pendingWrites(stream, stop)
+  }
   // `http.get` returns a request that has been sent and is waiting for its response.
   if (has(stream, 'onSocket') && stream.writableEnded) {
     return running('an HTTP request', (progress) => {
@@ -48,7 +51,7 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
     })
   }
   if (stream.readable) {
-    if (!isPipedInto && isSink(stream, isNew)) return undefined
+    if (!isPipedInto && isSink(stream, isNew)) return pendingWrites(stream, stop)
     return {
       name: 'a stream',
       unreadMs: isBeingRead(stream) ? undefined : UNREAD_MS,
@@ -59,7 +62,7 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
       },
     }
   }
-  if (!isPipedInto || stream.writableFinished) return undefined
+  if (!isPipedInto || stream.writableFinished) return pendingWrites(stream, stop)
   return running('a pipe', (progress) => {
     progress.attach(stream, { stop })
     finishOn(stream, ['finish', 'close'], progress)
@@ -71,6 +74,20 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
       })
     })
   })
+}
+
+/** Follows a stream that has been ended and is still writing its buffered data. */
+function pendingWrites(stream: Duplex, stop: typeof destroy | undefined): Deferred | undefined {
+  if (!stream.writableEnded || stream.writableFinished || stream.errored) return undefined
+  return running('a stream', (progress) => {
+    progress.attach(stream, { stop })
+    finishOn(stream, ['finish', 'close'], progress)
+  })
+}
+
+/** `pipe` listens for all of these events. Some streams, such as winston transports, listen for `unpipe` themselves. */
+function isPipeDestination(stream: Duplex): boolean {
+  return ['unpipe', 'finish', 'close'].every((event) => stream.listenerCount(event) > 0)
 }
 
 /** Follows the new sources of a stream that is not the function's own, as in `file.pipe(response)`. */

@@ -5,6 +5,7 @@
  * new one from a long-lived one such as a logger. Their constructors all call `EventEmitter.init`, the hook that
  * `node:domain` uses. The hook is wrapped only while at least one locked function is running.
  */
+import { ChildProcess } from 'node:child_process'
 import { EventEmitter } from 'node:events'
 
 type Init = (this: object, ...args: unknown[]) => unknown
@@ -21,16 +22,17 @@ let wrapped: Init | undefined
 let isSupported: boolean | undefined
 
 const PRUNE_MIN = 1_024
-/** The recorded streams. A pipe's destination has no reference to its sources, so they are searched here. */
-let streams: WeakRef<object>[] = []
+/** The recorded streams and child processes. A stream has no reference to its source, so sources are searched here. */
+let sources: WeakRef<object>[] = []
 let pruneAt = PRUNE_MIN
 
 function record(this: object, ...args: unknown[]): unknown {
   if (running > 0) {
     serials.set(this, ++latest)
-    if ('pipe' in this && streams.push(new WeakRef(this)) >= pruneAt) {
-      streams = streams.filter((stream) => stream.deref() !== undefined)
-      pruneAt = Math.max(PRUNE_MIN, 2 * streams.length)
+    const isSource = 'pipe' in this || this instanceof ChildProcess
+    if (isSource && sources.push(new WeakRef(this)) >= pruneAt) {
+      sources = sources.filter((source) => source.deref() !== undefined)
+      pruneAt = Math.max(PRUNE_MIN, 2 * sources.length)
     }
   }
   return wrapped?.apply(this, args)
@@ -57,16 +59,24 @@ export class Origin {
 
   /** Returns the streams that were created in this period and are piped into `destination`. */
   sourcesOf(destination: object): object[] {
-    return streams.flatMap((reference) => {
+    return sources.flatMap((reference) => {
       const stream: { _readableState?: { pipes?: unknown } } | undefined = reference.deref()
       if (stream === undefined || this.isNew(stream) !== true) return []
       return [stream._readableState?.pipes].flat().includes(destination) ? [stream] : []
     })
   }
 
+  /** Returns whether `stream` is the `stdout` or `stderr` of a recorded child process. Both look like sockets. */
+  isProcessOutput(stream: object): boolean {
+    return sources.some((reference) => {
+      const child = reference.deref()
+      return child instanceof ChildProcess && (child.stdout === stream || child.stderr === stream)
+    })
+  }
+
   close(): void {
     if (--running > 0) return
-    if (streams.length > 0) streams = []
+    if (sources.length > 0) sources = []
     // If other code has wrapped the hook in the meantime, our wrapper has to stay in the chain.
     if (wrapped !== undefined && emitters.init === record) {
       emitters.init = wrapped
