@@ -6,6 +6,7 @@ import asyncio
 import collections
 import contextlib
 import functools
+import itertools
 import multiprocessing
 import re
 import subprocess
@@ -66,6 +67,9 @@ def held() -> Iterator[bool]:
         lambda future: (set(), {future}),
         lambda future: Pair("id", [None, future]),
         lambda future: collections.deque([1, future]),
+        lambda future: {future: "url"}.keys(),
+        lambda future: {"id": 1, "work": future}.values(),
+        lambda future: collections.OrderedDict(work=[[future]]).items(),
         lambda future: collections.OrderedDict(id=1, work=future),
     ],
 )
@@ -83,6 +87,15 @@ def test_a_future_keeps_the_lock_at_any_position(place: Any, client: Client) -> 
     [
         (lambda: held(), list),
         (lambda: map(bool, held()), list),
+        (lambda: enumerate(held()), lambda result: [state for _, state in result]),
+        (lambda: zip(held(), "ab", strict=True), lambda result: [state for state, _ in result]),
+        (lambda: iter(held().__next__, None), list),
+        (lambda: itertools.chain.from_iterable([held()]), list),
+        (lambda: itertools.islice(held(), 5), list),
+        (lambda: itertools.takewhile(bool, held()), list),
+        (lambda: itertools.tee(held(), 1), lambda result: list(result[0])),
+        (lambda: {"rows": held()}.values(), lambda result: list(*result)),
+        (lambda: {"rows": held()}.items(), lambda result: list(dict(result)["rows"])),
         (lambda: (held(), 200), lambda result: list(result[0])),
         (lambda: Pair("id", held()), lambda result: list(result.work)),
         (lambda: {"id": 1, "rows": [0, held()]}, lambda result: list(result["rows"][1])),
@@ -95,6 +108,37 @@ def test_a_generator_is_read_under_the_lock(make: Any, read: Any, client: Client
     assert not is_free(client)
     assert read(result) == [True, True]
     until_free(client)
+
+
+def test_an_iterator_that_runs_no_code_is_an_ordinary_value(client: Client) -> None:
+    for value in (itertools.count(), itertools.product("ab"), iter([1]), {"id": 1}.items()):
+        assert returned(client, value) is value
+        assert is_free(client)
+
+
+def test_using_without_parentheses_names_the_remedy(client: Client) -> None:
+    async def async_locks() -> list[Any]:
+        async with AsyncClient(["memory://"]) as other:
+            return [other.mutex("a"), other.semaphore("b", 2)]
+
+    for lock in (client.mutex("a"), client.semaphore("b", 2), *asyncio.run(async_locks())):
+        with pytest.raises(TypeError, match=r"@lock\.using\(\)"):
+            lock.using(held)
+        with pytest.raises(TypeError, match="positional argument"):
+            lock.using(5)
+
+
+def test_current_guard_under_using_names_the_remedy(client: Client) -> None:
+    with pytest.raises(LookupError, match=r"@client\.locked\(lock\)"):
+        client.mutex("a").using()(Guard.current)()
+
+
+def test_keep_until_after_release_does_not_mention_reenter(client: Client) -> None:
+    guard = client.mutex("a").acquire()
+    guard.release()
+    with pytest.raises(NotHeldError) as raised:
+        guard.keep_until(Future())
+    assert "reenter" not in str(raised.value)
 
 
 def test_a_streamed_flask_response_is_produced_under_the_lock(client: Client) -> None:

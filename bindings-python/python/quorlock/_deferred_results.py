@@ -37,7 +37,32 @@ _SCALARS = frozenset(
     | {datetime.date, datetime.datetime, decimal.Decimal, uuid.UUID}
 )
 
-_LAZY_ITERATORS = (map, filter, itertools.starmap)
+_DICT_KEYS, _DICT_VALUES, _DICT_ITEMS = map(type, ({0: 0}.keys(), {0: 0}.values(), {0: 0}.items()))
+
+# Iterators that call a function or advance another iterator when they are read. The other types of
+# itertools have no input (`count`, `repeat`) or consume it when they are created (`product`).
+_LAZY_ITERATORS: tuple[type, ...] = (
+    enumerate,
+    filter,
+    map,
+    zip,
+    type(iter(int, 0)),
+    type(itertools.tee(())[0]),
+    itertools.accumulate,
+    itertools.chain,
+    itertools.compress,
+    itertools.cycle,
+    itertools.dropwhile,
+    itertools.filterfalse,
+    itertools.groupby,
+    itertools.islice,
+    itertools.pairwise,
+    itertools.starmap,
+    itertools.takewhile,
+    itertools.zip_longest,
+    # Python 3.12 and later.
+    getattr(itertools, "batched", map),
+)
 
 # The attributes in which streamed responses of Flask, Starlette and Django store their generator.
 _RESPONSE_BODIES = ("response", "body_iterator", "_iterator")
@@ -145,6 +170,17 @@ class _Inspection:
             (replaced.update if is_set else replaced.extend)(visited)
         return replaced
 
+    def _dict_view(self, view: Any, depth: int) -> Any:
+        """Inspects only the part of the dictionary that ``view`` exposes."""
+        if _is(view, _DICT_ITEMS):
+            contents, method = dict(view), "items"
+        elif _is(view, _DICT_KEYS):
+            contents, method = dict.fromkeys(view), "keys"
+        else:
+            contents, method = dict(enumerate(view)), "values"
+        visited = self._container(contents, depth)
+        return view if visited is contents else getattr(visited, method)()
+
     def _future(self, future: Any, _: int) -> Any:
         if future.done() is False:
             _running.hold_until_done(future, self._guard._hold())
@@ -197,6 +233,8 @@ def _is(value: object, *kinds: Any) -> bool:
 def _visitor_of(kind: type[object]) -> _Visitor:
     if issubclass(kind, _CONTAINERS):
         return _Inspection._container
+    if issubclass(kind, (_DICT_KEYS, _DICT_VALUES, _DICT_ITEMS)):
+        return _Inspection._dict_view
     if _running.is_future(kind):
         return _Inspection._future
     if _running.poll_of(kind) is not None:

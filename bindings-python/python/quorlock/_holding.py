@@ -61,7 +61,11 @@ class Holding:
         """
         guard = _work.current()
         if not isinstance(guard, cls):
-            raise LookupError(f"no function under locked() with a {cls.__name__} runs here")
+            raise LookupError(
+                f"there is no current {cls.__name__} in this thread or task. Decorate the function "
+                "with @client.locked(lock) instead of @lock.using(), or use the guard that the "
+                "with statement returns"
+            )
         return guard
 
     @property

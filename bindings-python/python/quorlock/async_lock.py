@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from quorlock._described import Described
 from quorlock._entered import Entered, enter, leave
+from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
@@ -64,6 +65,7 @@ class AsyncLock(Described):
         native = await bridge.run(self._native.try_acquire(ttl=ttl, renew=renew, hold_max=hold_max))
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
+    @requires_parentheses
     def using(
         self,
         *,

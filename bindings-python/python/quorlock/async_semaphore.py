@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
 from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock
@@ -81,6 +82,7 @@ class AsyncSemaphore(AsyncLock):
         )
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
+    @requires_parentheses
     def using(
         self,
         *,

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from quorlock._described import Described
 from quorlock._entered import Entered, enter, leave
+from quorlock._parentheses import requires_parentheses
 from quorlock._using import Using
 from quorlock.guard import Guard
 from quorlock.options import callback_of
@@ -88,6 +89,7 @@ class Lock(Described):
         native = self._client._run(self._native.try_acquire, ttl=ttl, renew=renew, hold_max=hold_max)
         return None if native is None else Guard(self._client, native, on_lost)
 
+    @requires_parentheses
     def using(
         self,
         *,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorlock._parentheses import requires_parentheses
 from quorlock._using import Using
 from quorlock.guard import Guard
 from quorlock.lock import Lock
@@ -111,6 +112,7 @@ class Semaphore(Lock):
         )
         return None if native is None else Guard(self._client, native, on_lost)
 
+    @requires_parentheses
     def using(
         self,
         *,
