@@ -111,7 +111,14 @@ def test_a_generator_is_read_under_the_lock(make: Any, read: Any, client: Client
 
 
 def test_an_iterator_that_runs_no_code_is_an_ordinary_value(client: Client) -> None:
-    for value in (itertools.count(), itertools.product("ab"), iter([1]), {"id": 1}.items()):
+    over_lists = (zip([1], "a", strict=True), enumerate(range(9)), itertools.chain([1], {2: 3}))
+    for value in (
+        itertools.count(),
+        itertools.product("ab"),
+        iter([1]),
+        {"id": 1}.items(),
+        *over_lists,
+    ):
         assert returned(client, value) is value
         assert is_free(client)
 

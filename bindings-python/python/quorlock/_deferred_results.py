@@ -12,7 +12,6 @@ import datetime
 import decimal
 import functools
 import inspect
-import itertools
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from types import CoroutineType
@@ -22,6 +21,7 @@ from weakref import WeakKeyDictionary
 from quorlock import _running
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
 from quorlock._hearing import logger
+from quorlock._iterators import LAZY, WRAPPERS, reads_lazy_source
 from quorlock.errors import invalid
 
 __all__: list[str] = []
@@ -38,31 +38,6 @@ _SCALARS = frozenset(
 )
 
 _DICT_KEYS, _DICT_VALUES, _DICT_ITEMS = map(type, ({0: 0}.keys(), {0: 0}.values(), {0: 0}.items()))
-
-# Iterators that call a function or advance another iterator when they are read. The other types of
-# itertools have no input (`count`, `repeat`) or consume it when they are created (`product`).
-_LAZY_ITERATORS: tuple[type, ...] = (
-    enumerate,
-    filter,
-    map,
-    zip,
-    type(iter(int, 0)),
-    type(itertools.tee(())[0]),
-    itertools.accumulate,
-    itertools.chain,
-    itertools.compress,
-    itertools.cycle,
-    itertools.dropwhile,
-    itertools.filterfalse,
-    itertools.groupby,
-    itertools.islice,
-    itertools.pairwise,
-    itertools.starmap,
-    itertools.takewhile,
-    itertools.zip_longest,
-    # Python 3.12 and later.
-    getattr(itertools, "batched", map),
-)
 
 # The attributes in which streamed responses of Flask, Starlette and Django store their generator.
 _RESPONSE_BODIES = ("response", "body_iterator", "_iterator")
@@ -193,6 +168,9 @@ class _Inspection:
             self._polled.append((poll, work))
         return work
 
+    def _wrapper(self, iterator: Any, depth: int) -> Any:
+        return self._lazy(iterator, depth) if reads_lazy_source(iterator) else iterator
+
     def _lazy(self, source: Any, _: int) -> Any:
         if id(source) not in self._replacements:
             self._replacements[id(source)] = self._wrap(source)
@@ -239,8 +217,10 @@ def _visitor_of(kind: type[object]) -> _Visitor:
         return _Inspection._future
     if _running.poll_of(kind) is not None:
         return _Inspection._background
-    if issubclass(kind, (CoroutineType, Generator, AsyncGenerator, *_LAZY_ITERATORS)):
+    if issubclass(kind, (CoroutineType, AsyncGenerator, *LAZY)):
         return _Inspection._lazy
+    if issubclass(kind, WRAPPERS):
+        return _Inspection._wrapper
     if issubclass(kind, (Awaitable, functools.partial)):
         return _Inspection._unsupported
     return _Inspection._object
