@@ -129,7 +129,9 @@ impl Source {
         // Whoever goes through a door of its own uses what is behind it.
         let doors = self.imports.iter().filter(|import| import.is_door);
         let is_used = |import: &&Import| {
-            let mut words = self.code.split(|symbol| !is_path(symbol));
+            // A method or field of the same name is not the import.
+            let code = self.code.replace(&format!(".{}", import.name), ".");
+            let mut words = code.split(|symbol| !is_path(symbol));
             words.any(|word| word.split("::").next() == Some(&import.name))
         };
         paths.extend(doors.filter(is_used).map(|import| import.path.clone()));
