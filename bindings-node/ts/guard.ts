@@ -250,6 +250,7 @@ export class Guard {
     if (typeof (promise as Partial<PromiseLike<unknown>> | undefined)?.then !== 'function') {
       throw invalid('keep_until.promise', `must be a promise, is ${input.kind(promise)}`)
     }
+    this.check()
     const share = this.reenter()
     const kept = (this.#kept ??= new Set())
     const settled = Promise.resolve(promise)
