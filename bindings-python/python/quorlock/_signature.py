@@ -49,7 +49,8 @@ def _without_annotations(function: Any, follow_wrapped: bool) -> Any:
     if isinstance(function, partial):
         inner = _without_annotations(function.func, follow_wrapped)
         return partial(inner, *function.args, **function.keywords)
-    call = inspect.getattr_static(type(function), "__call__", None)
+    kind: type[Any] = function.__class__
+    call = inspect.getattr_static(kind, "__call__", None)
     # `inspect` reads the code of an object that imitates a function, not its ``__call__``.
     if type(call) is FunctionType and not hasattr(function, "__code__"):
         return MethodType(_without_annotations(call, follow_wrapped), function)

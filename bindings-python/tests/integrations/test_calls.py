@@ -293,7 +293,7 @@ def test_a_direct_call_reenters_the_lock_of_an_enclosing_block() -> None:
         with block() as guard:
             assert task("7") == guard.fencing_token
             assert debit("7") == [guard.resource]
-            assert asyncio.run(debit_async("7")) == [guard.resource]
+            assert asyncio.run(debit_async("7")) == [guard.resource]  # type: ignore[arg-type]
             assert guard.is_held
 
 
