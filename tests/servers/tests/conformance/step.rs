@@ -93,7 +93,8 @@ pub(crate) fn waiter(client: &str, number: u64) -> WaiterId {
 pub(crate) fn place(client: &str, number: u64) -> Place {
     Place {
         waiter: waiter(client, number),
-        beat_ms: LONG_MS,
+        // Notifications change after a tenth of the heartbeat, and no test may run for that long.
+        beat_ms: 10 * LONG_MS,
         score: None,
         at: 0,
     }
