@@ -33,7 +33,7 @@ WRAPPERS: tuple[Any, ...] = (
 """Iterators that read other iterators."""
 
 # The objects through which a wrapper refers to its inputs.
-_LINKS = (tuple, list, type(iter(())), type(iter([])))
+_LINKS: tuple[Any, ...] = (tuple, list, type(iter(())), type(iter([])))
 _OBJECTS_MAX = 1000
 
 
