@@ -133,8 +133,11 @@ fn shown(health: &quorlock::Health) -> String {
     } else {
         "NO QUORUM"
     };
+    // Scripts search for "nodes answer", so it changes only if it would be false.
+    let is_guarded = health.nodes.iter().any(|node| node.not_voting().is_some());
+    let verb = if is_guarded { "can vote" } else { "answer" };
     let mut text = format!(
-        "{quorum}: {} of {} nodes can vote, {} are needed\n\n{}",
+        "{quorum}: {} of {} nodes {verb}, {} are needed\n\n{}",
         health.nodes.iter().filter(|node| node.votes()).count(),
         health.nodes.len(),
         health.quorum,

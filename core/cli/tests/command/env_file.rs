@@ -134,7 +134,7 @@ fn a_hash_is_accepted_in_quotes_and_in_the_password_command() {
         assert_eq!(run.code, Some(0), "{run:?}");
     }
     let health = with_file("QUORLOCK_PASSWORD_COMMAND=echo pa#ss", &[], "health");
-    assert!(health.out.contains("nodes can vote"), "{health:?}");
+    assert!(health.out.contains("nodes answer"), "{health:?}");
 }
 
 #[test]

@@ -120,10 +120,7 @@ fn without_a_majority_nothing_is_claimed() {
             &["inspect", "looking:alone", "--json"],
             "\"class\": \"unreachable\"",
         ),
-        (
-            &["health"],
-            "NO QUORUM: 1 of 3 nodes can vote, 2 are needed",
-        ),
+        (&["health"], "NO QUORUM: 1 of 3 nodes answer, 2 are needed"),
         (&["health", "--json"], "\"has_quorum\": false"),
     ] {
         let Ran { code, out, err } = of(args);
@@ -146,7 +143,7 @@ fn health_tells_what_is_wrong() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert!(
         ran.out
-            .starts_with("quorum: 3 of 3 nodes can vote, 2 are needed"),
+            .starts_with("quorum: 3 of 3 nodes answer, 2 are needed"),
         "{}",
         ran.out
     );
