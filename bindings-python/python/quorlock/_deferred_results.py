@@ -147,12 +147,14 @@ class _Inspection:
 
     def _dict_view(self, view: Any, depth: int) -> Any:
         """Inspects only the part of the dictionary that ``view`` exposes."""
+        contents: dict[Any, Any]
+        items: list[Any] = list(view)
         if _is(view, _DICT_ITEMS):
-            contents, method = dict(view), "items"
+            contents, method = dict(items), "items"
         elif _is(view, _DICT_KEYS):
-            contents, method = dict.fromkeys(view), "keys"
+            contents, method = dict.fromkeys(items), "keys"
         else:
-            contents, method = dict(enumerate(view)), "values"
+            contents, method = dict(enumerate(items)), "values"
         visited = self._container(contents, depth)
         return view if visited is contents else getattr(visited, method)()
 
