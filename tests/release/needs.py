@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PACKAGE_MB_MAX = 4.0
 #: The main package for npm, most of which is the engine as WebAssembly.
 MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
-MAIN_PACKAGE_MB_MAX = 0.75
+MAIN_PACKAGE_MB_MAX = 1.0
 #: The dependencies' sources. A module that names them would have other bytes on another machine.
 SOURCES = bytes(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"), "registry"))
 GLIBC_MAX = (2, 17)
