@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::client::runtime::pending::Pending;
 use crate::config::NodeAddress;
 use crate::error::{Error, ErrorKind, Result};
-use crate::protocol::{Command, MarkWord, Reply};
-use crate::quorum::{Nodes, Round};
+use crate::protocol::{Command, MarkerOp, Reply};
+use crate::quorum::{NodeSet, Round};
 
 impl Client {
     /// Lets a node vote that is kept from voting because it came back without its data. Every client
@@ -27,16 +27,16 @@ impl Client {
 
     /// Begins [`Client::admit`].
     pub fn start_admit(&self, node: &str) -> Pending<()> {
-        self.begin(
+        self.start_call(
             ("admit", None),
-            self.ready_to_admit(node),
+            self.resolve_node(node),
             |engine, (nodes, index)| engine.calls.run(async move { admit(&nodes, index).await }),
         )
     }
 
-    fn ready_to_admit(&self, node: &str) -> Result<(Arc<Nodes>, usize)> {
+    fn resolve_node(&self, node: &str) -> Result<(Arc<NodeSet>, usize)> {
         // Also one that is being added to the list.
-        let nodes = Arc::clone(&self.engine()?.nodes.newest().borrow());
+        let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         if nodes.markers.is_none() {
             let message = "no node is kept from voting: restart_guard is off, or auto with fewer than three nodes";
             return Err(Error::invalid("node", message));
@@ -54,15 +54,15 @@ impl Client {
     }
 }
 
-async fn admit(nodes: &Arc<Nodes>, index: usize) -> Result<()> {
+async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
     let timeout = nodes.settings.connect_timeout;
-    nodes.connected(Instant::now() + timeout).await;
+    nodes.wait_connected(Instant::now() + timeout).await;
     let Some(terms) = &nodes.markers else {
         return Ok(());
     };
     let mut round = Round::new(nodes, timeout);
-    let mark = terms.mark(MarkWord::Admit, &*nodes.entropy);
-    round.ask(index, &Command::Mark(mark).into());
+    let mark = terms.mark(MarkerOp::Admit, &*nodes.entropy);
+    round.send(index, &Command::Marker(mark).into());
     match round.next().await.map(|answered| answered.result) {
         Some(Ok(Reply::Marker(_))) => Ok(()),
         _ => {

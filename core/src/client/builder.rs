@@ -9,18 +9,18 @@ use tokio::sync::Semaphore;
 
 #[cfg(feature = "testing")]
 use crate::client::engine::Engine;
-use crate::client::engine::Host;
+use crate::client::engine::HostHooks;
 #[cfg(feature = "testing")]
 use crate::client::runtime::process::ProcessLocal;
 use crate::client::{Client, Event, Pulse};
 #[cfg(feature = "testing")]
 use crate::client::{Parts, Shared};
 use crate::config::{
-    Credentials, CredentialsReply, CredentialsRequest, Fencing, Provider, RestartGuard, Settings,
-    Ttl, parse_nodes,
+    Credentials, CredentialsProvider, CredentialsReply, CredentialsRequest, Fencing, RestartGuard,
+    Settings, Ttl, parse_nodes,
 };
 use crate::error::{Error, Result};
-use crate::node::{aside, check_identity};
+use crate::node::{check_identity, run_on_thread};
 
 /// So many calls for credentials of one client may be under way that block.
 const CALLS_MAX: usize = 64;
@@ -49,13 +49,13 @@ pub struct ClientBuilder {
     /// The names by which options were given that have two.
     named: Vec<&'static str>,
     runtime: Option<tokio::runtime::Handle>,
-    host: Host,
+    host: HostHooks,
 }
 
 impl ClientBuilder {
     /// How long a lease lives without renewal: 10 ms to 24 h, 10 s by default.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        match Ttl::from_span("ttl_ms", ttl) {
+        match Ttl::from_duration("ttl_ms", ttl) {
             Ok(ttl) => {
                 self.settings.ttl = ttl;
             }
@@ -130,13 +130,13 @@ impl ClientBuilder {
 
     /// Free text that `inspect` shows beside host, process and language of a holder.
     pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.settings.owner = label.into();
+        self.settings.label = label.into();
         self.by_one_name("label", "owner", "label")
     }
 
     /// The older name of [`ClientBuilder::label`]. Both at once are an error.
     pub fn owner(mut self, label: impl Into<String>) -> Self {
-        self.settings.owner = label.into();
+        self.settings.label = label.into();
         self.by_one_name("owner", "owner", "label")
     }
 
@@ -154,7 +154,7 @@ impl ClientBuilder {
     #[doc(hidden)]
     pub fn language(mut self, language: impl Into<String>) -> Self {
         self.settings.language = language.into();
-        self.settings.sources.machine.is_node_js = self.settings.language == "node";
+        self.settings.sources.machine_cas.is_node_js = self.settings.language == "node";
         self
     }
 
@@ -193,7 +193,7 @@ impl ClientBuilder {
         F: Fn(CredentialsRequest) -> A + Send + Sync + 'static,
         A: Future<Output = Option<Credentials>> + Send + 'static,
     {
-        let provider = Provider::new(move |request| Box::pin(ask(request)));
+        let provider = CredentialsProvider::new(move |request| Box::pin(ask(request)));
         self.settings.sources.credentials = Some(provider);
         self
     }
@@ -215,7 +215,7 @@ impl ClientBuilder {
                     drop(permit);
                     given
                 };
-                aside("quorlock-login", CALL_STACK_BYTES, call).await?
+                run_on_thread("quorlock-login", CALL_STACK_BYTES, call).await?
             }
         })
     }
@@ -287,13 +287,13 @@ impl ClientBuilder {
     /// the servers: yes by default. For 10 ms at a time, and sixteen times at most while other clients
     /// wait; each holder has a fencing token of its own. False asks the servers for every holder.
     pub fn local_handover(mut self, local_handover: bool) -> Self {
-        self.settings.cohort = local_handover;
+        self.settings.local_handover = local_handover;
         self.by_one_name("local_handover", "cohort", "local_handover")
     }
 
     /// The older name of [`ClientBuilder::local_handover`]. Both at once are an error.
     pub fn cohort(mut self, local_handover: bool) -> Self {
-        self.settings.cohort = local_handover;
+        self.settings.local_handover = local_handover;
         self.by_one_name("cohort", "cohort", "local_handover")
     }
 
@@ -376,12 +376,12 @@ impl Client {
         let engine = Engine::from_parts(parts, Arc::clone(&closed));
         let made = ProcessLocal::empty();
         // The slot is empty, so the engine just made is the one that is kept.
-        drop(made.get_or_make(|| Ok(engine)));
+        drop(made.get_or_try_init(|| Ok(engine)));
         let shared = Arc::new(Shared {
             nodes: Arc::default(),
             settings,
             runtime: None,
-            host: Host::default(),
+            host: HostHooks::default(),
             closed,
             engine: made,
         });

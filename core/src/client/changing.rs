@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::client::runtime::pending::Pending;
-use crate::config::{NodeAddress, parse_nodes, wait_for_change};
+use crate::config::{NodeAddress, node_change_wait, parse_nodes};
 use crate::error::Result;
 use crate::node::check_urls;
 
@@ -52,9 +52,9 @@ impl Client {
         nodes: impl IntoIterator<Item = S>,
         wait: impl Into<Option<Duration>>,
     ) -> Pending<()> {
-        let ready = self.ready_to_change(nodes, wait.into());
+        let ready = self.validate_node_change(nodes, wait.into());
         let listed = Arc::clone(&self.shared.nodes);
-        self.begin(("change_nodes", None), ready, |engine, (wanted, wait)| {
+        self.start_call(("change_nodes", None), ready, |engine, (wanted, wait)| {
             let changing = Arc::clone(&engine);
             engine.calls.run(async move {
                 let keep = |nodes: &[NodeAddress]| listed.store(Arc::new(nodes.to_vec()));
@@ -63,15 +63,15 @@ impl Client {
         })
     }
 
-    fn ready_to_change<S: AsRef<str>>(
+    fn validate_node_change<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
         wait: Option<Duration>,
     ) -> Result<(Vec<NodeAddress>, Duration)> {
         let wanted = parse_nodes(nodes)?;
         check_urls(&self.settings().sources, &wanted)?;
-        let wait = wait_for_change(self.settings(), wait)?;
-        self.engine()?.step_to(&wanted)?;
+        let wait = node_change_wait(self.settings(), wait)?;
+        self.engine()?.validate_change(&wanted)?;
         Ok((wanted, wait))
     }
 }

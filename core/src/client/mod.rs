@@ -43,8 +43,8 @@ pub use waiting::guard::owner_of;
 
 use crate::config::{AcquireOptions, Keys, NodeAddress, PERMITS_MAX, Settings, Ticket};
 use crate::error::{ErrorKind, Result};
-use engine::{Engine, Host};
-use runtime::process::{Life, ProcessLocal, process_id};
+use engine::{Engine, HostHooks};
+use runtime::process::{ProcessEpoch, ProcessLocal, current_epoch};
 
 /// A client of N independent servers. Cloning it is cheap and shares everything.
 ///
@@ -73,8 +73,8 @@ struct Shared {
     nodes: Arc<ArcSwap<Vec<NodeAddress>>>,
     settings: Settings,
     /// The caller's runtime and the process it runs in: a forked child has none of its threads.
-    runtime: Option<(Life, tokio::runtime::Handle)>,
-    host: Host,
+    runtime: Option<(ProcessEpoch, tokio::runtime::Handle)>,
+    host: HostHooks,
     /// Set for good, also for children this process forks later.
     closed: Arc<AtomicBool>,
     engine: ProcessLocal<Arc<Engine>>,
@@ -99,12 +99,12 @@ impl Client {
         nodes: Vec<NodeAddress>,
         settings: Settings,
         runtime: Option<tokio::runtime::Handle>,
-        host: Host,
+        host: HostHooks,
     ) -> Result<Self> {
         let shared = Arc::new(Shared {
             nodes: Arc::new(ArcSwap::from_pointee(nodes)),
             settings,
-            runtime: runtime.map(|handle| (process_id(), handle)),
+            runtime: runtime.map(|handle| (current_epoch(), handle)),
             host,
             closed: Arc::default(),
             engine: ProcessLocal::empty(),
@@ -142,11 +142,11 @@ impl Client {
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
-            let (terms, relock) = options.clone().resolve_adopting(self.settings())?;
+            let (terms, relock) = options.clone().resolve_for_adopt(self.settings())?;
             Ok(((keys, terms), ticket.clone(), relock))
         };
         let call = ("adopt", Some(ticket.resource()));
-        self.begin(call, ready(), |engine, (wanted, ticket, relock)| {
+        self.start_call(call, ready(), |engine, (wanted, ticket, relock)| {
             let adopting = waiting::adopting::adopt(engine.clone(), wanted, ticket, relock);
             engine.calls.run(adopting)
         })
@@ -177,7 +177,7 @@ impl Client {
 
     /// Begins [`Client::inspect`].
     pub fn start_inspect(&self, name: &str) -> Pending<Inspection> {
-        self.start_look(name, Keys::new(&self.settings().key_prefix, name))
+        self.start_inspect_keys(name, Keys::new(&self.settings().key_prefix, name))
     }
 
     /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the run-once job.
@@ -195,8 +195,8 @@ impl Client {
         let keys = Keys::new(prefix, name)
             .and_then(|mutex| Ok((mutex, Keys::semaphore(prefix, name, PERMITS_MAX, 1)?)));
         let call = ("inspect", Some(name));
-        self.begin(call, keys, |engine, (mutex, semaphore)| {
-            let nodes = engine.nodes.list();
+        self.start_call(call, keys, |engine, (mutex, semaphore)| {
+            let nodes = engine.membership.current();
             engine.calls.run(async move {
                 Ok(report::full_inspection::inspect_all(&nodes, &mutex, &semaphore).await)
             })
@@ -204,9 +204,9 @@ impl Client {
     }
 
     /// Begins to look at what `keys` stand for.
-    fn start_look(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
-        self.begin(("inspect", Some(name)), keys, |engine, keys| {
-            let nodes = engine.nodes.list();
+    fn start_inspect_keys(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
+        self.start_call(("inspect", Some(name)), keys, |engine, keys| {
+            let nodes = engine.membership.current();
             let looking = async move { Ok(report::inspection::inspect(&nodes, &keys).await) };
             engine.calls.run(looking)
         })
@@ -223,9 +223,9 @@ impl Client {
 
     /// Begins [`Client::health`].
     pub fn start_health(&self) -> Pending<Health> {
-        self.begin(("health", None), Ok(()), |engine, ()| {
-            let (nodes, known) = (engine.nodes.list(), Arc::clone(&engine.known));
-            let checking = async move { Ok(report::health::check(&nodes, &known).await) };
+        self.start_call(("health", None), Ok(()), |engine, ()| {
+            let (nodes, known) = (engine.membership.current(), Arc::clone(&engine.info_cache));
+            let checking = async move { Ok(report::health::check_health(&nodes, &known).await) };
             engine.calls.run(checking)
         })
     }
@@ -247,7 +247,7 @@ impl Client {
                 let closing = Arc::clone(&engine);
                 engine
                     .calls
-                    .run_closing(async move { Ok(closing.close(limit).await) })
+                    .run_untracked(async move { Ok(closing.close(limit).await) })
             }
             // Nothing was begun in this process, and nothing will be.
             None => {
@@ -259,7 +259,7 @@ impl Client {
 
     /// Begins a call that was checked: `run` has the engine run it with what is `ready`. What keeps it from
     /// beginning names the operation, and the resource if there is one.
-    fn begin<R, T>(
+    fn start_call<R, T>(
         &self,
         (operation, resource): (&'static str, Option<&str>),
         ready: Result<R>,
@@ -285,12 +285,12 @@ impl Client {
     pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         let shared = &self.shared;
         runtime::calls::usable(&shared.closed)?;
-        runtime::thread::look_after();
-        shared.engine.get_or_make(|| {
-            engine::start::engine(
+        runtime::thread::check_descriptors();
+        shared.engine.get_or_try_init(|| {
+            engine::start::start_engine(
                 &shared.nodes.load(),
                 &shared.settings,
-                shared.runtime_here(),
+                shared.external_runtime(),
                 shared.host.clone(),
                 Arc::clone(&shared.closed),
             )
@@ -300,8 +300,8 @@ impl Client {
 
 impl Shared {
     /// The caller's runtime, in its own process; a child goes on with an engine's thread of its own.
-    fn runtime_here(&self) -> Option<&tokio::runtime::Handle> {
-        let here = |(pid, _): &&(Life, _)| *pid == process_id();
+    fn external_runtime(&self) -> Option<&tokio::runtime::Handle> {
+        let here = |(pid, _): &&(ProcessEpoch, _)| *pid == current_epoch();
         self.runtime.as_ref().filter(here).map(|(_, handle)| handle)
     }
 }

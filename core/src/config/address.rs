@@ -91,7 +91,7 @@ pub struct Login {
 impl Login {
     /// The user and the password as a server wants them: without a user it is the server's `default`, and a user of
     /// its ACL that needs no password takes any.
-    pub fn words(&self) -> (&str, &str) {
+    pub fn user_and_password(&self) -> (&str, &str) {
         let user = self.user.as_deref().unwrap_or("default");
         (user, self.password.as_deref().unwrap_or_default())
     }
@@ -99,7 +99,7 @@ impl Login {
 
 impl NodeAddress {
     /// A node that asks for no login and no replicas.
-    pub(super) fn plain(target: Target) -> Self {
+    pub(super) fn from_target(target: Target) -> Self {
         NodeAddress {
             target,
             login: Login::default(),
@@ -136,7 +136,7 @@ impl NodeAddress {
     }
 
     /// What stands for this address among the servers that are found behind it.
-    pub fn itself(&self) -> Endpoint {
+    pub fn own_endpoint(&self) -> Endpoint {
         match &self.target {
             Target::Tcp { at, .. } => at.clone(),
             // No server has this port.
@@ -148,8 +148,8 @@ impl NodeAddress {
     }
 
     /// One server of this group, by itself.
-    pub fn server(&self, at: Endpoint) -> Self {
-        if at == self.itself() {
+    pub fn member_address(&self, at: Endpoint) -> Self {
+        if at == self.own_endpoint() {
             return self.clone();
         }
         let tls = self.target.is_tls();
@@ -190,7 +190,7 @@ impl Target {
     }
 
     /// True where both are certainly the same server or group, which would vote twice.
-    pub(super) fn is_same(&self, other: &Target) -> bool {
+    pub(super) fn overlaps(&self, other: &Target) -> bool {
         let meet =
             |some: &[Endpoint], others: &[Endpoint]| some.iter().any(|at| others.contains(at));
         match (self, other) {

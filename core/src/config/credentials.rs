@@ -27,9 +27,9 @@ pub struct Credentials {
     pub(crate) login: Login,
     pub(crate) valid_for: Option<Duration>,
     /// A certificate and its key, in PEM.
-    pub(crate) identity: Option<(String, String)>,
+    pub(crate) client_certificate: Option<(String, String)>,
     /// Why there are none, where nothing else is here.
-    pub(crate) missing: Option<String>,
+    pub(crate) failure: Option<String>,
 }
 
 impl Credentials {
@@ -60,7 +60,7 @@ impl Credentials {
     /// A certificate to show to the server, with those between it and its authority, and its private key, both in
     /// PEM.
     pub fn certificate(mut self, cert_pem: impl Into<String>, key_pem: impl Into<String>) -> Self {
-        self.identity = Some((cert_pem.into(), key_pem.into()));
+        self.client_certificate = Some((cert_pem.into(), key_pem.into()));
         self
     }
 }
@@ -117,7 +117,7 @@ impl CredentialsReply {
     /// Says that there are none for now and why, in words that hold no secret: calls fail with them.
     pub fn fail(&self, why: impl Into<String>) {
         self.give(Credentials {
-            missing: Some(why.into()),
+            failure: Some(why.into()),
             ..Credentials::default()
         });
     }
@@ -133,58 +133,60 @@ impl CredentialsReply {
 }
 
 /// Credentials that are to come; nothing where there are none for now.
-pub type Asked = Pin<Box<dyn Future<Output = Option<Credentials>> + Send>>;
+pub type CredentialsFuture = Pin<Box<dyn Future<Output = Option<Credentials>> + Send>>;
 
 /// Gives credentials for each connection.
 #[derive(Clone)]
-pub struct Provider(Arc<dyn Fn(CredentialsRequest) -> Asked + Send + Sync>);
+pub struct CredentialsProvider(Arc<dyn Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync>);
 
-impl Provider {
+impl CredentialsProvider {
     /// One that asks this function.
-    pub(crate) fn new(ask: impl Fn(CredentialsRequest) -> Asked + Send + Sync + 'static) -> Self {
-        Provider(Arc::new(ask))
+    pub(crate) fn new(
+        ask: impl Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync + 'static,
+    ) -> Self {
+        CredentialsProvider(Arc::new(ask))
     }
 
-    pub(crate) fn ask(&self, request: CredentialsRequest) -> Asked {
+    pub(crate) fn fetch(&self, request: CredentialsRequest) -> CredentialsFuture {
         (self.0)(request)
     }
 }
 
 /// A file that an option names. What is in it is read anew for each connection.
 #[derive(Clone)]
-pub struct SourceFile {
+pub struct SecretFile {
     /// The option.
     pub option: &'static str,
     /// Where it is.
     pub path: PathBuf,
     /// What was in it, where it can be read only once, as a pipe can.
-    pub kept: Option<Arc<[u8]>>,
+    pub cached: Option<Arc<[u8]>>,
 }
 
 /// Where logins and certificates come from that change while the client works.
 #[derive(Clone, Default)]
-pub struct Sources {
+pub struct SecretSources {
     /// Files, one for an option at most.
-    pub files: Vec<SourceFile>,
+    pub files: Vec<SecretFile>,
     /// What is asked for credentials.
-    pub credentials: Option<Provider>,
+    pub credentials: Option<CredentialsProvider>,
     /// The CAs that the machine trusts, which are read once.
-    pub machine: MachineCas,
+    pub machine_cas: MachineCas,
 }
 
-impl Sources {
+impl SecretSources {
     /// Takes the file at `path` for `option`.
     pub(crate) fn set(&mut self, option: &'static str, path: PathBuf) {
         self.files.retain(|file| file.option != option);
-        self.files.push(SourceFile {
+        self.files.push(SecretFile {
             option,
             path,
-            kept: None,
+            cached: None,
         });
     }
 
     /// The file that `option` names.
-    pub fn file(&self, option: &str) -> Option<&SourceFile> {
+    pub fn file(&self, option: &str) -> Option<&SecretFile> {
         self.files.iter().find(|file| file.option == option)
     }
 
@@ -194,13 +196,13 @@ impl Sources {
     }
 
     /// True where a refused login may be another the next time.
-    pub fn change_logins(&self) -> bool {
+    pub fn can_rotate_login(&self) -> bool {
         let named = |option| self.file(option).is_some();
         self.credentials.is_some() || named("user_file") || named("password_file")
     }
 }
 
-impl fmt::Debug for Sources {
+impl fmt::Debug for SecretSources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = self.files.iter().map(|file| (file.option, &file.path));
         f.debug_map()

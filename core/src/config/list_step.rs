@@ -11,14 +11,14 @@ use crate::error::{Error, Result};
 ///
 /// # Errors
 /// `Config`, naming what would be added and removed, and what may come first.
-pub fn next_nodes(
+pub fn map_node_change(
     present: &[NodeAddress],
     wanted: &[NodeAddress],
     most: usize,
 ) -> Result<Vec<Option<usize>>> {
     let place = |node: &NodeAddress| {
         let mut present = present.iter();
-        present.position(|one| one.target.is_same(&node.target))
+        present.position(|one| one.target.overlaps(&node.target))
     };
     let places: Vec<Option<usize>> = wanted.iter().map(place).collect();
     for (index, (node, place)) in wanted.iter().zip(&places).enumerate() {
@@ -75,7 +75,7 @@ mod tests {
 
     fn step(present: &str, wanted: &str) -> Result<Vec<Option<usize>>> {
         let list = |text: &str| parse_nodes([text]).expect("valid");
-        next_nodes(&list(present), &list(wanted), 1)
+        map_node_change(&list(present), &list(wanted), 1)
     }
 
     #[test]

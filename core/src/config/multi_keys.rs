@@ -18,12 +18,12 @@ pub(super) struct MultiKeys {
     name: String,
     /// The locks, each with a key and a fencing counter of its own.
     parts: Vec<Keys>,
-    slots: Option<Slots>,
+    slots: Option<SemaphoreSlots>,
 }
 
 /// A semaphore's side of it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Slots {
+struct SemaphoreSlots {
     /// How many there are.
     limit: u32,
     /// How many are wanted.
@@ -57,7 +57,7 @@ impl Keys {
             };
             parts.push(keys.map_err(in_names)?);
         }
-        parts.sort_by(|one, other| one.stem().cmp(other.stem()));
+        parts.sort_by(|one, other| one.base_key().cmp(other.base_key()));
         if let Some(twice) = parts.windows(2).find(|pair| pair[0] == pair[1]) {
             let message = format!("hold {:?} twice", twice[0].name());
             return Err(Error::invalid("names", message));
@@ -72,8 +72,8 @@ impl Keys {
             slots: None,
             parts,
         };
-        let stem = first.stem().to_owned();
-        Ok(Keys::made(
+        let stem = first.base_key().to_owned();
+        Ok(Keys::from_parts(
             first.hash(),
             prefix.len(),
             stem,
@@ -92,7 +92,7 @@ impl Keys {
             return Err(Error::invalid("permits", message));
         }
         let base = Keys::new(prefix, name)?;
-        let slots = Slots {
+        let slots = SemaphoreSlots {
             limit,
             wanted,
             numbers: Vec::new(),
@@ -102,8 +102,8 @@ impl Keys {
             parts: Vec::new(),
             slots: Some(slots),
         };
-        let stem = base.semaphore_stem();
-        Ok(Keys::made(
+        let stem = base.semaphore_base_key();
+        Ok(Keys::from_parts(
             fnv_1a(&stem),
             prefix.len(),
             stem,
@@ -116,12 +116,12 @@ impl Keys {
         let Some(multi_keys) = self.multi_keys() else {
             return self.clone();
         };
-        let (limit, wanted) = (self.limit(), self.wanted());
+        let (limit, wanted) = (self.total_permits(), self.requested_permits());
         let prefix_bytes = self.prefix().len();
         // Neighbours have counters of their own: holders of different slots do not disturb each other.
         let slot = |&number: &u32| {
             let hash = self.hash().wrapping_add(u64::from(number));
-            Keys::made(
+            Keys::from_parts(
                 hash,
                 prefix_bytes,
                 self.companion(&number.to_string()),
@@ -131,14 +131,14 @@ impl Keys {
         let picked = MultiKeys {
             name: multi_keys.name.clone(),
             parts: numbers.iter().map(slot).collect(),
-            slots: Some(Slots {
+            slots: Some(SemaphoreSlots {
                 limit,
                 wanted,
                 numbers: numbers.to_vec(),
             }),
         };
-        let stem = self.stem().to_owned();
-        Keys::made(self.hash(), prefix_bytes, stem, Some(Box::new(picked)))
+        let stem = self.base_key().to_owned();
+        Keys::from_parts(self.hash(), prefix_bytes, stem, Some(Box::new(picked)))
     }
 
     /// Every lock that these keys stand for; none while the slots are not picked.
@@ -150,7 +150,7 @@ impl Keys {
     }
 
     /// What there is a queue for: a semaphore has one for all its slots.
-    pub fn queued(&self) -> &[Keys] {
+    pub fn queue_keys(&self) -> &[Keys] {
         match self.is_semaphore() {
             true => std::slice::from_ref(self),
             false => self.parts(),
@@ -166,7 +166,7 @@ impl Keys {
     }
 
     /// The first of several alone where a planted bug says so; else all of them.
-    pub(crate) fn first_if(&self, planted: bool) -> Keys {
+    pub(crate) fn first_only_if(&self, planted: bool) -> Keys {
         if planted { self.first() } else { self }.clone()
     }
 
@@ -177,7 +177,7 @@ impl Keys {
     }
 
     /// True where they are several resources, each with a home and a queue of its own.
-    pub fn has_many_homes(&self) -> bool {
+    pub fn has_multiple_queues(&self) -> bool {
         self.is_multi() && !self.is_semaphore()
     }
 
@@ -188,7 +188,7 @@ impl Keys {
     }
 
     /// True where they stand for slots that are not picked yet.
-    pub fn is_undecided(&self) -> bool {
+    pub fn is_slot_choice_pending(&self) -> bool {
         self.multi_keys()
             .is_some_and(|multi_keys| multi_keys.parts.is_empty())
     }
@@ -199,22 +199,22 @@ impl Keys {
     }
 
     /// How many slots the semaphore has; 0 for anything else.
-    pub fn limit(&self) -> u32 {
+    pub fn total_permits(&self) -> u32 {
         self.semaphore_slots().map_or(0, |slots| slots.limit)
     }
 
     /// How many slots of the semaphore are wanted; 0 for anything else.
-    pub fn wanted(&self) -> u32 {
+    pub fn requested_permits(&self) -> u32 {
         self.semaphore_slots().map_or(0, |slots| slots.wanted)
     }
 
     /// What callers stand in line for: the semaphore as a whole, whatever slots they want of it.
-    pub fn subject(&self) -> Keys {
+    pub fn queue_key(&self) -> Keys {
         if self.is_semaphore() {
-            Keys::made(
+            Keys::from_parts(
                 self.hash(),
                 self.prefix().len(),
-                self.stem().to_owned(),
+                self.base_key().to_owned(),
                 None,
             )
         } else {
@@ -223,7 +223,7 @@ impl Keys {
     }
 
     /// The keys whose queue is stood in: of several resources the one at `index`.
-    pub fn at(&self, index: usize) -> &Keys {
+    pub fn queue_at(&self, index: usize) -> &Keys {
         match self.multi_keys() {
             Some(multi_keys) if multi_keys.slots.is_none() => {
                 multi_keys.parts.get(index).unwrap_or(self)
@@ -232,7 +232,7 @@ impl Keys {
         }
     }
 
-    fn semaphore_slots(&self) -> Option<&Slots> {
+    fn semaphore_slots(&self) -> Option<&SemaphoreSlots> {
         self.multi_keys()?.slots.as_ref()
     }
 }
@@ -249,7 +249,7 @@ impl fmt::Debug for MultiKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::COUNTERS;
+    use crate::config::FENCE_COUNTERS;
 
     #[test]
     fn names_are_checked_as_a_set() {
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(keys.name(), "a, b, c");
         let locks: Vec<&str> = keys.parts().iter().map(Keys::lock).collect();
         assert_eq!(locks, ["p:a", "p:b", "p:c"]);
-        assert_eq!(keys.at(1).queue(), "p:quorlock:{p:b}:queue");
+        assert_eq!(keys.queue_at(1).queue(), "p:quorlock:{p:b}:queue");
         assert!(keys.is_multi() && !keys.is_semaphore());
         let one = Keys::multi("p:", &["a"]).expect("valid");
         assert!(one == Keys::new("p:", "a").expect("valid"));
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn slots_have_keys_of_their_own_and_one_queue() {
         let semaphore = Keys::semaphore("p:", "s", 3, 2).expect("valid");
-        assert!(semaphore.is_undecided() && semaphore.parts().is_empty());
+        assert!(semaphore.is_slot_choice_pending() && semaphore.parts().is_empty());
         let keys = semaphore.with_slots(&[2, 0]);
         let locks: Vec<&str> = keys.parts().iter().map(Keys::lock).collect();
         assert_eq!(
@@ -292,13 +292,13 @@ mod tests {
         );
         assert_eq!(keys.queue(), "p:quorlock:{p:s}:slots:queue");
         assert_eq!(semaphore.queue(), keys.queue());
-        let counters = [0, 1].map(|part| keys.parts()[part].counter(COUNTERS));
+        let counters = [0, 1].map(|part| keys.parts()[part].counter(FENCE_COUNTERS));
         assert_ne!(counters[0], counters[1]);
         assert_eq!(
-            (keys.name(), keys.slots(), keys.limit()),
+            (keys.name(), keys.slots(), keys.total_permits()),
             ("s", &[2, 0][..], 3)
         );
-        assert!(semaphore.subject() == keys.subject() && semaphore.hash() == keys.hash());
+        assert!(semaphore.queue_key() == keys.queue_key() && semaphore.hash() == keys.hash());
         assert!(!semaphore.with_slots(&[1]).is_multi());
     }
 

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::config::multi_keys::MultiKeys;
-use crate::config::slot::{slot_of, tag_of};
+use crate::config::slot::{slot_of, tag_for_slot};
 use crate::config::{OwnerToken, TicketId};
 use crate::error::{Error, Result};
 
@@ -14,7 +14,7 @@ pub const KEY_BYTES_MAX: usize = 1024;
 
 /// How everything that Quorlock keeps beside locks begins, behind the prefix. No lock may be named so:
 /// it would be another lock's queue or counter.
-const OWN: &str = "quorlock:";
+const RESERVED_PREFIX: &str = "quorlock:";
 
 /// What the fencing counters are named.
 const FENCE: &str = "fence";
@@ -22,10 +22,10 @@ const FENCE: &str = "fence";
 /// Fencing counters of one node behind one prefix, members of one sorted set. Resources share them, so that
 /// they need neither expire nor be remembered elsewhere: the memory they take is bounded, and a token never
 /// goes back.
-pub const COUNTERS: u64 = 4096;
+pub const FENCE_COUNTERS: u64 = 4096;
 
 /// The same in a cluster, for each of its slots: a counter must be where the lock is.
-pub const SLOT_COUNTERS: u64 = 4;
+pub const FENCE_COUNTERS_PER_SLOT: u64 = 4;
 
 /// The keys of one resource on one node.
 ///
@@ -44,7 +44,7 @@ struct Inner {
     /// Where they stand for several locks held as one.
     multi_keys: Option<Box<MultiKeys>>,
     /// True where they are a read/write lock's, which is another resource than the mutex of the name.
-    is_shared: bool,
+    is_rwlock: bool,
 }
 
 impl Keys {
@@ -59,7 +59,7 @@ impl Keys {
                 format!("must be at most {KEY_BYTES_MAX} bytes with its prefix, is {bytes}");
             return Err(Error::invalid("name", message));
         }
-        if name.starts_with(OWN) {
+        if name.starts_with(RESERVED_PREFIX) {
             let message =
                 "must not begin with quorlock: which is where Quorlock keeps its own keys";
             return Err(Error::invalid("name", message));
@@ -67,22 +67,22 @@ impl Keys {
         let mut lock = String::with_capacity(bytes);
         lock.push_str(prefix);
         lock.push_str(name);
-        Ok(Keys::made(fnv_1a(&lock), prefix.len(), lock, None))
+        Ok(Keys::from_parts(fnv_1a(&lock), prefix.len(), lock, None))
     }
 
     /// Returns the keys of the trial lock of `health`. `key` is a [`trial_key`], followed by a hash tag in a cluster.
     pub(crate) fn trial(key: &str) -> Self {
-        let prefix_bytes = key.rfind(OWN).unwrap_or(0);
-        Keys::made(fnv_1a(key), prefix_bytes, key.to_owned(), None)
+        let prefix_bytes = key.rfind(RESERVED_PREFIX).unwrap_or(0);
+        Keys::from_parts(fnv_1a(key), prefix_bytes, key.to_owned(), None)
     }
 
     /// Returns the keys of the short-lived lock that shows whether two addresses are the same server.
     pub fn identity_probe(prefix: &str, id: &str) -> Self {
-        let lock = format!("{prefix}{OWN}identity:{id}");
-        Keys::made(fnv_1a(&lock), prefix.len(), lock, None)
+        let lock = format!("{prefix}{RESERVED_PREFIX}identity:{id}");
+        Keys::from_parts(fnv_1a(&lock), prefix.len(), lock, None)
     }
 
-    pub(super) fn made(
+    pub(super) fn from_parts(
         hash: u64,
         prefix_bytes: usize,
         lock: String,
@@ -93,7 +93,7 @@ impl Keys {
             prefix_bytes,
             lock,
             multi_keys,
-            is_shared: false,
+            is_rwlock: false,
         }))
     }
 
@@ -103,24 +103,24 @@ impl Keys {
 
     /// The keys of the read/write lock `name`. They stand beside the mutex of that name, which they do
     /// not exclude.
-    pub fn shared(prefix: &str, name: &str) -> Result<Self> {
+    pub fn rwlock(prefix: &str, name: &str) -> Result<Self> {
         let Keys(mutex) = Keys::new(prefix, name)?;
         Ok(Keys(Arc::new(Inner {
             hash: mutex.hash,
             prefix_bytes: mutex.prefix_bytes,
             lock: mutex.lock.clone(),
             multi_keys: None,
-            is_shared: true,
+            is_rwlock: true,
         })))
     }
 
     /// True where they are a read/write lock's.
-    pub fn is_shared(&self) -> bool {
-        self.0.is_shared
+    pub fn is_rwlock(&self) -> bool {
+        self.0.is_rwlock
     }
 
     /// The key that everything else here is named by.
-    pub fn stem(&self) -> &str {
+    pub fn base_key(&self) -> &str {
         &self.0.lock
     }
 
@@ -144,7 +144,11 @@ impl Keys {
 
     /// The same in a cluster: counters in the slot of the lock.
     pub fn fence_in_slot(&self) -> String {
-        format!("{}:{{{}}}", self.fence(), tag_of(slot_of(self.stem())))
+        format!(
+            "{}:{{{}}}",
+            self.fence(),
+            tag_for_slot(slot_of(self.base_key()))
+        )
     }
 
     /// Which of `counters` is this resource's, and that of all that share it.
@@ -154,36 +158,36 @@ impl Keys {
 
     /// The waiters in order of arrival.
     pub fn queue(&self) -> String {
-        self.queue_in_pieces().concat()
+        self.queue_segments().concat()
     }
 
     /// The same for who need not have it in one piece.
-    pub fn queue_in_pieces(&self) -> [&str; 6] {
-        self.companion_in_pieces("queue")
+    pub fn queue_segments(&self) -> [&str; 6] {
+        self.companion_segments("queue")
     }
 
     /// The flag that shows on other nodes than the queue node that the lock has waiters, in pieces to concatenate.
     pub fn waiting_flag(&self) -> [&str; 6] {
-        self.companion_in_pieces("waiting")
+        self.companion_segments("waiting")
     }
 
     /// Until when each waiter counts as alive.
-    pub fn beats(&self) -> String {
+    pub fn heartbeats(&self) -> String {
         self.companion("beats")
     }
 
     /// What the slots of the semaphore of this name are named by, and all that is kept beside them.
-    pub(super) fn semaphore_stem(&self) -> String {
-        let (prefix, lock) = (self.prefix(), self.stem());
+    pub(super) fn semaphore_base_key(&self) -> String {
+        let (prefix, lock) = (self.prefix(), self.base_key());
         match hash_tag(lock) {
             // Behind the mark of other locks it would be what is kept for the lock "{tag}:slots".
-            Some(_) => [prefix, OWN, "%", lock, ":slots"].concat(),
+            Some(_) => [prefix, RESERVED_PREFIX, "%", lock, ":slots"].concat(),
             None => self.companion("slots"),
         }
     }
 
     /// How often each waiter of a semaphore that wants much was passed.
-    pub fn passes(&self) -> String {
+    pub fn bypass_counts(&self) -> String {
         self.companion("passes")
     }
 
@@ -213,7 +217,7 @@ impl Keys {
     }
 
     /// Until when each of both counts as alive.
-    pub fn shared_beats(&self) -> String {
+    pub fn rwlock_heartbeats(&self) -> String {
         self.companion("sharedbeats")
     }
 
@@ -229,35 +233,35 @@ impl Keys {
     }
 
     /// The mark that a ticket was seen, and that its work is done.
-    pub fn spent(&self, ticket: &TicketId) -> String {
+    pub fn ticket_mark(&self, ticket: &TicketId) -> String {
         self.companion(&["spent:", ticket.as_str()].concat())
     }
 
     /// The marks that tell that a message about a hand-over came late: what became of the ticket, and that the
     /// owner gave the lock back.
-    pub fn signs(&self, ticket: &TicketId, owner: &OwnerToken) -> [String; 2] {
-        [self.spent(ticket), self.tombstone(owner)]
+    pub fn late_command_markers(&self, ticket: &TicketId, owner: &OwnerToken) -> [String; 2] {
+        [self.ticket_mark(ticket), self.tombstone(owner)]
     }
 
     /// Returns true if the lock admits several holders, so that holding it does not exclude a ticket's other workers.
     pub fn needs_worker_lock(&self) -> bool {
-        self.is_shared() || self.is_semaphore()
+        self.is_rwlock() || self.is_semaphore()
     }
 
     /// Returns the mutex that the one worker of `ticket` holds, if the lock type [needs it](Keys::needs_worker_lock).
     pub fn worker_lock(&self, ticket: &TicketId) -> Keys {
         let [_, lock] = self.worker_keys(ticket);
-        Keys::made(self.hash(), self.0.prefix_bytes, lock, None)
+        Keys::from_parts(self.hash(), self.0.prefix_bytes, lock, None)
     }
 
     /// Returns the key that records the last adopter of `ticket`, and the key of its worker lock.
     pub fn worker_keys(&self, ticket: &TicketId) -> [String; 2] {
-        let mark = self.spent(ticket);
+        let mark = self.ticket_mark(ticket);
         [format!("{mark}:adopter"), format!("{mark}:worker")]
     }
 
     /// What the channels of waiting clients begin with.
-    pub fn channels(&self) -> String {
+    pub fn wake_channel_prefix(&self) -> String {
         wake_channel(self.prefix(), "")
     }
 
@@ -271,11 +275,11 @@ impl Keys {
     }
 
     pub(super) fn companion(&self, what: &str) -> String {
-        self.companion_in_pieces(what).concat()
+        self.companion_segments(what).concat()
     }
 
-    fn companion_in_pieces<'a>(&'a self, what: &'a str) -> [&'a str; 6] {
-        let (prefix, lock) = (self.prefix(), self.stem());
+    fn companion_segments<'a>(&'a self, what: &'a str) -> [&'a str; 6] {
+        let (prefix, lock) = (self.prefix(), self.base_key());
         if self.is_semaphore() {
             // The semaphore is a companion itself.
             return [lock, ":", what, "", "", ""];
@@ -286,14 +290,14 @@ impl Keys {
         } else {
             ("{", "}:")
         };
-        [prefix, OWN, open, lock, close, what]
+        [prefix, RESERVED_PREFIX, open, lock, close, what]
     }
 }
 
 impl Hash for Keys {
     /// Of the stem alone, which tells nearly all apart: there may be many names behind it.
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.stem().hash(state);
+        self.base_key().hash(state);
     }
 }
 
@@ -316,7 +320,7 @@ impl fmt::Debug for Keys {
 
 /// The fencing counters behind a prefix.
 pub fn fence_key(prefix: &str) -> String {
-    [prefix, OWN, FENCE].concat()
+    [prefix, RESERVED_PREFIX, FENCE].concat()
 }
 
 /// The channel on which nodes call the waiters of one client.
@@ -326,12 +330,12 @@ pub fn wake_channel(prefix: &str, client: &str) -> String {
 
 /// The key of a node's marker, one for each prefix.
 pub fn marker_key(prefix: &str) -> String {
-    format!("{prefix}{OWN}marker")
+    format!("{prefix}{RESERVED_PREFIX}marker")
 }
 
 /// A key that is no lock's, for trying what a server takes.
 pub fn trial_key(prefix: &str) -> String {
-    format!("{prefix}{OWN}trial")
+    format!("{prefix}{RESERVED_PREFIX}trial")
 }
 
 /// The part of `key` that a cluster hashes alone, as the cluster specification defines it.
@@ -350,9 +354,9 @@ mod tests {
         let keys = Keys::new("app:", "invoice:42").expect("valid");
         assert_eq!(keys.lock(), "app:invoice:42");
         assert_eq!(keys.name(), "invoice:42");
-        assert_eq!(keys.beats(), "app:quorlock:{app:invoice:42}:beats");
+        assert_eq!(keys.heartbeats(), "app:quorlock:{app:invoice:42}:beats");
         assert_eq!(keys.fence(), "app:quorlock:fence");
-        assert_eq!(keys.channels(), "app:quorlock:wake:");
+        assert_eq!(keys.wake_channel_prefix(), "app:quorlock:wake:");
         let keys = Keys::new("", "a{b}c").expect("valid");
         assert_eq!(keys.queue(), "quorlock:=a{b}c:queue");
     }

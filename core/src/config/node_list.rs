@@ -52,7 +52,7 @@ pub fn parse_nodes<S: AsRef<str>>(urls: impl IntoIterator<Item = S>) -> Result<V
                 ),
             })?;
             let mut others = nodes.iter();
-            if let Some((twin, _)) = others.find(|(_, other)| other.target.is_same(&node.target)) {
+            if let Some((twin, _)) = others.find(|(_, other)| other.target.overlaps(&node.target)) {
                 let message = format!(
                     "is the same server as another entry: a node listed twice would vote twice ({twin})"
                 );
@@ -74,13 +74,13 @@ fn too_many() -> Error {
 
 /// True for what may stand around a URL without being a part of it: also marks that cannot be seen, such as the
 /// one that editors put at the beginning of a file.
-pub(crate) fn is_blank(letter: char) -> bool {
+pub(crate) fn is_padding(letter: char) -> bool {
     letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{200b}'..='\u{200d}' | '\u{2060}')
 }
 
 /// True for what may stand between two URLs, or two hosts of one.
-pub(super) fn is_between(letter: char) -> bool {
-    is_blank(letter) || matches!(letter, ',' | ';' | '|')
+pub(super) fn is_separator(letter: char) -> bool {
+    is_padding(letter) || matches!(letter, ',' | ';' | '|')
 }
 
 fn split(field: &str, text: &str) -> Result<Vec<String>> {
@@ -93,13 +93,13 @@ fn split(field: &str, text: &str) -> Result<Vec<String>> {
 fn without_comments(text: &str) -> String {
     let lines = text.lines().map(|line| {
         let begins_comment = |(at, _): &(usize, &str)| {
-            let mut words = line[*at..].split(is_blank);
+            let mut words = line[*at..].split(is_padding);
             // A password with a blank in it may go on so.
-            line[..*at].chars().next_back().is_none_or(is_blank)
+            line[..*at].chars().next_back().is_none_or(is_padding)
                 && words.next().is_some_and(|word| !word.contains('@'))
         };
         let end = line.match_indices('#').find(begins_comment);
-        let line = line[..end.map_or(line.len(), |(at, _)| at)].trim_matches(is_blank);
+        let line = line[..end.map_or(line.len(), |(at, _)| at)].trim_matches(is_padding);
         line.strip_prefix("- ").unwrap_or(line)
     });
     lines.collect::<Vec<_>>().join("\n")
@@ -115,7 +115,7 @@ impl Splitter<'_> {
         if depth > DEPTH_MAX {
             return Err(self.wrong("has too many quotation marks or brackets around it"));
         }
-        let mut rest = text.trim_matches(is_blank);
+        let mut rest = text.trim_matches(is_padding);
         if let Some(inner) = rest.strip_prefix('[') {
             if let Ok(entries) = serde_json::from_str::<Vec<String>>(rest) {
                 return entries.iter().try_for_each(|entry| {
@@ -149,14 +149,14 @@ impl Splitter<'_> {
                 }
                 None => {
                     let (url, after) = rest.split_at(end_of_url(rest));
-                    urls.push(url.trim_matches(is_blank).to_owned());
+                    urls.push(url.trim_matches(is_padding).to_owned());
                     after
                 }
             };
             // One comma or semicolon stands between two entries; with a second one there is an empty entry.
-            let after = after.trim_start_matches(is_blank);
+            let after = after.trim_start_matches(is_padding);
             rest = match after.strip_prefix([',', ';', '|']) {
-                Some(next) => next.trim_start_matches(is_blank),
+                Some(next) => next.trim_start_matches(is_padding),
                 None => after,
             };
             if rest.is_empty() && !after.is_empty() {
@@ -190,7 +190,7 @@ fn quoted<'a>(text: &'a str, second: &[char]) -> Option<(&'a str, &'a str)> {
     let inner = &text[first..];
     inner.match_indices(second).find_map(|(at, mark)| {
         let after = &inner[at + mark.len()..];
-        let ends = after.chars().next().is_none_or(is_between);
+        let ends = after.chars().next().is_none_or(is_separator);
         ends.then_some((&inner[..at], after))
     })
 }
@@ -200,8 +200,8 @@ fn quoted<'a>(text: &'a str, second: &[char]) -> Option<(&'a str, &'a str)> {
 fn end_of_url(text: &str) -> usize {
     let mut end = text.len();
     let mut at = 0;
-    while let Some(gap) = text[at..].find(is_between) {
-        let next = text[at + gap..].trim_start_matches(is_between);
+    while let Some(gap) = text[at..].find(is_separator) {
+        let next = text[at + gap..].trim_start_matches(is_separator);
         let url = next.trim_start_matches(['"', '\'', '`', '“', '”', '„', '‘', '’', '‚']);
         if begins_url(url) {
             end = at + gap;
@@ -220,7 +220,7 @@ fn end_of_url(text: &str) -> usize {
     }
     let host = rest.rfind('@').map_or(0, |at| at + 1);
     let host = url.len() - rest.len() + host;
-    let cut = url[host..].find(|letter| letter == '?' || is_between(letter));
+    let cut = url[host..].find(|letter| letter == '?' || is_separator(letter));
     match cut {
         Some(cut) if !url[host + cut..].starts_with('?') => host + cut,
         _ => end,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::config::{Fencing, RestartGuard, Sources, TlsSettings, Ttl};
+use crate::config::{Fencing, RestartGuard, SecretSources, TlsSettings, Ttl};
 use crate::error::{Error, Result};
 
 /// The most local waiters of one client, over all resources.
@@ -50,15 +50,15 @@ pub struct Settings {
     /// The most callers waiting at once.
     pub waiters_max: usize,
     /// Free text in the owner label.
-    pub owner: String,
+    pub label: String,
     /// The caller's language in the owner label; set by the bindings.
     pub language: String,
     /// Whom `rediss://` trusts, and what it shows of itself.
     pub tls: TlsSettings,
     /// Logins and certificates that change.
-    pub sources: Sources,
+    pub sources: SecretSources,
     /// Whether a client passes a mutex on among its own callers.
-    pub cohort: bool,
+    pub local_handover: bool,
     /// Whether nodes that lost their data are kept from voting.
     pub restart_guard: RestartGuard,
     /// Whether a cluster of which all nodes are blank may be used at once.
@@ -79,11 +79,11 @@ impl Default for Settings {
             fencing: Fencing::Auto,
             ticket_retention: Duration::from_secs(60 * 60),
             waiters_max: WAITERS_MAX,
-            owner: String::new(),
+            label: String::new(),
             language: "rust".to_owned(),
             tls: TlsSettings::default(),
-            sources: Sources::default(),
-            cohort: true,
+            sources: SecretSources::default(),
+            local_handover: true,
             restart_guard: RestartGuard::Auto,
             assume_fresh: true,
         }
@@ -261,7 +261,7 @@ impl AcquireOptions {
     }
 
     /// For adopting a ticket: the terms, and whether to relock.
-    pub(crate) fn resolve_adopting(mut self, settings: &Settings) -> Result<(Terms, bool)> {
+    pub(crate) fn resolve_for_adopt(mut self, settings: &Settings) -> Result<(LeaseOptions, bool)> {
         let relock = std::mem::take(&mut self.relock);
         let redelivery = self.redelivery.take().unwrap_or_default();
         within("redelivery_ms", redelivery, Duration::ZERO, RETENTION_MAX)?;
@@ -278,12 +278,12 @@ impl AcquireOptions {
     }
 
     /// These options over the client's settings, checked together.
-    pub(crate) fn resolve(&self, settings: &Settings) -> Result<Terms> {
-        self.resolve_over(settings, settings.ttl)
+    pub(crate) fn resolve(&self, settings: &Settings) -> Result<LeaseOptions> {
+        self.resolve_with_default_ttl(settings, settings.ttl)
     }
 
     /// These options for a leader, who holds for as long as it lives.
-    pub(crate) fn resolve_tenure(&self, settings: &Settings) -> Result<Terms> {
+    pub(crate) fn resolve_for_leader(&self, settings: &Settings) -> Result<LeaseOptions> {
         if self.wait.is_some() {
             let message =
                 "a candidate waits for as long as it takes; limit the wait for the result";
@@ -294,19 +294,23 @@ impl AcquireOptions {
             return Err(Error::invalid("acquire.renew", message));
         }
         let terms = self.resolve(settings)?;
-        Ok(Terms {
+        Ok(LeaseOptions {
             // Then it stands in the queue anew, and can say what is wrong meanwhile.
             wait: settings.wait.clamp(CAMPAIGN_MIN, CAMPAIGN_MAX),
             renew: true,
             hold_max: self.hold_max.unwrap_or(Duration::MAX),
             renewals_max: u32::MAX,
-            cohort: false,
+            local_handover: false,
             ..terms
         })
     }
 
     /// The same, with another ttl where the options name none.
-    pub(crate) fn resolve_over(&self, settings: &Settings, ttl: Ttl) -> Result<Terms> {
+    pub(crate) fn resolve_with_default_ttl(
+        &self,
+        settings: &Settings,
+        ttl: Ttl,
+    ) -> Result<LeaseOptions> {
         let terms = self.terms_over(settings, ttl);
         terms.map_err(|error| match self.typed.as_deref() {
             Some((field, name)) if error.field() == Some(*field) => error.typed_as(name.clone()),
@@ -314,7 +318,7 @@ impl AcquireOptions {
         })
     }
 
-    fn terms_over(&self, settings: &Settings, ttl: Ttl) -> Result<Terms> {
+    fn terms_over(&self, settings: &Settings, ttl: Ttl) -> Result<LeaseOptions> {
         if self.permits.is_some() {
             return Err(Error::invalid("permits", "only a semaphore has permits"));
         }
@@ -327,7 +331,7 @@ impl AcquireOptions {
         }
         let ttl = self
             .ttl
-            .map_or(Ok(ttl), |ttl| Ttl::from_span("acquire.ttl_ms", ttl))?;
+            .map_or(Ok(ttl), |ttl| Ttl::from_duration("acquire.ttl_ms", ttl))?;
         let wait = self.wait.unwrap_or(settings.wait);
         within("acquire.wait_ms", wait, Duration::ZERO, WAIT_MAX)?;
         let hold_max = self
@@ -340,15 +344,15 @@ impl AcquireOptions {
             Duration::MAX,
         )?;
         let renew = self.renew.unwrap_or(settings.renew);
-        Ok(Terms {
+        Ok(LeaseOptions {
             ttl,
             wait,
             renew,
             hold_max,
             renewals_max: settings.renewals_max,
-            done_ms: None,
+            once_retention_ms: None,
             ticket_retention_ms: settings.ticket_retention_ms(),
-            cohort: settings.cohort,
+            local_handover: settings.local_handover,
         })
     }
 }
@@ -361,7 +365,7 @@ impl From<()> for AcquireOptions {
 
 /// The terms one lease is asked for on, all set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Terms {
+pub struct LeaseOptions {
     /// How long it lives without renewal.
     pub ttl: Ttl,
     /// How long to wait for it.
@@ -373,18 +377,18 @@ pub struct Terms {
     /// How often it may be renewed.
     pub renewals_max: u32,
     /// How long the nodes remember that its work is done, where it is to be done once.
-    pub done_ms: Option<u64>,
+    pub once_retention_ms: Option<u64>,
     /// How long the nodes remember that the work of its ticket is done, where it comes by one.
     pub ticket_retention_ms: u64,
     /// Whether another caller of the client may have it next without a word to the servers.
-    pub cohort: bool,
+    pub local_handover: bool,
 }
 
-impl Terms {
+impl LeaseOptions {
     /// True where a lease on these terms does for who asked for `other`, however long each waited.
-    pub(crate) fn ask_the_same(&self, other: &Terms) -> bool {
+    pub(crate) fn equals_ignoring_wait(&self, other: &LeaseOptions) -> bool {
         let wait = other.wait;
-        Terms { wait, ..*self } == *other
+        LeaseOptions { wait, ..*self } == *other
     }
 }
 
@@ -400,7 +404,7 @@ pub fn retention_ms(retention: Duration) -> Result<u64> {
 }
 
 /// How long a client waits to go on to another list of nodes, where `wait` was asked for.
-pub fn wait_for_change(settings: &Settings, wait: Option<Duration>) -> Result<Duration> {
+pub fn node_change_wait(settings: &Settings, wait: Option<Duration>) -> Result<Duration> {
     let wait = wait.unwrap_or(settings.wait);
     within("wait_ms", wait, Duration::ZERO, WAIT_MAX)?;
     Ok(wait)
@@ -465,7 +469,7 @@ mod tests {
         let settings = Settings::default();
         let remembered = |hours: u64| {
             let options = AcquireOptions::new().redelivery(Duration::from_secs(hours * 3600));
-            let resolved = options.resolve_adopting(&settings);
+            let resolved = options.resolve_for_adopt(&settings);
             resolved.map(|(terms, _)| terms.ticket_retention_ms / 3_600_000)
         };
         for hours in [0, 12, 365 * 24] {

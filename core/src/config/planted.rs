@@ -8,16 +8,16 @@ macro_rules! planted_bugs {
         // Some are broken by the simulated server, and named there only.
         #[cfg_attr(not(feature = "testing"), expect(dead_code))]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum PlantedBug { $( $(#[$doc])* $bug, )* }
+        pub enum InjectedBug { $( $(#[$doc])* $bug, )* }
 
         #[cfg(feature = "testing")]
-        impl PlantedBug {
+        impl InjectedBug {
             /// Every planted bug.
-            pub const ALL: &'static [PlantedBug] = &[ $( PlantedBug::$bug, )* ];
+            pub const ALL: &'static [InjectedBug] = &[ $( InjectedBug::$bug, )* ];
 
             /// The bug's name, as the simulation's command line takes it.
             pub const fn name(self) -> &'static str {
-                match self { $( PlantedBug::$bug => stringify!($bug), )* }
+                match self { $( InjectedBug::$bug => stringify!($bug), )* }
             }
         }
     };
@@ -45,7 +45,7 @@ planted_bugs! {
     /// Extension sets the key again without comparing.
     ExtendBySet,
     /// A renewal by plain commands counts whoever has the key.
-    OwnerNotAsked,
+    RenewalIgnoresOwner,
     /// A renewal by plain commands gives the key its time, also where it is another's and has more.
     RenewalShortens,
     /// A renewal script shortens the expiry although the renewal has no sequence number.
@@ -77,7 +77,7 @@ planted_bugs! {
     /// Every attempt to adopt uses the same new owner token.
     AdoptWithOneToken,
     /// An adopted ticket can be adopted again where a late message brought its old owner back.
-    TicketTakenTwice,
+    TicketAdoptedTwice,
     /// An extension counts with any single node's answer.
     ExtendByOne,
     /// A lease whose majority is gone is still reported as held.
@@ -89,9 +89,9 @@ planted_bugs! {
     /// Who resigns gives the lock back though guards of the tenure go on.
     ResignLeavesGuards,
     /// Whether a job is done is asked before the lock is taken, and not again under it.
-    OnceLooksTooEarly,
+    OnceChecksTooEarly,
     /// A ticket that has run out is not asked for once more under the lock that was taken in its place.
-    RelockLooksTooEarly,
+    RelockChecksTooEarly,
     /// After a relock, any majority may report that the ticket is unused, including nodes that did not grant the lock.
     RelockAsksAnyMajority,
     /// The worker lock of a ticket does not exclude a second worker.
@@ -135,7 +135,7 @@ planted_bugs! {
     /// A marker forgets the longest ttl while leases with it live.
     MarkerForgetsTooEarly,
     /// Votes count for a ttl that the node was not told.
-    TtlNotTold,
+    TtlNotRecorded,
     /// A marker never forgets a ttl, so one long lease makes every later wait as long.
     MarkerNeverForgets,
     /// A place in a read/write lock ends by the client's clock, not by the server's.
@@ -149,15 +149,15 @@ planted_bugs! {
     /// A node does what a message says, however old it is.
     OperationNumberIgnored,
     /// An upgrade does not look who reads.
-    UpgradeBesideReaders,
+    UpgradeIgnoresReaders,
     /// All to whom a client passes a lock on have the fencing token that it was won with.
-    TokenSharedInCohort,
+    TokenSharedInHandover,
     /// Fencing tokens are given away within a client before the counters were raised to them.
     TokensNotReserved,
     /// A lock that is kept for the next caller of its client counts as given back, though nobody has come yet.
     ReleasedTooEarly,
     /// Whom the node that keeps the queue tells that the lock is taken asks no other node.
-    HomeIsBelieved,
+    QueueNodeTrustedAlone,
     /// A newcomer yields to waiters only if the queue node responds before the majority.
     WaitingFlagIgnored,
     /// A notified waiter leaves the queue before it holds the lock.
@@ -169,16 +169,16 @@ planted_bugs! {
     /// More than one node of the list is changed at a time.
     NodesChangedTogether,
     /// The list counts as changed while locks still stand on the one before.
-    ChangedBeforeFollowed,
+    ChangedBeforeMigration,
 }
 
 #[cfg(feature = "testing")]
-impl PlantedBug {
+impl InjectedBug {
     /// The bug as edits of the scripts, for the rules that servers keep: what stands there, and what stands there
     /// with the bug. An edit is made in every script that has the text, and one has to have it.
     pub fn edits(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            PlantedBug::PlainDelete => &[
+            InjectedBug::PlainDelete => &[
                 (
                     "redis.call('GET', KEYS[1]) == ARGV[1] then",
                     "redis.call('GET', KEYS[1]) then",
@@ -188,42 +188,42 @@ impl PlantedBug {
                     "if value then\n    gone",
                 ),
             ],
-            PlantedBug::ExtendBySet => &[
+            InjectedBug::ExtendBySet => &[
                 ("if value == token then", "if true then"),
                 (
                     "redis.call('PEXPIRE', lock, ttl_ms)",
                     "redis.call('SET', lock, token, 'PX', ttl_ms)",
                 ),
             ],
-            PlantedBug::LateRenewalShortens => &[("left > tonumber(ttl_ms)", "false")],
-            PlantedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
-            PlantedBug::AdoptWithoutCompare => {
+            InjectedBug::LateRenewalShortens => &[("left > tonumber(ttl_ms)", "false")],
+            InjectedBug::RenewalSequenceIgnored => &[("> tonumber(sequence)", "< 0")],
+            InjectedBug::AdoptWithoutCompare => {
                 &[("elseif value ~= ARGV[1] then", "elseif false then")]
             }
-            PlantedBug::WorkerLockIgnored => {
+            InjectedBug::WorkerLockIgnored => {
                 &[("if worker and worker ~= owner then", "if false then")]
             }
-            PlantedBug::TicketTakenTwice => &[("'taken', 'PX'", "'seen', 'PX'")],
-            PlantedBug::MarkerForgetsTooEarly => &[("if now >= ends then", "if true then")],
-            PlantedBug::MarkerNeverForgets => &[("if now >= ends then", "if false then")],
+            InjectedBug::TicketAdoptedTwice => &[("'taken', 'PX'", "'seen', 'PX'")],
+            InjectedBug::MarkerForgetsTooEarly => &[("if now >= ends then", "if true then")],
+            InjectedBug::MarkerNeverForgets => &[("if now >= ends then", "if false then")],
             // A proposal of a fencing token is what the client's clock says.
-            PlantedBug::ClientClockForExpiry => &[(
+            InjectedBug::ClientClockForExpiry => &[(
                 "grant(token, mode, op, ARGV[4])",
                 "grant(token, mode, op, math.floor(ARGV[4] + ((tonumber(ARGV[5]) or now) - now) / 1000))",
             )],
-            PlantedBug::OneTtlForAllReaders => &[(
+            InjectedBug::OneTtlForAllReaders => &[(
                 "    redis.call('ZADD', readers, text(now + ttl_ms * 1000), owner)\n",
                 "    redis.call('ZADD', readers, text(now + ttl_ms * 1000), owner)\n    \
                  for _, other in ipairs(redis.call('ZRANGE', readers, 0, -1)) do\n      \
                  redis.call('ZADD', readers, text(now + ttl_ms * 1000), other)\n    end\n",
             )],
-            PlantedBug::WaitersOfHeldLockHidden => &[
+            InjectedBug::WaitersOfHeldLockHidden => &[
                 ("queue_ahead() and 1 or -1", "-1"),
                 ("owner, place, score", "owner, 0, score"),
             ],
-            PlantedBug::WriterIntentIgnored => &[("return not writer_waits()", "return true")],
-            PlantedBug::OperationNumberIgnored => &[("done > op", "false")],
-            PlantedBug::UpgradeBesideReaders => &[("if held then", "if held and op == 1 then")],
+            InjectedBug::WriterIntentIgnored => &[("return not writer_waits()", "return true")],
+            InjectedBug::OperationNumberIgnored => &[("done > op", "false")],
+            InjectedBug::UpgradeIgnoresReaders => &[("if held then", "if held and op == 1 then")],
             _ => &[],
         }
     }
@@ -231,20 +231,20 @@ impl PlantedBug {
 
 /// Which bugs are planted in one client; none can be without the `testing` feature.
 #[derive(Debug, Clone, Default)]
-pub struct Planted {
+pub struct InjectedBugs {
     #[cfg(feature = "testing")]
-    bug: Option<PlantedBug>,
+    bug: Option<InjectedBug>,
 }
 
-impl Planted {
+impl InjectedBugs {
     /// One bug.
     #[cfg(feature = "testing")]
-    pub fn one(bug: PlantedBug) -> Self {
-        Planted { bug: Some(bug) }
+    pub fn one(bug: InjectedBug) -> Self {
+        InjectedBugs { bug: Some(bug) }
     }
 
     /// The bug, if there is one; a constant without the `testing` feature.
-    pub fn bug(&self) -> Option<PlantedBug> {
+    pub fn bug(&self) -> Option<InjectedBug> {
         #[cfg(feature = "testing")]
         return self.bug;
         #[cfg(not(feature = "testing"))]
@@ -253,7 +253,7 @@ impl Planted {
 
     /// True where `bug` is planted; a constant without the `testing` feature.
     #[inline]
-    pub fn has(&self, bug: PlantedBug) -> bool {
+    pub fn has(&self, bug: InjectedBug) -> bool {
         #[cfg(feature = "testing")]
         return self.bug == Some(bug);
         #[cfg(not(feature = "testing"))]

@@ -37,7 +37,7 @@ impl Mode {
     }
 
     /// The mode of a letter.
-    pub(crate) fn of_letter(letter: &[u8]) -> Option<Self> {
+    pub(crate) fn from_letter(letter: &[u8]) -> Option<Self> {
         let mut all = Mode::ALL.into_iter();
         all.find(|mode| mode.letter().as_bytes() == letter)
     }
@@ -46,16 +46,16 @@ impl Mode {
 /// A mode and the operation of its owner that gave it. A node refuses what is older than what it
 /// has heard from that owner, so that a message that comes late or twice undoes nothing newer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Stance {
+pub struct RwState {
     /// How it is held.
     pub mode: Mode,
     /// The owner's operation, counted from 1: claiming or adopting the lock.
     pub op: u64,
 }
 
-impl Stance {
+impl RwState {
     /// The stance a lock is claimed or adopted in.
-    pub fn first(mode: Mode) -> Self {
-        Stance { mode, op: 1 }
+    pub fn initial(mode: Mode) -> Self {
+        RwState { mode, op: 1 }
     }
 }

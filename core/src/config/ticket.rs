@@ -10,9 +10,9 @@ use crate::config::{Entropy, FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, 
 use crate::error::{Error, Result, TicketState};
 
 /// How the text of a mutex's ticket begins: format and version.
-const MARK: &str = "qlt1";
+const MUTEX_FORMAT: &str = "qlt1";
 /// How the text of every other ticket begins; it says what it is for.
-const KINDS_MARK: &str = "qlt2";
+const TYPED_FORMAT: &str = "qlt2";
 
 /// What stands in the place of a hand-over's name where a job runs once; no such name looks like it.
 const ONCE: &str = "once";
@@ -23,7 +23,7 @@ pub struct TicketId(String);
 
 impl TicketId {
     /// An id never used before.
-    pub fn fresh(entropy: &dyn Entropy) -> Self {
+    pub fn random(entropy: &dyn Entropy) -> Self {
         TicketId(random_hex(entropy)[..24].to_owned())
     }
 
@@ -94,7 +94,7 @@ impl Ticket {
             id,
             name: keys.name().to_owned(),
             kind: if keys.is_semaphore() {
-                TicketKind::Semaphore(keys.limit(), keys.slots().to_vec())
+                TicketKind::Semaphore(keys.total_permits(), keys.slots().to_vec())
             } else if keys.is_multi() {
                 let names = keys.parts().iter().map(|part| part.name().to_owned());
                 TicketKind::Multi(names.collect())
@@ -108,7 +108,7 @@ impl Ticket {
     }
 
     /// The same for a lease that holds a read/write lock in `mode`.
-    pub(crate) fn in_mode(self, mode: Option<Mode>) -> Self {
+    pub(crate) fn with_rwlock_mode(self, mode: Option<Mode>) -> Self {
         Ticket {
             kind: mode.map_or(self.kind, TicketKind::RwLock),
             ..self
@@ -127,7 +127,7 @@ impl Ticket {
     pub(crate) fn keys(&self, prefix: &str) -> Result<Keys> {
         match &self.kind {
             TicketKind::Mutex => Keys::new(prefix, &self.name),
-            TicketKind::RwLock(_) => Keys::shared(prefix, &self.name),
+            TicketKind::RwLock(_) => Keys::rwlock(prefix, &self.name),
             TicketKind::Multi(names) => Keys::multi(prefix, names),
             TicketKind::Semaphore(limit, slots) => {
                 let wanted = u32::try_from(slots.len()).unwrap_or(u32::MAX);
@@ -163,21 +163,21 @@ impl Ticket {
     pub fn encode(&self) -> String {
         let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let (mark, what) = match &self.kind {
-            TicketKind::Mutex => (MARK, encoded(&self.name)),
+            TicketKind::Mutex => (MUTEX_FORMAT, encoded(&self.name)),
             TicketKind::RwLock(mode) => {
                 let what = format!("rwlock:{}:{}", encoded(&self.name), mode.name());
-                (KINDS_MARK, what)
+                (TYPED_FORMAT, what)
             }
             TicketKind::Multi(names) => {
                 let names: Vec<String> = names.iter().map(|name| encoded(name)).collect();
-                (KINDS_MARK, format!("multi:{}:", names.join(",")))
+                (TYPED_FORMAT, format!("multi:{}:", names.join(",")))
             }
             TicketKind::Semaphore(limit, slots) => {
                 let numbers = [limit].into_iter().chain(slots).map(u32::to_string);
                 let numbers: Vec<String> = numbers.collect();
                 let numbers = numbers.join(",");
                 (
-                    KINDS_MARK,
+                    TYPED_FORMAT,
                     format!("semaphore:{}:{numbers}", encoded(&self.name)),
                 )
             }
@@ -209,8 +209,8 @@ impl Ticket {
             .ok_or_else(|| wrong("is not a Quorlock ticket"))?;
         let fields: Vec<&str> = body.split(':').collect();
         match fields.first() {
-            Some(&(MARK | KINDS_MARK)) => {}
-            Some(mark) if is_numbered(mark) => return Err(newer()),
+            Some(&(MUTEX_FORMAT | TYPED_FORMAT)) => {}
+            Some(mark) if is_format_tag(mark) => return Err(newer()),
             _ => return Err(wrong("is not a Quorlock ticket")),
         }
         if sum != checksum(body) {
@@ -239,24 +239,24 @@ impl Ticket {
         let name_of =
             |field: &str| text_of(field).map_err(|_| wrong("has a name that is not UTF-8"));
         let (name, kind) = match (mark, what) {
-            (MARK, [name]) => (name_of(name)?, TicketKind::Mutex),
-            (KINDS_MARK, ["multi", names, ""]) => {
+            (MUTEX_FORMAT, [name]) => (name_of(name)?, TicketKind::Mutex),
+            (TYPED_FORMAT, ["multi", names, ""]) => {
                 let names = names.split(',').map(name_of).collect::<Result<Vec<_>>>()?;
                 (names.join(", "), TicketKind::Multi(names))
             }
-            (KINDS_MARK, ["rwlock", name, mode]) => {
+            (TYPED_FORMAT, ["rwlock", name, mode]) => {
                 let mode = Mode::ALL.into_iter().find(|one| one.name() == *mode);
                 let mode = mode.ok_or_else(|| wrong("has no valid mode"))?;
                 (name_of(name)?, TicketKind::RwLock(mode))
             }
-            (KINDS_MARK, ["semaphore", name, numbers]) => {
+            (TYPED_FORMAT, ["semaphore", name, numbers]) => {
                 let numbers = numbers.split(',').map(|number| number.parse::<u32>());
                 let numbers = numbers.collect::<Result<Vec<_>, _>>();
                 let numbers = numbers.map_err(|_| wrong("has a field that is not a number"))?;
-                let kind = semaphore_of(&numbers).ok_or_else(|| wrong("has no valid slots"))?;
+                let kind = parse_semaphore(&numbers).ok_or_else(|| wrong("has no valid slots"))?;
                 (name_of(name)?, kind)
             }
-            (KINDS_MARK, [kind, ..]) if !["multi", "semaphore", "rwlock"].contains(kind) => {
+            (TYPED_FORMAT, [kind, ..]) if !["multi", "semaphore", "rwlock"].contains(kind) => {
                 return Err(newer());
             }
             _ => return Err(wrong("has the wrong number of fields")),
@@ -290,13 +290,13 @@ impl fmt::Debug for Ticket {
 }
 
 /// True for what the text of any version begins with: `qlt` and a number.
-fn is_numbered(mark: &str) -> bool {
+fn is_format_tag(mark: &str) -> bool {
     let number = mark.strip_prefix("qlt").unwrap_or_default();
     !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The limit and the slots, if they fit.
-fn semaphore_of(numbers: &[u32]) -> Option<TicketKind> {
+fn parse_semaphore(numbers: &[u32]) -> Option<TicketKind> {
     let (&limit, slots) = numbers.split_first()?;
     let unlike = |(index, slot): (usize, &u32)| !slots[..index].contains(slot);
     let fit = slots.iter().all(|&slot| slot < limit) && slots.iter().enumerate().all(unlike);
@@ -324,7 +324,7 @@ mod tests {
             kind: TicketKind::Semaphore(10, vec![9, 0, 3]),
             ..ticket()
         };
-        let rwlock = ticket().in_mode(Some(Mode::Upgradeable));
+        let rwlock = ticket().with_rwlock_mode(Some(Mode::Upgradeable));
         [ticket(), multi, semaphore, rwlock]
     }
 

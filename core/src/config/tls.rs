@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::config::node_list::is_blank;
+use crate::config::node_list::is_padding;
 
 /// Options of `rediss://`. The private key never stands in what `Debug` writes.
 #[derive(Clone)]
@@ -40,8 +40,8 @@ impl fmt::Debug for TlsSettings {
 
 /// A text in PEM as it was meant: without a byte-order mark, quotation marks and blanks around its lines, and with
 /// line breaks where an environment variable has them as `\n`.
-pub fn pem_of(text: &str) -> String {
-    let around = |letter: char| is_blank(letter) || matches!(letter, '"' | '\'');
+pub fn normalize_pem(text: &str) -> String {
+    let around = |letter: char| is_padding(letter) || matches!(letter, '"' | '\'');
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let lines = text.lines().map(|line| line.trim_matches(around));
     lines.collect::<Vec<_>>().join("\n")
@@ -59,7 +59,7 @@ mod tests {
             "  -----BEGIN X-----\n  ab\n  -----END X-----",
             "\"-----BEGIN X-----\\nab\\n-----END X-----\"",
         ] {
-            assert_eq!(pem_of(text), plain);
+            assert_eq!(normalize_pem(text), plain);
         }
     }
 

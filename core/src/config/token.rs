@@ -9,7 +9,7 @@ use crate::config::Entropy;
 pub(crate) const TOKEN_RANDOM_BYTES: usize = 20;
 
 /// How every token of Quorlock begins, which tells it from a foreign library's.
-pub(crate) const TOKEN_MARK: &str = "q1.";
+pub(crate) const TOKEN_PREFIX: &str = "q1.";
 
 /// The longest owner label inside a token.
 pub(crate) const LABEL_BYTES_MAX: usize = 96;
@@ -23,10 +23,10 @@ pub struct OwnerToken(Arc<str>);
 
 impl OwnerToken {
     /// A token never used before.
-    pub fn fresh(entropy: &dyn Entropy, label: &OwnerLabel) -> Self {
-        let length = TOKEN_MARK.len() + 2 * TOKEN_RANDOM_BYTES + 1 + label.0.len();
+    pub fn random(entropy: &dyn Entropy, label: &OwnerLabel) -> Self {
+        let length = TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES + 1 + label.0.len();
         let mut text = String::with_capacity(length);
-        text.push_str(TOKEN_MARK);
+        text.push_str(TOKEN_PREFIX);
         push_random_hex(entropy, &mut text);
         text.push('.');
         text.push_str(&label.0);
@@ -50,7 +50,7 @@ impl OwnerToken {
 
     /// The random digits alone.
     pub fn id(&self) -> &str {
-        &self.0[TOKEN_MARK.len()..TOKEN_MARK.len() + 2 * TOKEN_RANDOM_BYTES]
+        &self.0[TOKEN_PREFIX.len()..TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES]
     }
 }
 
@@ -84,7 +84,7 @@ impl OwnerLabel {
     }
 
     /// The label inside a lock key's value; `None` where a foreign library wrote it.
-    pub fn of_value(value: &[u8]) -> Option<Self> {
+    pub fn from_lock_value(value: &[u8]) -> Option<Self> {
         let (_, label) = split(std::str::from_utf8(value).ok()?)?;
         Some(OwnerLabel(label.to_owned()))
     }
@@ -113,12 +113,12 @@ pub fn is_newer_format(value: &[u8]) -> bool {
         .iter()
         .take_while(|byte| byte.is_ascii_digit())
         .count();
-    length > 0 && digits.get(length) == Some(&b'.') && !value.starts_with(TOKEN_MARK.as_bytes())
+    length > 0 && digits.get(length) == Some(&b'.') && !value.starts_with(TOKEN_PREFIX.as_bytes())
 }
 
 /// The 40 digits and the label of a token.
 fn split(text: &str) -> Option<(&str, &str)> {
-    let (digits, label) = text.strip_prefix(TOKEN_MARK)?.split_once('.')?;
+    let (digits, label) = text.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
     let hex =
         digits.len() == 2 * TOKEN_RANDOM_BYTES && digits.bytes().all(|b| b.is_ascii_hexdigit());
     hex.then_some((digits, label))

@@ -24,7 +24,7 @@ impl Ttl {
     }
 
     /// A ttl of `span`, rounded down to milliseconds, if within bounds.
-    pub(crate) fn from_span(field: &str, span: Duration) -> Result<Self> {
+    pub(crate) fn from_duration(field: &str, span: Duration) -> Result<Self> {
         Self::checked(field, u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
     }
 

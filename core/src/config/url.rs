@@ -6,7 +6,7 @@
 use url::{ParseError, Url};
 
 use crate::config::address::{Endpoint, Login, NodeAddress, Target};
-use crate::config::node_list::{is_between, is_blank};
+use crate::config::node_list::{is_padding, is_separator};
 use crate::config::url_options::{Options, put};
 use crate::error::{Error, Result};
 use crate::platform::HAS_PATH_SOCKETS;
@@ -73,7 +73,7 @@ fn end_of_hosts(rest: &str) -> usize {
 }
 
 fn read(text: &str) -> Read<NodeAddress> {
-    let text = text.trim_matches(is_blank);
+    let text = text.trim_matches(is_padding);
     if text.is_empty() {
         return Err(EMPTY.to_owned());
     }
@@ -136,7 +136,7 @@ fn memory(name: &str) -> Read<NodeAddress> {
         return Err("memory:// takes a plain name only".to_owned());
     }
     let name = name.to_owned();
-    Ok(NodeAddress::plain(Target::Memory { name }))
+    Ok(NodeAddress::from_target(Target::Memory { name }))
 }
 
 fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
@@ -210,7 +210,7 @@ fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
         sentinel_login: options.sentinel_login,
         db: db.unwrap_or(0),
         min_replicas: options.min_replicas.unwrap_or(0),
-        ..NodeAddress::plain(target)
+        ..NodeAddress::from_target(target)
     })
 }
 
@@ -230,7 +230,7 @@ fn login(before: &str, mut login: Login) -> Read<Login> {
 fn endpoints(hosts: &str, port: u16) -> Read<Vec<Endpoint>> {
     let mut all = Vec::new();
     for host in hosts.split([',', ';']) {
-        let at = endpoint(host.trim_matches(is_blank), port)?;
+        let at = endpoint(host.trim_matches(is_padding), port)?;
         if all.contains(&at) {
             return Err("names a host twice".to_owned());
         }
@@ -240,7 +240,7 @@ fn endpoints(hosts: &str, port: u16) -> Read<Vec<Endpoint>> {
 }
 
 fn endpoint(text: &str, port: u16) -> Read<Endpoint> {
-    if text.contains(is_between) {
+    if text.contains(is_separator) {
         return Err(
             "has a blank, comma or the like in its host: each node is a URL of its own, with its scheme".to_owned(),
         );

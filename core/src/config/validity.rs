@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::config::{Moment, Ttl};
+use crate::config::{BootTime, Ttl};
 
 /// The constant part of the drift: a key's expiry is rounded to milliseconds on the server, and
 /// measured keys lived up to 0.6 ms less than they should.
@@ -20,12 +20,12 @@ pub fn drift(ttl: Ttl) -> Duration {
 }
 
 /// The instant from which a lease with `ttl`, asked for at `sent`, may no longer be used.
-pub fn deadline(sent: Moment, ttl: Ttl) -> Moment {
+pub fn deadline(sent: BootTime, ttl: Ttl) -> BootTime {
     sent + ttl.as_duration().saturating_sub(drift(ttl))
 }
 
 /// A ttl with which a lease asked for now may be used for `left`, and hardly longer.
-pub fn covering(left: Duration) -> Ttl {
+pub fn ttl_covering(left: Duration) -> Ttl {
     let ms = (left + DRIFT_CONSTANT).as_millis() + 1;
     // What clocks may run apart is a part of the ttl itself, and is rounded up.
     let ms = ms + ms / u128::from(DRIFT_DIVISOR - 1) + 2;
@@ -55,16 +55,16 @@ mod tests {
 
     #[test]
     fn what_is_left_of_a_lease_is_covered() {
-        let now = Moment::default();
+        let now = BootTime::default();
         for left in (0..100_000).step_by(7).chain([7_199_999, 80_000_000]) {
             let left = Duration::from_millis(left) + Duration::from_micros(left % 1000);
-            let ttl = covering(left);
+            let ttl = ttl_covering(left);
             let until = deadline(now, ttl);
             assert!(until >= now + left, "{left:?}");
             let most = Duration::from_millis(5).max(Ttl::MIN.as_duration());
             assert!(until <= now + left + most, "{left:?}");
         }
-        assert_eq!(covering(Duration::from_secs(1 << 40)), Ttl::MAX);
+        assert_eq!(ttl_covering(Duration::from_secs(1 << 40)), Ttl::MAX);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub use fault::{Fault, FaultClass};
 pub use kind::ErrorKind;
 pub use names::Renamed;
-pub(crate) use outcome::faults_of;
+pub(crate) use outcome::describe_faults;
 pub use outcome::{NodeOutcome, NodeStatus};
 pub use ticket::TicketState;
 pub(crate) use words::words;
@@ -95,7 +95,7 @@ impl Error {
         self
     }
 
-    pub(crate) fn with_effort(mut self, attempts: u32, elapsed: Duration) -> Self {
+    pub(crate) fn with_attempts(mut self, attempts: u32, elapsed: Duration) -> Self {
         self.0.attempts = attempts;
         self.0.elapsed = elapsed;
         self
@@ -196,7 +196,7 @@ mod tests {
         )
         .with_operation("acquire")
         .with_resource("invoice:42")
-        .with_effort(1, Duration::from_millis(50))
+        .with_attempts(1, Duration::from_millis(50))
         .with_outcomes(vec![NodeOutcome {
             node: "redis://a:1".into(),
             status: NodeStatus::Faulted(Fault::refused(FaultClass::Unreachable, "refused")),

@@ -53,7 +53,7 @@ pub enum NodeStatus {
 }
 
 /// What was wrong with the nodes that could not serve, in one text; empty where there are none.
-pub(crate) fn faults_of(outcomes: &[NodeOutcome]) -> String {
+pub(crate) fn describe_faults(outcomes: &[NodeOutcome]) -> String {
     let faults = outcomes.iter().filter_map(|outcome| match &outcome.status {
         NodeStatus::Faulted(fault) => Some(format!("{} {fault}", outcome.node)),
         _ => None,

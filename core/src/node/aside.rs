@@ -9,7 +9,7 @@ use crate::platform::{HAS_THREADS, spawn_without_signals};
 /// What `work` gives; nothing where the system has no thread for it, or it panicked. Not on one of the runtime's
 /// threads: that panics where the system has none to give, and takes the node with it. It cannot be interrupted, and
 /// goes on where nobody waits for it any more.
-pub(crate) async fn aside<T: Send + 'static>(
+pub(crate) async fn run_on_thread<T: Send + 'static>(
     name: &str,
     stack_bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,

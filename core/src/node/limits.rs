@@ -22,9 +22,9 @@ pub(super) struct Violation(&'static str);
 
 impl Violation {
     /// More replies than commands.
-    pub(super) const UNASKED: Violation = Violation("a reply nobody asked for");
+    pub(super) const UNSOLICITED: Violation = Violation("a reply nobody asked for");
     /// What the parser cannot read though its shape is that of a reply.
-    pub(super) const UNREADABLE: Violation = Violation("an unreadable reply");
+    pub(super) const UNPARSABLE: Violation = Violation("an unreadable reply");
 }
 
 impl fmt::Display for Violation {
@@ -40,12 +40,12 @@ impl std::error::Error for Violation {}
 pub(super) struct Scanner {
     state: State,
     /// What every open list still waits for; the first `depth` count.
-    missing: [usize; DEPTH_MAX],
+    remaining: [usize; DEPTH_MAX],
     depth: usize,
     bytes: usize,
     elements: usize,
     /// True where the beginning of a string's length was not passed on.
-    withheld: bool,
+    is_length_withheld: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -75,16 +75,16 @@ impl Scanner {
         let missing = [0; DEPTH_MAX];
         Scanner {
             state: State::Start,
-            missing,
+            remaining: missing,
             depth: 0,
             bytes: 0,
             elements: 0,
-            withheld: false,
+            is_length_withheld: false,
         }
     }
 
     /// True where the next byte begins a reply.
-    pub(super) fn is_between(&self) -> bool {
+    pub(super) fn is_at_reply_start(&self) -> bool {
         self.bytes == 0
     }
 
@@ -97,7 +97,7 @@ impl Scanner {
     ) -> Result<(usize, bool), Violation> {
         let (mut ended, mut at, mut passed_on) = (false, 0, 0);
         // Where the length of a string begins that has not ended yet.
-        let mut length_at = self.withheld.then_some(0);
+        let mut length_at = self.is_length_withheld.then_some(0);
         while at < bytes.len() && !ended {
             if let State::Bulk { left } | State::Skipped { left } = &mut self.state {
                 let taken = (*left).min(bytes.len() - at);
@@ -114,7 +114,7 @@ impl Scanner {
                 continue;
             }
             self.count_bytes(1)?;
-            let withheld = self.withheld;
+            let withheld = self.is_length_withheld;
             ended = self.step(bytes[at])? && self.end_value();
             at += 1;
             if ended {
@@ -123,7 +123,7 @@ impl Scanner {
             if matches!(self.state, State::Length { kind: b'$', .. }) {
                 length_at = length_at.or(Some(at - 1));
             } else if let Some(begins) = length_at.take() {
-                self.withheld = false;
+                self.is_length_withheld = false;
                 let length = match self.state {
                     State::Skipped { .. } => "0".to_owned(),
                     _ if !withheld => continue,
@@ -137,7 +137,7 @@ impl Scanner {
             }
         }
         // Not before it is known whether the string will be passed on.
-        self.withheld = length_at.is_some();
+        self.is_length_withheld = length_at.is_some();
         out.extend_from_slice(&bytes[passed_on..length_at.unwrap_or(at)]);
         Ok((at, ended))
     }
@@ -274,7 +274,7 @@ impl Scanner {
         if self.depth == DEPTH_MAX {
             return Err(Violation("nested too deep"));
         }
-        self.missing[self.depth] = elements;
+        self.remaining[self.depth] = elements;
         self.depth += 1;
         self.state = State::Start;
         Ok(false)
@@ -284,8 +284,8 @@ impl Scanner {
     fn end_value(&mut self) -> bool {
         self.state = State::Start;
         while let Some(level) = self.depth.checked_sub(1) {
-            self.missing[level] -= 1;
-            if self.missing[level] > 0 {
+            self.remaining[level] -= 1;
+            if self.remaining[level] > 0 {
                 return false;
             }
             self.depth = level;
@@ -306,7 +306,7 @@ mod tests {
             at += taken;
             replies += usize::from(ended);
             assert!(ended || at == bytes.len(), "{bytes:?}");
-            assert!(!ended || scanner.is_between(), "{bytes:?}");
+            assert!(!ended || scanner.is_at_reply_start(), "{bytes:?}");
         }
         Ok(replies)
     }

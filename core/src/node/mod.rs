@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::error::Fault;
-use crate::protocol::Abilities;
+use crate::protocol::Capabilities;
 
-pub(crate) use aside::aside;
+pub(crate) use aside::run_on_thread;
 pub use memory::MemoryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::{LiveLock, MemoryNode, MemoryStore};
@@ -25,9 +25,9 @@ pub use redis::RedisPipeline;
 #[cfg(target_family = "wasm")]
 pub use redis::TlsFailure;
 pub use redis::{ClusterNode, RedisNode, RedisSettings, check_identity, check_urls};
-pub(crate) use standing::TAKES_TURNS;
-pub use standing::{MarkerTerms, Standing, Watch};
-pub use submission::{Answer, Answered, Listener, Mailbox, Submission, Void};
+pub(crate) use standing::ALTERNATING_SERVERS;
+pub use standing::{LastMarkerCheck, MarkerConfig, VoteStatus};
+pub use submission::{CancelFlag, Listener, Mailbox, Responder, Response, Submission};
 
 /// One server.
 ///
@@ -42,37 +42,37 @@ pub trait Node: Send + Sync + 'static {
     fn submit(&self, submission: Submission);
 
     /// Whether the node can be reached, and what it can do.
-    fn link(&self) -> watch::Receiver<Link>;
+    fn connection_state(&self) -> watch::Receiver<ConnectionState>;
 
     /// The number of the present connection, if there is one.
     fn epoch(&self) -> Option<u64> {
-        self.link().borrow().epoch()
+        self.connection_state().borrow().epoch()
     }
 
     /// What the server and the user can do, while there is a connection.
-    fn abilities(&self) -> Option<Abilities> {
-        self.link().borrow().abilities()
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.connection_state().borrow().capabilities()
     }
 
     /// Where the node stands, while there is a connection.
-    fn standing(&self) -> Option<Standing> {
-        self.link().borrow().standing().cloned()
+    fn vote_status(&self) -> Option<VoteStatus> {
+        self.connection_state().borrow().vote_status().cloned()
     }
 
     /// True where there is a connection and its answers count.
     fn votes(&self) -> bool {
-        self.link().borrow().votes()
+        self.connection_state().borrow().votes()
     }
 
     /// True where there is a connection, and whether its answers count is about to be known.
     fn is_unsettled(&self) -> bool {
-        let standing = self.standing();
-        standing.as_ref().is_some_and(Standing::is_unsettled)
+        let standing = self.vote_status();
+        standing.as_ref().is_some_and(VoteStatus::is_unsettled)
     }
 
     /// Returns the unique id of the server process that the latest connection reached, even if that connection is now
     /// closed. Returns `None` if the server reports no such id.
-    fn last_run(&self) -> Option<Arc<str>> {
+    fn last_server_id(&self) -> Option<Arc<str>> {
         None
     }
 
@@ -83,7 +83,7 @@ pub trait Node: Send + Sync + 'static {
 
 /// The state of the way to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Link {
+pub enum ConnectionState {
     /// Not tried yet, or a connection is being made.
     Connecting,
     /// Connected.
@@ -91,11 +91,11 @@ pub enum Link {
         /// Counts connections, so that a reconnect shows.
         epoch: u64,
         /// What the server and the user can do.
-        abilities: Abilities,
+        capabilities: Capabilities,
         /// Whether its answers count.
-        standing: Standing,
+        vote_status: VoteStatus,
         /// Why its votes may not count though it is there.
-        trouble: Option<Trouble>,
+        degradation: Option<Degradation>,
     },
     /// The last try to connect failed, or the connection broke.
     Down(Fault),
@@ -103,48 +103,57 @@ pub enum Link {
 
 /// What is wrong with a node that is there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Trouble {
+pub enum Degradation {
     /// Its answers take so long, which is longer than `node_timeout`, again and again.
-    Late(Duration),
+    Slow(Duration),
     /// One of its servers is away, and with it the locks that it keeps.
-    Partial(Fault),
+    ShardDown(Fault),
 }
 
-impl Link {
+impl ConnectionState {
     /// See [`Node::epoch`].
     pub fn epoch(&self) -> Option<u64> {
         match self {
-            Link::Up { epoch, .. } => Some(*epoch),
-            Link::Connecting | Link::Down(_) => None,
+            ConnectionState::Up { epoch, .. } => Some(*epoch),
+            ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
 
     /// See [`Node::abilities`].
-    pub fn abilities(&self) -> Option<Abilities> {
+    pub fn capabilities(&self) -> Option<Capabilities> {
         match self {
-            Link::Up { abilities, .. } => Some(*abilities),
-            Link::Connecting | Link::Down(_) => None,
+            ConnectionState::Up {
+                capabilities: abilities,
+                ..
+            } => Some(*abilities),
+            ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
 
     /// See [`Node::standing`].
-    pub fn standing(&self) -> Option<&Standing> {
+    pub fn vote_status(&self) -> Option<&VoteStatus> {
         match self {
-            Link::Up { standing, .. } => Some(standing),
-            Link::Connecting | Link::Down(_) => None,
+            ConnectionState::Up {
+                vote_status: standing,
+                ..
+            } => Some(standing),
+            ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
 
     /// See [`Node::votes`].
     pub fn votes(&self) -> bool {
-        self.standing().is_some_and(Standing::votes)
+        self.vote_status().is_some_and(VoteStatus::votes)
     }
 
     /// What is wrong with a node that is there.
-    pub fn trouble(&self) -> Option<&Trouble> {
+    pub fn degradation(&self) -> Option<&Degradation> {
         match self {
-            Link::Up { trouble, .. } => trouble.as_ref(),
-            Link::Connecting | Link::Down(_) => None,
+            ConnectionState::Up {
+                degradation: trouble,
+                ..
+            } => trouble.as_ref(),
+            ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
 }

@@ -7,50 +7,50 @@ use tokio::time::Instant;
 
 use crate::config::{Entropy, Ttl, random_hex};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::{Command, LeaseWord, Mark, MarkWord, Marker, MarkerState, Reply};
+use crate::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, RenewStatus, Reply};
 
 /// What is wrong where a run of a server is back that another had replaced.
-pub(crate) const TAKES_TURNS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
+pub(crate) const ALTERNATING_SERVERS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
                            they cannot keep locks; name one of them";
 
 /// Where a node stands, as far as its present connection knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum VoteStatus {
     /// Nobody asks: `restart_guard` is off, or the node cannot lose data.
-    Unasked,
+    Unguarded,
     /// The user may not keep the marker, so the node votes whatever it lost.
-    Blind,
+    MarkerDenied,
     /// The marker could not be read.
-    Unread(Fault),
+    MarkerUnreadable(Fault),
     /// The node's marker.
     Marked(Arc<Marker>),
 }
 
-impl Standing {
+impl VoteStatus {
     /// True where the node's answers count.
     pub fn votes(&self) -> bool {
         match self {
-            Standing::Unasked | Standing::Blind => true,
-            Standing::Unread(_) => false,
-            Standing::Marked(marker) => marker.state == MarkerState::Open,
+            VoteStatus::Unguarded | VoteStatus::MarkerDenied => true,
+            VoteStatus::MarkerUnreadable(_) => false,
+            VoteStatus::Marked(marker) => marker.state == MarkerState::Open,
         }
     }
 
     /// True where it may change at once, as soon as the other nodes have been asked.
     pub fn is_unsettled(&self) -> bool {
         let fresh = |marker: &Marker| matches!(marker.state, MarkerState::New | MarkerState::Lost);
-        matches!(self, Standing::Marked(marker) if fresh(marker))
+        matches!(self, VoteStatus::Marked(marker) if fresh(marker))
     }
 
     /// True where an older state of the node cannot be told from the present one: it votes whatever it forgot, unless
     /// it forgot all.
-    pub fn is_without_run(&self) -> bool {
+    pub fn lacks_server_id(&self) -> bool {
         self.marker().is_some_and(|marker| marker.run.is_none())
     }
 
     /// True where the node does not vote because a run of it is back that another had replaced.
-    pub fn takes_turns(&self) -> bool {
-        self.marker().is_some_and(|marker| marker.takes_turns)
+    pub fn has_alternating_servers(&self) -> bool {
+        self.marker().is_some_and(|marker| marker.runs_alternate)
     }
 
     /// How long the node will not vote, where that is so.
@@ -62,13 +62,13 @@ impl Standing {
     /// The marker, where there is one.
     pub fn marker(&self) -> Option<&Arc<Marker>> {
         match self {
-            Standing::Marked(marker) => Some(marker),
+            VoteStatus::Marked(marker) => Some(marker),
             _ => None,
         }
     }
 
     /// Why `command` must not be sent: its answer would not count. Nothing where it may be.
-    pub fn refusal(&self, command: &Command) -> Option<Fault> {
+    pub fn rejection(&self, command: &Command) -> Option<Fault> {
         if !command.votes() || self.renews_while_guarded(command) {
             return None;
         }
@@ -80,25 +80,30 @@ impl Standing {
     pub fn renews_while_guarded(&self, command: &Command) -> bool {
         let was_restarted = |marker: &Arc<Marker>| {
             matches!(marker.state, MarkerState::Lost | MarkerState::NotVoting)
-                && !marker.takes_turns
+                && !marker.runs_alternate
         };
-        matches!(command, Command::Extend { fill_in: None, .. })
-            && self.marker().is_some_and(was_restarted)
+        matches!(
+            command,
+            Command::Extend {
+                restore_for: None,
+                ..
+            }
+        ) && self.marker().is_some_and(was_restarted)
     }
 
     /// Marks the renewals of a guarded node as such. A missing key proves nothing there, so it counts as no answer.
     /// Returns the guard's fault if no key was renewed.
-    fn guarded_renewals(&self, mut words: Vec<LeaseWord>) -> Result<Reply, Fault> {
+    fn guarded_renewals(&self, mut words: Vec<RenewStatus>) -> Result<Reply, Fault> {
         for word in &mut words {
             *word = match word {
-                LeaseWord::Renewed | LeaseWord::Uncounted | LeaseWord::Longer => {
-                    LeaseWord::RenewedWhileGuarded
+                RenewStatus::Renewed | RenewStatus::FenceNotRaised | RenewStatus::ExpiresLater => {
+                    RenewStatus::RenewedWhileGuarded
                 }
-                _ => LeaseWord::Unheard,
+                _ => RenewStatus::Unconfirmed,
             };
         }
         match self.fault() {
-            Some(fault) if !words.contains(&LeaseWord::RenewedWhileGuarded) => Err(Fault {
+            Some(fault) if !words.contains(&RenewStatus::RenewedWhileGuarded) => Err(Fault {
                 may_have_run: true,
                 ..fault
             }),
@@ -107,9 +112,14 @@ impl Standing {
     }
 
     /// An answer as it counts, given what the node turned out to be meanwhile.
-    pub fn counted(&self, command: &Command, result: Result<Reply, Fault>) -> Result<Reply, Fault> {
+    pub fn filter_result(
+        &self,
+        command: &Command,
+        result: Result<Reply, Fault>,
+    ) -> Result<Reply, Fault> {
         match (
-            self.refusal(command).or_else(|| self.shortfall(command)),
+            self.rejection(command)
+                .or_else(|| self.unrecorded_ttl(command)),
             result,
         ) {
             (Some(fault), Ok(_)) => Err(Fault {
@@ -123,8 +133,8 @@ impl Standing {
 
     /// Why an answer does not count though the node votes: it would not remember, for as long as the lease can
     /// live, how long another that lost its data has to be kept from voting.
-    fn shortfall(&self, command: &Command) -> Option<Fault> {
-        let (known, ttl) = (self.marker()?.told_ms, command.ttl_max()?);
+    fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
+        let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
         let why = "the node has not taken note of the ttl";
         (ttl.as_millis() > known).then(|| Fault::refused(FaultClass::Guarded, why))
     }
@@ -135,12 +145,14 @@ impl Standing {
             return None;
         }
         Some(match self {
-            Standing::Unread(fault) => Fault {
+            VoteStatus::MarkerUnreadable(fault) => Fault {
                 may_have_run: false,
                 ..fault.clone()
             },
-            _ if self.takes_turns() => Fault::refused(FaultClass::Guarded, TAKES_TURNS),
-            Standing::Marked(marker) if !self.is_unsettled() => {
+            _ if self.has_alternating_servers() => {
+                Fault::refused(FaultClass::Guarded, ALTERNATING_SERVERS)
+            }
+            VoteStatus::Marked(marker) if !self.is_unsettled() => {
                 let seconds = marker.left_ms.div_ceil(1000);
                 let why = format!(
                     "the node came back without its data and does not vote for {seconds} s"
@@ -156,29 +168,29 @@ impl Standing {
 }
 
 /// So old may the last look at the marker be where an answer is to count.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const MARKER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// So many ttls longer than its own a client tells apart.
-const LONGER_MAX: usize = 16;
+const LONGER_TTLS_MAX: usize = 16;
 
 /// How one client keeps nodes that lost data from voting, shared by its nodes.
 #[derive(Debug, Clone)]
-pub struct MarkerTerms {
+pub struct MarkerConfig {
     /// The key of the markers.
     pub key: Arc<str>,
     /// How long this client's leases live unless told otherwise.
     ttl: Ttl,
     /// Longer ones that it used, each with the time until which such a lease can live.
-    longer: Arc<Mutex<Vec<(Ttl, Instant)>>>,
+    longer_ttls: Arc<Mutex<Vec<(Ttl, Instant)>>>,
 }
 
-impl MarkerTerms {
+impl MarkerConfig {
     /// Markers at `key`, of a client whose leases live for `ttl` unless told otherwise.
     pub fn new(key: String, ttl: Ttl) -> Self {
-        MarkerTerms {
+        MarkerConfig {
             key: key.into(),
             ttl,
-            longer: Arc::default(),
+            longer_ttls: Arc::default(),
         }
     }
 
@@ -188,21 +200,27 @@ impl MarkerTerms {
     }
 
     fn ttl_max_at(&self, now: Instant) -> Ttl {
-        let longer = self.longer.lock().unwrap_or_else(PoisonError::into_inner);
+        let longer = self
+            .longer_ttls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let live = longer.iter().filter(|(_, until)| *until > now);
         live.map(|(ttl, _)| *ttl).fold(self.ttl, Ttl::max)
     }
 
     /// Notes that this client is about to use `ttl`.
-    fn note(&self, ttl: Ttl, now: Instant) {
+    fn record_ttl(&self, ttl: Ttl, now: Instant) {
         if ttl <= self.ttl {
             return;
         }
         let mut until = now + ttl.as_duration();
-        let mut longer = self.longer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longer = self
+            .longer_ttls
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         longer.retain(|(other, end)| *end > now && (*other > ttl || *end > until));
         let mut ttl = ttl;
-        if longer.len() >= LONGER_MAX {
+        if longer.len() >= LONGER_TTLS_MAX {
             // Too long is safe.
             for (other, end) in longer.drain(..) {
                 (ttl, until) = (ttl.max(other), until.max(end));
@@ -212,66 +230,66 @@ impl MarkerTerms {
     }
 
     /// A mark with what this client knows by itself.
-    pub fn mark(&self, word: MarkWord, entropy: &dyn Entropy) -> Mark {
+    pub fn mark(&self, word: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
         let ttl = self.ttl_max();
-        Mark {
+        MarkerUpdate {
             key: Arc::clone(&self.key),
-            word,
+            op: word,
             ttl,
             ttl_max: ttl,
             fresh_id: random_hex(entropy)[..16].to_owned(),
             run: None,
-            compares: true,
-            keeps: None,
+            compares_run: true,
+            is_durable: None,
         }
     }
 
     /// The look at the marker that has to go ahead of `command`, if one is due.
-    pub fn look_ahead(
+    pub fn check_before(
         &self,
-        watch: &mut Watch,
-        standing: &Standing,
+        watch: &mut LastMarkerCheck,
+        standing: &VoteStatus,
         command: &Command,
         now: Instant,
         entropy: &dyn Entropy,
-    ) -> Option<Mark> {
+    ) -> Option<MarkerUpdate> {
         let marker = standing.marker()?;
         let may_count = marker.state == MarkerState::Open || standing.renews_while_guarded(command);
         if !may_count || !command.votes() {
             return None;
         }
         let ttl = command.ttl_max().map_or(self.ttl, |ttl| ttl.max(self.ttl));
-        self.note(ttl, now);
+        self.record_ttl(ttl, now);
         // Where others told it, the vote counts; and is this client's to tell again, before the node forgets.
-        let is_told = ttl <= watch.told && ttl.as_millis() <= marker.told_ms;
-        if is_told && now.duration_since(watch.asked) < LOOK_EVERY {
+        let is_told = ttl <= watch.announced_ttl && ttl.as_millis() <= marker.recorded_ttl_ms;
+        if is_told && now.duration_since(watch.sent_at) < MARKER_CHECK_INTERVAL {
             return None;
         }
-        *watch = Watch {
-            asked: now,
-            told: ttl,
+        *watch = LastMarkerCheck {
+            sent_at: now,
+            announced_ttl: ttl,
         };
-        Some(Mark {
+        Some(MarkerUpdate {
             ttl,
             ttl_max: ttl,
-            ..self.mark(MarkWord::Look, entropy)
+            ..self.mark(MarkerOp::Refresh, entropy)
         })
     }
 }
 
 /// When a connection looked at the marker, and what it told there.
 #[derive(Debug)]
-pub struct Watch {
-    asked: Instant,
-    told: Ttl,
+pub struct LastMarkerCheck {
+    sent_at: Instant,
+    announced_ttl: Ttl,
 }
 
-impl Watch {
+impl LastMarkerCheck {
     /// The connection began with a look of its client, not before `asked`.
-    pub fn new(terms: &MarkerTerms, asked: Instant) -> Self {
-        Watch {
-            asked,
-            told: terms.ttl,
+    pub fn new(terms: &MarkerConfig, asked: Instant) -> Self {
+        LastMarkerCheck {
+            sent_at: asked,
+            announced_ttl: terms.ttl,
         }
     }
 }
@@ -282,16 +300,16 @@ mod tests {
     use crate::config::{Keys, OwnerToken, TicketId};
     use crate::protocol::Renewal;
 
-    fn marked(state: MarkerState) -> Standing {
-        Standing::Marked(Arc::new(Marker {
+    fn marked(state: MarkerState) -> VoteStatus {
+        VoteStatus::Marked(Arc::new(Marker {
             state,
             id: "a".to_owned(),
             left_ms: 1_001,
             ttl_max_ms: 10_000,
-            told_ms: 10_000,
-            with: Vec::new(),
+            recorded_ttl_ms: 10_000,
+            opened_with: Vec::new(),
             run: None,
-            takes_turns: false,
+            runs_alternate: false,
         }))
     }
 
@@ -299,30 +317,33 @@ mod tests {
     fn only_an_open_node_votes_and_others_are_not_asked() {
         let unread = Fault::refused(FaultClass::Operator, "READONLY: this is a replica");
         let cases = [
-            (Standing::Unasked, None),
-            (Standing::Blind, None),
+            (VoteStatus::Unguarded, None),
+            (VoteStatus::MarkerDenied, None),
             (marked(MarkerState::Open), None),
             (marked(MarkerState::New), Some(FaultClass::Guarded)),
             (marked(MarkerState::Blank), Some(FaultClass::Guarded)),
             (marked(MarkerState::Lost), Some(FaultClass::Guarded)),
             (marked(MarkerState::NotVoting), Some(FaultClass::Guarded)),
-            (Standing::Unread(unread), Some(FaultClass::Operator)),
+            (
+                VoteStatus::MarkerUnreadable(unread),
+                Some(FaultClass::Operator),
+            ),
         ];
         // The renewal before a detach creates missing keys.
         let extend = Command::Extend {
             leases: Vec::new(),
-            fill_in: Some(TicketId::once()),
+            restore_for: Some(TicketId::once()),
         };
         for (standing, class) in cases {
             assert_eq!(standing.votes(), class.is_none(), "{standing:?}");
-            let refusal = standing.refusal(&extend);
+            let refusal = standing.rejection(&extend);
             assert_eq!(refusal.map(|fault| fault.class), class, "{standing:?}");
             assert_eq!(
-                standing.refusal(&Command::Facts),
+                standing.rejection(&Command::Info),
                 None,
                 "others may be asked"
             );
-            let counted = standing.counted(&extend, Ok(Reply::Extended(Vec::new())));
+            let counted = standing.filter_result(&extend, Ok(Reply::Extended(Vec::new())));
             match class {
                 None => assert!(counted.is_ok(), "{standing:?}"),
                 // It was run all the same.
@@ -338,21 +359,25 @@ mod tests {
 
     #[test]
     fn guarded_node_confirms_only_keys_that_it_has() {
-        use LeaseWord::{Missing, Other, Renewed, RenewedWhileGuarded, Unheard};
+        use RenewStatus::{Missing, OtherOwner, Renewed, RenewedWhileGuarded, Unconfirmed};
         let extend = Command::Extend {
             leases: Vec::new(),
-            fill_in: None,
+            restore_for: None,
         };
         for state in [MarkerState::Lost, MarkerState::NotVoting] {
-            let counted = |words| marked(state).counted(&extend, Ok(Reply::Extended(words)));
+            let counted = |words| marked(state).filter_result(&extend, Ok(Reply::Extended(words)));
             assert_eq!(
-                counted(vec![Renewed, Missing, Other]),
-                Ok(Reply::Extended(vec![RenewedWhileGuarded, Unheard, Unheard]))
+                counted(vec![Renewed, Missing, OtherOwner]),
+                Ok(Reply::Extended(vec![
+                    RenewedWhileGuarded,
+                    Unconfirmed,
+                    Unconfirmed
+                ]))
             );
             assert!(counted(vec![Missing]).is_err_and(|fault| fault.class == FaultClass::Guarded));
         }
         for state in [MarkerState::New, MarkerState::Blank] {
-            assert!(marked(state).refusal(&extend).is_some());
+            assert!(marked(state).rejection(&extend).is_some());
         }
     }
 
@@ -363,8 +388,8 @@ mod tests {
         }
     }
 
-    fn terms() -> MarkerTerms {
-        MarkerTerms::new("marker".to_owned(), seconds(10))
+    fn terms() -> MarkerConfig {
+        MarkerConfig::new("marker".to_owned(), seconds(10))
     }
 
     fn seconds(seconds: u64) -> Ttl {
@@ -376,15 +401,15 @@ mod tests {
         let (terms, began) = (terms(), Instant::now());
         let after = |seconds| began + Duration::from_secs(seconds);
         for (ttl, at) in [(60, 0), (30, 50), (20, 55), (5, 56)] {
-            terms.note(seconds(ttl), after(at));
+            terms.record_ttl(seconds(ttl), after(at));
         }
         for (at, longest) in [(0, 60), (59, 60), (61, 30), (79, 30), (81, 10)] {
             assert_eq!(terms.ttl_max_at(after(at)), seconds(longest), "{at} s");
         }
         // Many different ones take no more room, and none is forgotten for that.
         for one in 0..1000 {
-            terms.note(seconds(4000 - 2 * one), after(100 + one));
-            assert!(terms.longer.lock().expect("no panic").len() <= LONGER_MAX);
+            terms.record_ttl(seconds(4000 - 2 * one), after(100 + one));
+            assert!(terms.longer_ttls.lock().expect("no panic").len() <= LONGER_TTLS_MAX);
         }
         assert!(terms.ttl_max_at(after(4099)) >= seconds(4000));
     }
@@ -397,23 +422,26 @@ mod tests {
                 keys: Keys::new("", "a").expect("valid"),
                 token: OwnerToken::parse(&format!("q1.{:040x}.test/1/rust/", 1)).expect("formed"),
                 ttl: seconds(ttl),
-                by_script: false,
+                needs_script: false,
                 sequence: 1,
                 is_exact: false,
                 worker_lock: None,
                 fence: None,
-                stance: None,
+                rw_state: None,
             }],
-            fill_in: None,
+            restore_for: None,
         };
         let knows = |told_ms| {
-            let Standing::Marked(marker) = marked(MarkerState::Open) else {
+            let VoteStatus::Marked(marker) = marked(MarkerState::Open) else {
                 unreachable!()
             };
             let marker = Marker::clone(&marker);
-            Standing::Marked(Arc::new(Marker { told_ms, ..marker }))
+            VoteStatus::Marked(Arc::new(Marker {
+                recorded_ttl_ms: told_ms,
+                ..marker
+            }))
         };
-        let mut watch = Watch::new(&terms, began);
+        let mut watch = LastMarkerCheck::new(&terms, began);
         let steps = [
             (50, 10, 10_000, None),
             (101, 3, 10_000, Some(10)),
@@ -428,7 +456,7 @@ mod tests {
         for (at, ttl, told_ms, expected) in steps {
             let at = began + Duration::from_millis(at);
             let entropy = &Zeros;
-            let mark = terms.look_ahead(&mut watch, &knows(told_ms), &extend(ttl), at, entropy);
+            let mark = terms.check_before(&mut watch, &knows(told_ms), &extend(ttl), at, entropy);
             assert_eq!(
                 mark.map(|mark| mark.ttl),
                 expected.map(seconds),
@@ -438,7 +466,7 @@ mod tests {
         let guarded = marked(MarkerState::NotVoting);
         let late = began + Duration::from_secs(9);
         let entropy = &Zeros;
-        let mark = terms.look_ahead(&mut watch, &guarded, &extend(60), late, entropy);
+        let mark = terms.check_before(&mut watch, &guarded, &extend(60), late, entropy);
         assert!(
             mark.is_some(),
             "a guarded node must learn the TTL of a renewal"

@@ -19,25 +19,25 @@ pub struct Submission {
     pub connect_by: Instant,
     /// Set once the caller has given up, before its clean-up is submitted: a void command that
     /// leaves state is not sent any more, and not sent again.
-    pub void: Void,
+    pub cancelled: CancelFlag,
     /// Where the answer goes.
-    pub answer: Answer,
+    pub responder: Responder,
 }
 
 /// Whether an attempt was given up; shared by its submissions.
 #[derive(Debug, Clone)]
-pub struct Void(Option<Arc<AtomicBool>>);
+pub struct CancelFlag(Option<Arc<AtomicBool>>);
 
-impl Default for Void {
+impl Default for CancelFlag {
     fn default() -> Self {
-        Void(Some(Arc::default()))
+        CancelFlag(Some(Arc::default()))
     }
 }
 
-impl Void {
+impl CancelFlag {
     /// The mark of what is seen through: setting it does nothing.
     pub const fn never() -> Self {
-        Void(None)
+        CancelFlag(None)
     }
 
     /// Gives the attempt up.
@@ -56,7 +56,7 @@ impl Void {
 
 /// One node's answer.
 #[derive(Debug)]
-pub struct Answered {
+pub struct Response {
     /// The node's place in the client's list.
     pub node: usize,
     /// What it said, or why it could not.
@@ -66,33 +66,33 @@ pub struct Answered {
 /// Somebody who is told answers as they come, on the node's task: it must be quick.
 pub trait Listener: Send + Sync {
     /// One node has answered.
-    fn answered(&self, answered: Answered);
+    fn on_response(&self, answered: Response);
 }
 
 /// The way back for one answer. Dropped unused, it answers that the matter is unresolved, so that
 /// no caller waits for an answer that cannot come.
-pub struct Answer {
+pub struct Responder {
     node: usize,
     listener: Option<Arc<dyn Listener>>,
 }
 
-impl Answer {
+impl Responder {
     /// An answer of the node at `node` in the client's list.
     pub fn new(node: usize, listener: Arc<dyn Listener>) -> Self {
-        Answer {
+        Responder {
             node,
             listener: Some(listener),
         }
     }
 
     /// Answers.
-    pub fn give(mut self, result: Result<Reply, Fault>) {
+    pub fn respond(mut self, result: Result<Reply, Fault>) {
         self.send(result);
     }
 
     fn send(&mut self, result: Result<Reply, Fault>) {
         if let Some(listener) = self.listener.take() {
-            listener.answered(Answered {
+            listener.on_response(Response {
                 node: self.node,
                 result,
             });
@@ -100,7 +100,7 @@ impl Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for Responder {
     fn drop(&mut self) {
         self.send(Err(Fault::unresolved(
             FaultClass::Closed,
@@ -112,13 +112,13 @@ impl Drop for Answer {
 /// Answers kept until one reader takes them, in the order they came. Much smaller than a channel,
 /// which matters where every round has its own.
 #[derive(Debug, Default)]
-pub struct Mailbox(Mutex<Letters>);
+pub struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Debug, Default)]
-struct Letters {
+struct MailboxState {
     /// The oldest. By itself, because there is seldom another, and a queue would need memory of its own.
-    first: Option<Answered>,
-    later: VecDeque<Answered>,
+    first: Option<Response>,
+    later: VecDeque<Response>,
     reader: Option<Waker>,
 }
 
@@ -129,9 +129,9 @@ impl Mailbox {
     }
 
     /// The next answer. Ask only while one can still come.
-    pub async fn next(&self) -> Answered {
+    pub async fn next(&self) -> Response {
         poll_fn(|context| {
-            let mut letters = self.letters();
+            let mut letters = self.lock();
             match letters.first.take() {
                 Some(answered) => {
                     letters.first = letters.later.pop_front();
@@ -146,14 +146,14 @@ impl Mailbox {
         .await
     }
 
-    fn letters(&self) -> MutexGuard<'_, Letters> {
+    fn lock(&self) -> MutexGuard<'_, MailboxState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Listener for Mailbox {
-    fn answered(&self, answered: Answered) {
-        let mut letters = self.letters();
+    fn on_response(&self, answered: Response) {
+        let mut letters = self.lock();
         match &letters.first {
             None => letters.first = Some(answered),
             Some(_) => letters.later.push_back(answered),

@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 /// Linux counts suspend in this clock only. It never runs behind the monotonic clock, so a
 /// deadline on it is the earlier of the two.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const COUNTS_SUSPEND: ClockId = ClockId::CLOCK_BOOTTIME;
+const SUSPEND_AWARE_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
 /// Elsewhere the monotonic clock is the best there is; on macOS it counts suspend.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const COUNTS_SUSPEND: ClockId = ClockId::CLOCK_MONOTONIC;
@@ -31,7 +31,7 @@ const COUNTS_SUSPEND: ClockId = ClockId::CLOCK_MONOTONIC;
 pub(crate) fn since_boot() -> Duration {
     // A system without the boot clock (some containers' seccomp filters) still has the other one.
     let reading =
-        clock_gettime(COUNTS_SUSPEND).or_else(|_| clock_gettime(ClockId::CLOCK_MONOTONIC));
+        clock_gettime(SUSPEND_AWARE_CLOCK).or_else(|_| clock_gettime(ClockId::CLOCK_MONOTONIC));
     reading.map_or(Duration::ZERO, Duration::from)
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn connect_to_path(path: &str) -> io::Result<UnixStream> {
 }
 
 /// The last number of a standard stream.
-const STANDARD_MAX: i32 = 2;
+const STDERR_FD: i32 = 2;
 
 /// Runs `open`, which opens descriptors, so that none gets the number of a standard stream that the program has
 /// closed: what it prints all the same would go to a server.
@@ -68,7 +68,7 @@ pub(crate) fn off_standard_streams<T>(open: impl FnOnce() -> T) -> T {
     let mut taken = Vec::new();
     // A folder: nothing can be read from it nor written to it, as if the number were free.
     while let Ok(folder) = File::open("/") {
-        if folder.as_raw_fd() > STANDARD_MAX {
+        if folder.as_raw_fd() > STDERR_FD {
             break;
         }
         taken.push(folder);

@@ -50,13 +50,13 @@ pub fn classify(code: &str, text: &str) -> Fault {
             Unsupported,
             "NOPROTO: RESP3 is needed (Redis 6, any Valkey)",
         ),
-        "ERR" => classify_plain(text),
+        "ERR" => classify_err_text(text),
         _ => Fault::refused(Unknown, "an error reply of an unknown kind"),
     }
 }
 
 /// `ERR` alone says nothing; these texts are stable over Redis 6 to 8 and Valkey 7 to 9.
-fn classify_plain(text: &str) -> Fault {
+fn classify_err_text(text: &str) -> Fault {
     use FaultClass::{ForeignFormat, Operator, Permission, Transient, Unknown, Unsupported};
     let has = |part: &str| text.contains(part);
     // A script's own failure repeats the inner error behind "ERR Error running script …" (Redis 6).
@@ -76,7 +76,7 @@ fn classify_plain(text: &str) -> Fault {
     if has("max number of clients") || has("max concurrent connections") {
         let why = "the server has no connection left: maxclients, or the limit of a service's plan";
         Fault::refused(Transient, why)
-    } else if let Some(why) = limit_of_plan(text) {
+    } else if let Some(why) = plan_limit_message(text) {
         Fault::refused(Operator, why)
     } else if has("can't run this command or subcommand")
         || has("executing the script")
@@ -134,7 +134,7 @@ fn classify_plain(text: &str) -> Fault {
 }
 
 /// The limit of a service's plan that is reached, which servers of one's own do not have.
-fn limit_of_plan(text: &str) -> Option<&'static str> {
+fn plan_limit_message(text: &str) -> Option<&'static str> {
     let has = |part: &str| text.contains(part);
     if !has("exceeded") {
         return None;

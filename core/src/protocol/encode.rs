@@ -4,26 +4,26 @@ use std::borrow::Cow;
 
 use crate::config::{FencingToken, Keys, TicketId};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::command::{Claim, Command, Place, Release, Renewal, WaiterId, Wake};
-use crate::protocol::marker::{FORMAT, Mark, MarkWord};
+use crate::protocol::command::{Claim, Command, QueuePosition, Release, Renewal, WaiterId, Wake};
+use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::plain;
 use crate::protocol::script;
 use crate::protocol::shared;
 use crate::protocol::shown::SETTINGS;
-use crate::protocol::speech::Speech;
+use crate::protocol::speech::Encoded;
 use crate::protocol::trial;
-use crate::protocol::wire::Abilities;
+use crate::protocol::wire::Capabilities;
 
 /// The words for `command`; a fault where this server cannot serve it.
-pub fn encode(command: &Command, can: &Abilities) -> Result<Speech, Fault> {
-    let mut speech = Speech::new();
+pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {
+    let mut speech = Encoded::new();
     append(&mut speech, command, can)?;
     Ok(speech)
 }
 
 /// Appends the words for `command`. Returns a fault if this server cannot serve the command.
-pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Result<(), Fault> {
-    check(command, can)?;
+pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(), Fault> {
+    check_supported(command, can)?;
     match command {
         Command::Acquire(claim) if claim.is_plain(can) => plain::claim(to, claim, can),
         Command::Acquire(claim) => acquire(to, claim, can),
@@ -33,94 +33,106 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
         Command::Poll(claim, place) => poll(to, claim, place, can),
         Command::Leave { keys, waiter: id } => {
             begin_leave(to, keys);
-            waiter(to, keys, id, can);
-            channels(to, keys, can);
+            waiter_arg(to, keys, id, can);
+            channel_prefix_arg(to, keys, can);
         }
-        Command::Call { keys, in_any_case } => {
-            for keys in keys.queued() {
+        Command::NotifyNext {
+            keys,
+            even_if_locked: in_any_case,
+        } => {
+            for keys in keys.queue_keys() {
                 begin_leave(to, keys);
                 // Nobody leaves.
-                to.word(b"");
-                channels(to, keys, can);
+                to.arg(b"");
+                channel_prefix_arg(to, keys, can);
                 if *in_any_case {
-                    to.word(b"1");
+                    to.arg(b"1");
                 }
             }
         }
-        Command::Announce { keys, ms } => {
-            to.words(&["SET", &keys.waiting_flag().concat(), "1", "PX"]);
+        Command::SetWaitingFlag { keys, ms } => {
+            to.command(&["SET", &keys.waiting_flag().concat(), "1", "PX"]);
             to.number(*ms);
         }
-        Command::Look { keys } if keys.is_shared() => to.words(&["EXISTS", &keys.shared_beats()]),
-        Command::Look { keys } => to.words(&["EXISTS", &keys.queue()]),
+        Command::CheckQueue { keys } if keys.is_rwlock() => {
+            to.command(&["EXISTS", &keys.rwlock_heartbeats()])
+        }
+        Command::CheckQueue { keys } => to.command(&["EXISTS", &keys.queue()]),
         Command::Release(release) if release.is_plain(can) => plain::release(to, release, can),
-        Command::Release(release) => give_back(to, release, can),
-        Command::Extend { leases, fill_in } if !command.is_shared() => {
+        Command::Release(release) => release_script(to, release, can),
+        Command::Extend {
+            leases,
+            restore_for: fill_in,
+        } if !command.is_rwlock() => {
             if !can.scripts {
                 plain::extend(to, leases);
                 return Ok(());
             }
-            if plain::lengthens(leases, fill_in.as_ref(), can) {
-                plain::lengthen(to, leases);
+            if plain::can_use_pexpire(leases, fill_in.as_ref(), can) {
+                plain::renew_with_pexpire(to, leases);
                 return Ok(());
             }
-            if can.reads_many && plain::is_light(leases, fill_in.as_ref(), can) {
+            if can.mget_in_scripts && plain::is_simple_renewal(leases, fill_in.as_ref(), can) {
                 renew(to, leases);
                 return Ok(());
             }
             let mut names = Vec::with_capacity(3 + leases.len());
-            names.extend(leases.first().map(|lease| can.fence(&lease.keys)));
-            names.extend(leases.iter().flat_map(|lease| locks(&lease.keys)));
+            names.extend(leases.first().map(|lease| can.fence_key(&lease.keys)));
+            names.extend(leases.iter().flat_map(|lease| lock_keys(&lease.keys)));
             for lease in leases {
                 let parts = lease.keys.parts().iter();
                 names.extend(parts.filter_map(|_| lease.sequence_key(can)));
             }
             let ticket = fill_in.iter().zip(leases.first());
-            names.extend(ticket.flat_map(|(ticket, lease)| lease.keys.signs(ticket, &lease.token)));
-            to.call(&script::EXTEND, names.iter());
+            names.extend(
+                ticket.flat_map(|(ticket, lease)| {
+                    lease.keys.late_command_markers(ticket, &lease.token)
+                }),
+            );
+            to.call_script(&script::EXTEND, names.iter());
             for lease in leases {
                 for part in lease.keys.parts() {
-                    to.word(lease.token.as_bytes());
+                    to.arg(lease.token.as_bytes());
                     to.number(lease.ttl.as_millis());
-                    to.number(raised_to(lease.fence, can));
-                    counter(to, part, can);
+                    to.number(fence_target(lease.fence, can));
+                    counter_arg(to, part, can);
                     to.number(lease.sequence_argument(can));
                 }
             }
         }
-        Command::Raise {
+        Command::RaiseFence {
             keys,
             token,
             to: fence,
-            past,
+            must_increase: past,
         } => {
-            let mut names = vec![can.fence(keys)];
-            names.extend(locks(keys));
-            to.call(&script::RAISE, names.iter());
-            to.word(token.as_bytes());
+            let mut names = vec![can.fence_key(keys)];
+            names.extend(lock_keys(keys));
+            to.call_script(&script::RAISE, names.iter());
+            to.arg(token.as_bytes());
             to.number(*fence);
             to.flag(*past);
-            counters(to, keys, can);
+            counter_args(to, keys, can);
         }
         Command::Adopt {
             claim,
             from,
             ticket,
-            seen_ms,
+            retention_ms: seen_ms,
             takes_free,
         } => {
             let keys = &claim.keys;
-            let mut names = vec![can.fence(keys)];
-            names.extend(keys.signs(ticket, &claim.token));
+            let mut names = vec![can.fence_key(keys)];
+            names.extend(keys.late_command_markers(ticket, &claim.token));
             names.extend(keys.worker_keys(ticket));
-            names.extend(locks(keys));
-            to.call(&script::ADOPT, names.iter());
-            to.word(from.as_bytes());
-            owner(to, claim, can);
+            names.extend(lock_keys(keys));
+            to.call_script(&script::ADOPT, names.iter());
+            to.arg(from.as_bytes());
+            claim_args(to, claim, can);
             to.number(*seen_ms);
             to.flag(keys.needs_worker_lock());
             to.flag(*takes_free);
-            counters(to, keys, can);
+            counter_args(to, keys, can);
         }
         Command::Unadopt {
             keys,
@@ -129,60 +141,60 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
             ticket,
             tomb_ms,
         } => {
-            let mut names = keys.signs(ticket, adopter).to_vec();
+            let mut names = keys.late_command_markers(ticket, adopter).to_vec();
             names.extend(keys.worker_keys(ticket));
-            names.extend(locks(keys));
-            to.call(&script::UNADOPT, names.iter());
-            to.word(from.as_bytes());
-            to.word(adopter.as_bytes());
+            names.extend(lock_keys(keys));
+            to.call_script(&script::UNADOPT, names.iter());
+            to.arg(from.as_bytes());
+            to.arg(adopter.as_bytes());
             to.number(*tomb_ms);
         }
         Command::Inspect { keys } if !can.scripts => plain::inspect(to, keys),
         Command::Inspect { keys } => {
-            let mut names = vec![can.fence(keys), keys.queue()];
+            let mut names = vec![can.fence_key(keys), keys.queue()];
             match keys.is_semaphore() {
-                true => names.extend(locks(&every_slot(keys))),
+                true => names.extend(lock_keys(&all_slots(keys))),
                 false => names.push(keys.lock().to_owned()),
             }
-            to.call(&script::INSPECT, names.iter());
-            counter(to, keys, can);
+            to.call_script(&script::INSPECT, names.iter());
+            counter_arg(to, keys, can);
         }
-        Command::Recall { keys, owner } => {
+        Command::CheckDone { keys, owner } => {
             // The lock is read first: a mark left by an earlier holder is then certain to be visible.
             if owner.is_some() {
-                to.words(&["GET", keys.lock()]);
+                to.command(&["GET", keys.lock()]);
             }
-            to.words(&["PTTL", &keys.spent(&TicketId::once())]);
+            to.command(&["PTTL", &keys.ticket_mark(&TicketId::once())]);
         }
-        Command::Remember { keys, ms } => {
-            let mark = keys.spent(&TicketId::once());
-            to.words(&["SET", &mark, "spent", "NX", "PX"]);
+        Command::MarkDone { keys, ms } => {
+            let mark = keys.ticket_mark(&TicketId::once());
+            to.command(&["SET", &mark, "spent", "NX", "PX"]);
             to.number(*ms);
         }
-        Command::Facts => to.words(&["INFO"]),
-        Command::Changes => {
-            to.words(&["INFO", "replication"]);
+        Command::Info => to.command(&["INFO"]),
+        Command::RefreshInfo => {
+            to.command(&["INFO", "replication"]);
             for setting in SETTINGS {
-                to.words(&["CONFIG", "GET", setting]);
+                to.command(&["CONFIG", "GET", setting]);
             }
         }
-        Command::Memory => to.words(&["INFO", "memory"]),
+        Command::MemoryInfo => to.command(&["INFO", "memory"]),
         // Refused as any other write where writes are refused, and costs no disk and no replica anything.
         Command::Trial {
             key, writes: false, ..
         } => {
-            to.words(&["SET", key, "trial", "XX", "PX", "1000"]);
+            to.command(&["SET", key, "trial", "XX", "PX", "1000"]);
         }
         Command::Trial { key, fencing, .. } => trial::encode(to, key, *fencing, can)?,
-        Command::Ping { key } => to.words(&["GET", key]),
-        Command::Mark(mark) => keep_marker(to, mark),
-        Command::Shared(..)
+        Command::Ping { key } => to.command(&["GET", key]),
+        Command::Marker(mark) => marker_script(to, mark),
+        Command::RwLock(..)
         | Command::Extend { .. }
-        | Command::Intend { .. }
-        | Command::Shift { .. }
-        | Command::Sharers { .. } => shared::encode(to, command, can)?,
+        | Command::WriteIntent { .. }
+        | Command::Downgrade { .. }
+        | Command::InspectRwLock { .. } => shared::encode(to, command, can)?,
     }
-    if let Command::Acquire(claim) = command.bare()
+    if let Command::Acquire(claim) = command.inner()
         && claim.reads_flag(can)
     {
         plain::check_flag(to, &claim.keys);
@@ -191,9 +203,9 @@ pub(super) fn append(to: &mut Speech, command: &Command, can: &Abilities) -> Res
 }
 
 /// A fault where the user of this server may not run what the command needs.
-fn check(command: &Command, can: &Abilities) -> Result<(), Fault> {
+fn check_supported(command: &Command, can: &Capabilities) -> Result<(), Fault> {
     let (class, why) = match command {
-        _ if command.is_shared() && !(can.scripts && can.queue) => (
+        _ if command.is_rwlock() && !(can.scripts && can.queue) => (
             FaultClass::Permission,
             "a read/write lock needs scripts with sorted sets, which the user may not run",
         ),
@@ -201,21 +213,21 @@ fn check(command: &Command, can: &Abilities) -> Result<(), Fault> {
             FaultClass::Permission,
             "the user may run neither scripts with get, set, del and pexpire nor a compare-and-delete command",
         ),
-        _ if !can.scripts && !plain::suffices(command, can) => (
+        _ if !can.scripts && !plain::works_without_scripts(command, can) => (
             FaultClass::Unsupported,
             "needs scripts, which the user may not run",
         ),
         Command::Poll(..)
         | Command::Leave { .. }
-        | Command::Call { .. }
-        | Command::Look { .. }
-        | Command::Announce { .. }
+        | Command::NotifyNext { .. }
+        | Command::CheckQueue { .. }
+        | Command::SetWaitingFlag { .. }
             if !can.queue =>
         {
             let why = "the user's rights do not suffice for a queue";
             (FaultClass::Unsupported, why)
         }
-        Command::Mark(_) if !can.time => (
+        Command::Marker(_) if !can.time => (
             FaultClass::Unsupported,
             "the user may not read the server's clock",
         ),
@@ -224,185 +236,188 @@ fn check(command: &Command, can: &Abilities) -> Result<(), Fault> {
     Err(Fault::refused(class, why))
 }
 
-fn acquire(speech: &mut Speech, claim: &Claim, can: &Abilities) {
+fn acquire(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     let keys = &claim.keys;
-    let mut names = vec![can.fence(keys), keys.tombstone(&claim.token)];
+    let mut names = vec![can.fence_key(keys), keys.tombstone(&claim.token)];
     let (n, q) = add_locks_and_queues(&mut names, keys);
-    speech.call(&script::ACQUIRE, names.iter());
-    owner(speech, claim, can);
-    match (claim.heed_queue && can.queue, claim.queued_since) {
+    speech.call_script(&script::ACQUIRE, names.iter());
+    claim_args(speech, claim, can);
+    match (claim.respects_queue && can.queue, claim.queued_since) {
         (true, Some(score)) => speech.number(score),
         (heeds, _) => speech.flag(heeds),
     }
-    channels(speech, keys, can);
+    channel_prefix_arg(speech, keys, can);
     speech.number(n);
     speech.number(q);
     speech.flag(can.queue);
-    counters(speech, keys, can);
+    counter_args(speech, keys, can);
 }
 
-fn poll(speech: &mut Speech, claim: &Claim, place: &Place, can: &Abilities) {
-    let (keys, at) = (&claim.keys, queue_of(&claim.keys, place));
-    let mut names = names_of_poll(claim, &keys.queued()[at], can);
-    names.extend(locks(keys));
-    if claim.heed_queue {
-        names.extend(keys.queued().iter().map(Keys::queue));
-        names.extend(keys.queued().iter().map(Keys::beats));
+fn poll(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
+    let (keys, at) = (&claim.keys, queue_index(&claim.keys, place));
+    let mut names = poll_keys(claim, &keys.queue_keys()[at], can);
+    names.extend(lock_keys(keys));
+    if claim.respects_queue {
+        names.extend(keys.queue_keys().iter().map(Keys::queue));
+        names.extend(keys.queue_keys().iter().map(Keys::heartbeats));
     }
-    speech.call(&script::POLL, names.iter());
-    waiting(speech, claim, place, can);
+    speech.call_script(&script::POLL, names.iter());
+    poll_args(speech, claim, place, can);
     speech.number(at as u64 + 1);
     speech.number(keys.parts().len() as u64);
-    counters(speech, keys, can);
+    counter_args(speech, keys, can);
 }
 
-fn poll_slots(speech: &mut Speech, claim: &Claim, place: &Place, can: &Abilities) {
+fn poll_slots(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
     let keys = &claim.keys;
-    let mut names = names_of_poll(claim, keys, can);
-    names.push(keys.passes());
-    names.extend(locks(&every_slot(keys)));
-    speech.call(&script::POLL_SLOTS, names.iter());
-    waiting(speech, claim, place, can);
-    speech.number(keys.wanted().into());
-    speech.number(place.at as u64);
-    speech.number(keys.hash() % can.counters());
-    speech.number(can.counters());
+    let mut names = poll_keys(claim, keys, can);
+    names.push(keys.bypass_counts());
+    names.extend(lock_keys(&all_slots(keys)));
+    speech.call_script(&script::POLL_SLOTS, names.iter());
+    poll_args(speech, claim, place, can);
+    speech.number(keys.requested_permits().into());
+    speech.number(place.index as u64);
+    speech.number(keys.hash() % can.counter_count());
+    speech.number(can.counter_count());
 }
 
 /// Which of the queues of `keys` a waiter stands in. A semaphore has one, whatever its waiter looked at first.
-fn queue_of(keys: &Keys, place: &Place) -> usize {
-    place.at.min(keys.queued().len() - 1)
+fn queue_index(keys: &Keys, place: &QueuePosition) -> usize {
+    place.index.min(keys.queue_keys().len() - 1)
 }
 
-fn names_of_poll(claim: &Claim, queued: &Keys, can: &Abilities) -> Vec<String> {
+fn poll_keys(claim: &Claim, queued: &Keys, can: &Capabilities) -> Vec<String> {
     vec![
-        can.fence(&claim.keys),
+        can.fence_key(&claim.keys),
         queued.queue(),
-        queued.beats(),
+        queued.heartbeats(),
         claim.keys.tombstone(&claim.token),
     ]
 }
 
-fn give_back(speech: &mut Speech, release: &Release, can: &Abilities) {
+fn release_script(speech: &mut Encoded, release: &Release, can: &Capabilities) {
     // Which slots an unanswered claim was granted is not known: any may be.
-    let keys = match release.keys.is_undecided() {
-        true => Cow::Owned(every_slot(&release.keys)),
+    let keys = match release.keys.is_slot_choice_pending() {
+        true => Cow::Owned(all_slots(&release.keys)),
         false => Cow::Borrowed(&release.keys),
     };
     let (tombstone, spent) = (keys.tombstone(&release.token), release.spent.as_ref());
     // Without a ticket no mark is set, and any key that is declared already does.
-    let mark = spent.map_or_else(|| tombstone.clone(), |spent| keys.spent(&spent.ticket));
-    let mut names = vec![can.fence(&keys), tombstone, mark];
+    let mark = spent.map_or_else(
+        || tombstone.clone(),
+        |spent| keys.ticket_mark(&spent.ticket),
+    );
+    let mut names = vec![can.fence_key(&keys), tombstone, mark];
     let (n, q) = add_locks_and_queues(&mut names, &keys);
     if let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) {
         let used = 1 + usize::from(keys.needs_worker_lock());
         names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
     }
     // Without a score it had no place: put back, it would stand before everybody.
-    let place = release.put_back.as_ref();
+    let place = release.requeue.as_ref();
     let place = place.filter(|place| can.queue && (place.score.is_some() || place.is_leaving()));
-    speech.call(&script::RELEASE, names.iter());
-    speech.word(release.token.as_bytes());
-    speech.number(raised_to(release.fence, can));
-    speech.number(release.tomb_ms);
+    speech.call_script(&script::RELEASE, names.iter());
+    speech.arg(release.token.as_bytes());
+    speech.number(fence_target(release.fence, can));
+    speech.number(release.tombstone_ms);
     speech.number(match release.wake {
         _ if !can.queue => 0,
-        Wake::Nobody => u64::from(place.is_some()),
-        Wake::First | Wake::Turn => 1,
-        Wake::Next | Wake::Look => 2,
+        Wake::Skip => u64::from(place.is_some()),
+        Wake::IfFree | Wake::ReadersTurn => 1,
+        Wake::Always | Wake::CheckQueue => 2,
     });
     speech.number(spent.map_or(0, |spent| spent.retention_ms));
     match place {
-        Some(place) => waiter(speech, &keys, &place.waiter, can),
-        None => speech.word(b""),
+        Some(place) => waiter_arg(speech, &keys, &place.waiter, can),
+        None => speech.arg(b""),
     }
     speech.number(place.and_then(|place| place.score).unwrap_or(0));
-    speech.number(place.map_or(0, |place| place.beat_ms));
-    channels(speech, &keys, can);
-    speech.word(spent.map_or(b"", |spent| spent.from.as_bytes()));
+    speech.number(place.map_or(0, |place| place.heartbeat_ms));
+    channel_prefix_arg(speech, &keys, can);
+    speech.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
     speech.number(n);
     speech.number(q);
-    speech.number(place.map_or(0, |place| queue_of(&keys, place) as u64 + 1));
-    counters(speech, &keys, can);
+    speech.number(place.map_or(0, |place| queue_index(&keys, place) as u64 + 1));
+    counter_args(speech, &keys, can);
 }
 
-fn renew(speech: &mut Speech, leases: &[Renewal]) {
+fn renew(speech: &mut Encoded, leases: &[Renewal]) {
     let parts = leases.iter().flat_map(|lease| lease.keys.parts());
     let names: Vec<&str> = parts.map(Keys::lock).collect();
-    speech.call(&script::RENEW, names.iter());
+    speech.call_script(&script::RENEW, names.iter());
     for lease in leases {
         for _ in lease.keys.parts() {
-            speech.word(lease.token.as_bytes());
+            speech.arg(lease.token.as_bytes());
             speech.number(lease.ttl.as_millis());
         }
     }
 }
 
-fn keep_marker(speech: &mut Speech, mark: &Mark) {
-    let (word, id, rest) = match &mark.word {
-        MarkWord::Look => ("look", "", String::new()),
-        MarkWord::Open { id, with } => ("open", id.as_str(), Mark::joined(with)),
-        MarkWord::NotVoting { id, in_use } => ("guard", id.as_str(), u8::from(*in_use).to_string()),
-        MarkWord::Admit => ("admit", "", String::new()),
+fn marker_script(speech: &mut Encoded, mark: &MarkerUpdate) {
+    let (word, id, rest) = match &mark.op {
+        MarkerOp::Refresh => ("look", "", String::new()),
+        MarkerOp::Open { id, with } => ("open", id.as_str(), MarkerUpdate::join_ids(with)),
+        MarkerOp::NotVoting { id, in_use } => ("guard", id.as_str(), u8::from(*in_use).to_string()),
+        MarkerOp::Admit => ("admit", "", String::new()),
     };
-    speech.call(&script::MARKER, [&*mark.key].into_iter());
-    speech.word(word.as_bytes());
+    speech.call_script(&script::MARKER, [&*mark.key].into_iter());
+    speech.arg(word.as_bytes());
     let run = mark.run.as_deref().unwrap_or_default();
-    match mark.compares || run.is_empty() {
-        true => speech.word(run.as_bytes()),
-        false => speech.word(format!("?{run}").as_bytes()),
+    match mark.compares_run || run.is_empty() {
+        true => speech.arg(run.as_bytes()),
+        false => speech.arg(format!("?{run}").as_bytes()),
     }
-    match mark.keeps {
+    match mark.is_durable {
         Some(keeps) => speech.number(u64::from(keeps)),
-        None => speech.word(b""),
+        None => speech.arg(b""),
     }
     speech.number(mark.ttl_max.as_millis());
-    speech.word(mark.fresh_id.as_bytes());
-    speech.word(id.as_bytes());
-    speech.word(rest.as_bytes());
+    speech.arg(mark.fresh_id.as_bytes());
+    speech.arg(id.as_bytes());
+    speech.arg(rest.as_bytes());
     speech.number(mark.ttl.as_millis());
     speech.number(FORMAT);
 }
 
-fn begin_leave(speech: &mut Speech, keys: &Keys) {
-    let names = [keys.lock().to_owned(), keys.queue(), keys.beats()];
-    speech.call(&script::LEAVE, names.iter());
+fn begin_leave(speech: &mut Encoded, keys: &Keys) {
+    let names = [keys.lock().to_owned(), keys.queue(), keys.heartbeats()];
+    speech.call_script(&script::LEAVE, names.iter());
 }
 
 /// What every claim begins with.
-fn owner(speech: &mut Speech, claim: &Claim, can: &Abilities) {
-    speech.word(claim.token.as_bytes());
+fn claim_args(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
+    speech.arg(claim.token.as_bytes());
     speech.number(claim.ttl.as_millis());
-    proposal(speech, claim, can);
+    proposal_arg(speech, claim, can);
 }
 
 /// What every poll begins with.
-fn waiting(speech: &mut Speech, claim: &Claim, place: &Place, can: &Abilities) {
-    owner(speech, claim, can);
-    waiter(speech, &claim.keys, &place.waiter, can);
-    speech.number(place.beat_ms);
+fn poll_args(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
+    claim_args(speech, claim, can);
+    waiter_arg(speech, &claim.keys, &place.waiter, can);
+    speech.number(place.heartbeat_ms);
     match place.score {
         Some(score) => speech.number(score),
-        None => speech.word(b""),
+        None => speech.arg(b""),
     }
-    channels(speech, &claim.keys, can);
+    channel_prefix_arg(speech, &claim.keys, can);
 }
 
 /// The semaphore with all its slots picked: some servers let a script touch no other keys than those it was given.
-fn every_slot(keys: &Keys) -> Keys {
-    keys.with_slots(&(0..keys.limit()).collect::<Vec<_>>())
+fn all_slots(keys: &Keys) -> Keys {
+    keys.with_slots(&(0..keys.total_permits()).collect::<Vec<_>>())
 }
 
-fn locks(keys: &Keys) -> impl Iterator<Item = String> {
+fn lock_keys(keys: &Keys) -> impl Iterator<Item = String> {
     keys.parts().iter().map(|part| part.lock().to_owned())
 }
 
 /// Adds the locks, the queues and the beats; tells how many locks and how many queues there are.
 fn add_locks_and_queues(names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
-    names.extend(locks(keys));
-    let queues = keys.queued();
+    names.extend(lock_keys(keys));
+    let queues = keys.queue_keys();
     names.extend(queues.iter().map(Keys::queue));
-    names.extend(queues.iter().map(Keys::beats));
+    names.extend(queues.iter().map(Keys::heartbeats));
     (keys.parts().len() as u64, queues.len() as u64)
 }
 
@@ -411,45 +426,45 @@ fn add_locks_and_queues(names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
 pub fn waiter_member(keys: &Keys, id: &WaiterId, listens: bool) -> String {
     let (client, number) = (&id.client.0, id.number);
     let ear = if listens { 's' } else { 'p' };
-    match keys.wanted() {
+    match keys.requested_permits() {
         0 => format!("{client}:{number}:{ear}"),
         wanted => format!("{client}:{number}:{wanted}:{ear}"),
     }
 }
 
-fn waiter(speech: &mut Speech, keys: &Keys, id: &WaiterId, can: &Abilities) {
-    speech.word(waiter_member(keys, id, can.wake).as_bytes());
+fn waiter_arg(speech: &mut Encoded, keys: &Keys, id: &WaiterId, can: &Capabilities) {
+    speech.arg(waiter_member(keys, id, can.wake).as_bytes());
 }
 
 /// The proposed token: none where the counter may not be used, 0 where the script cannot bound it
 /// by the server's clock.
-pub(super) fn proposal(speech: &mut Speech, claim: &Claim, can: &Abilities) {
+pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     match claim.proposal.filter(|_| can.fencing) {
         Some(micros) => speech.number(if can.time { micros } else { 0 }),
-        None => speech.word(b""),
+        None => speech.arg(b""),
     }
 }
 
 /// What the channels of waiters begin with; nothing where the user may not publish on them.
-pub(super) fn channels(speech: &mut Speech, keys: &Keys, can: &Abilities) {
+pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     match can.publish {
-        true => speech.word(keys.channels().as_bytes()),
-        false => speech.word(b""),
+        true => speech.arg(keys.wake_channel_prefix().as_bytes()),
+        false => speech.arg(b""),
     }
 }
 
 /// Which fencing counter is that of `keys`.
-pub(super) fn counter(speech: &mut Speech, keys: &Keys, can: &Abilities) {
-    speech.number(keys.counter(can.counters()));
+pub(super) fn counter_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
+    speech.number(keys.counter(can.counter_count()));
 }
 
 /// All fencing counters of `keys`, each once: they are the last arguments.
-fn counters(speech: &mut Speech, keys: &Keys, can: &Abilities) {
+fn counter_args(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     for counter in can.counters_of(keys) {
         speech.number(counter);
     }
 }
 
-pub(super) fn raised_to(fence: Option<FencingToken>, can: &Abilities) -> u64 {
+pub(super) fn fence_target(fence: Option<FencingToken>, can: &Capabilities) -> u64 {
     fence.filter(|_| can.fencing).map_or(0, FencingToken::get)
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::config::Ttl;
 use crate::error::{Fault, FaultClass};
-use crate::protocol::parse::nonsense;
-use crate::protocol::{Raw, Reply};
+use crate::protocol::parse::unexpected_reply;
+use crate::protocol::{Reply, RespValue};
 
 /// The format of what clients keep on servers that this version reads, with all before it. A server may need a
 /// later one: its marker says so.
@@ -14,11 +14,11 @@ pub const FORMAT: u64 = 1;
 /// Something done to a node's marker. Whatever it is, a marker that is missing is set, one of another
 /// run of the server is set back, and its longest ttl is raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mark {
+pub struct MarkerUpdate {
     /// The marker's key.
     pub key: Arc<str>,
     /// What to do besides.
-    pub word: MarkWord,
+    pub op: MarkerOp,
     /// The longest ttl that this client uses: a node that votes remembers it for as long as such a lease can live.
     pub ttl: Ttl,
     /// The longest that any client is known to use: a node that lost its data waits for it.
@@ -28,16 +28,16 @@ pub struct Mark {
     /// Which run of the server this connection goes to; `None` where it may not be asked.
     pub run: Option<Arc<str>>,
     /// False where it may go to another by now: then the marker is not compared.
-    pub compares: bool,
+    pub compares_run: bool,
     /// Whether the server keeps all that it acknowledged; `None` where it may not be asked.
-    pub keeps: Option<bool>,
+    pub is_durable: Option<bool>,
 }
 
 /// What to do to a marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MarkWord {
+pub enum MarkerOp {
     /// Nothing more.
-    Look,
+    Refresh,
     /// Let the node vote at once: it was found blank together with all others.
     Open {
         /// The id it had then.
@@ -83,47 +83,48 @@ pub struct Marker {
     /// The longest ttl it knows of.
     pub ttl_max_ms: u64,
     /// Votes for leases that live for longer do not count: it would forget that ttl too early.
-    pub told_ms: u64,
+    pub recorded_ttl_ms: u64,
     /// The ids of the nodes it was opened together with, blank as they all were.
-    pub with: Vec<String>,
+    pub opened_with: Vec<String>,
     /// The run of the server that it belongs to; `None` where that cannot be told.
     pub run: Option<String>,
     /// The node does not vote, and this run of it had been replaced by another before: both are at work.
-    pub takes_turns: bool,
+    pub runs_alternate: bool,
 }
 
 impl Marker {
     /// Reads what the script says.
-    pub(super) fn read(list: &[Raw]) -> Result<Reply, Fault> {
-        if let [Raw::Bytes(word), Raw::Int(format)] = list
+    pub(super) fn parse(list: &[RespValue]) -> Result<Reply, Fault> {
+        if let [RespValue::Bytes(word), RespValue::Int(format)] = list
             && word == b"newer"
         {
             return Err(too_new(*format));
         }
         let [
-            Raw::Bytes(state),
-            Raw::Bytes(id),
-            Raw::Int(left),
-            Raw::Int(ttl_max),
-            Raw::Bytes(with),
-            Raw::Bytes(run),
-            Raw::Int(takes_turns),
-            Raw::Int(told),
+            RespValue::Bytes(state),
+            RespValue::Bytes(id),
+            RespValue::Int(left),
+            RespValue::Int(ttl_max),
+            RespValue::Bytes(with),
+            RespValue::Bytes(run),
+            RespValue::Int(takes_turns),
+            RespValue::Int(told),
         ] = list
         else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
-        let text = |bytes: &[u8]| String::from_utf8(bytes.to_owned()).map_err(|_| nonsense());
-        let number = |number: i64| u64::try_from(number).map_err(|_| nonsense());
+        let text =
+            |bytes: &[u8]| String::from_utf8(bytes.to_owned()).map_err(|_| unexpected_reply());
+        let number = |number: i64| u64::try_from(number).map_err(|_| unexpected_reply());
         Ok(Reply::Marker(Box::new(Marker {
-            state: MarkerState::of_letter(state).ok_or_else(nonsense)?,
+            state: MarkerState::from_letter(state).ok_or_else(unexpected_reply)?,
             id: text(id)?,
             left_ms: number(*left)?,
             ttl_max_ms: number(*ttl_max)?,
-            told_ms: number(*told)?,
-            with: Mark::split(&text(with)?),
+            recorded_ttl_ms: number(*told)?,
+            opened_with: MarkerUpdate::split_ids(&text(with)?),
             run: Some(text(run)?).filter(|run| run != "-"),
-            takes_turns: *takes_turns == 1,
+            runs_alternate: *takes_turns == 1,
         })))
     }
 }
@@ -141,20 +142,20 @@ fn too_new(format: i64) -> Fault {
 }
 
 /// What a run is called that is known by its start, in seconds of the server's wall clock.
-pub(crate) const START: &str = "start:";
+pub(crate) const START_TIME_PREFIX: &str = "start:";
 
 /// Servers tell for how many seconds they run, so two readings of one start may be so far apart.
-const START_SLACK: u64 = 2;
+const START_TIME_TOLERANCE_SECS: u64 = 2;
 
 /// When a run began, where it is known by that.
-fn start_of(run: &str) -> Option<u64> {
-    run.strip_prefix(START)?.parse().ok()
+fn start_time(run: &str) -> Option<u64> {
+    run.strip_prefix(START_TIME_PREFIX)?.parse().ok()
 }
 
 /// True where two words stand for the same run of a server.
 pub fn is_same_run(one: &str, other: &str) -> bool {
-    match (start_of(one), start_of(other)) {
-        (Some(one), Some(other)) => one.abs_diff(other) <= START_SLACK,
+    match (start_time(one), start_time(other)) {
+        (Some(one), Some(other)) => one.abs_diff(other) <= START_TIME_TOLERANCE_SECS,
         _ => one == other,
     }
 }
@@ -172,7 +173,7 @@ impl MarkerState {
     }
 
     /// The state that a letter stands for.
-    pub fn of_letter(letter: &[u8]) -> Option<Self> {
+    pub fn from_letter(letter: &[u8]) -> Option<Self> {
         use MarkerState::{Blank, Lost, New, NotVoting, Open};
         let all = [New, Blank, Lost, NotVoting, Open];
         all.into_iter()
@@ -185,9 +186,9 @@ impl MarkerState {
     }
 }
 
-impl Mark {
+impl MarkerUpdate {
     /// Several ids as the one word they are kept as.
-    pub fn joined(ids: &[String]) -> String {
+    pub fn join_ids(ids: &[String]) -> String {
         if ids.is_empty() {
             return "-".to_owned();
         }
@@ -195,7 +196,7 @@ impl Mark {
     }
 
     /// The ids in such a word.
-    pub fn split(word: &str) -> Vec<String> {
+    pub fn split_ids(word: &str) -> Vec<String> {
         let ids = word.split(',').filter(|id| !id.is_empty() && *id != "-");
         ids.map(str::to_owned).collect()
     }
@@ -207,7 +208,8 @@ mod tests {
 
     #[test]
     fn what_a_newer_version_keeps_is_refused_for_good() {
-        let newer = |format| Marker::read(&[Raw::Bytes(b"newer".to_vec()), Raw::Int(format)]);
+        let newer =
+            |format| Marker::parse(&[RespValue::Bytes(b"newer".to_vec()), RespValue::Int(format)]);
         for (format, words) in [
             (
                 3,
@@ -219,7 +221,7 @@ mod tests {
             assert!(fault.class.is_permanent() && !fault.may_have_run);
             assert!(fault.detail.contains(words), "{fault}");
         }
-        let other = Marker::read(&[Raw::Bytes(b"older".to_vec()), Raw::Int(1)]);
-        assert_eq!(other, Err(nonsense()));
+        let other = Marker::parse(&[RespValue::Bytes(b"older".to_vec()), RespValue::Int(1)]);
+        assert_eq!(other, Err(unexpected_reply()));
     }
 }

@@ -19,22 +19,24 @@ mod trial;
 mod wire;
 
 pub use class::classify;
-pub use command::{Claim, ClientId, Command, Place, Release, Renewal, Spent, WaiterId, Wake};
+pub use command::{
+    Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
+};
 #[cfg(feature = "testing")]
 pub use encode::encode;
-pub(crate) use marker::START;
-pub use marker::{Mark, MarkWord, Marker, MarkerState, is_same_run};
+pub(crate) use marker::START_TIME_PREFIX;
+pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
 pub use parse::{parse, waiter_number};
 pub use redirect::Redirect;
 pub use reply::{
-    Counted, Facts, Grant, LeaseWord, Refusal, RefusalKind, ReleaseWord, Reply, Sharer, Sharers,
-    View,
+    FenceStatus, Grant, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
+    RwLockHolder, RwLockView, ServerInfo,
 };
 pub use request::Request;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use script::SCRIPTS;
 pub use script::Script;
-pub(crate) use script::{DELETE, PROBE, ROUTING, make_digests};
-pub(crate) use shown::setting;
-pub use speech::{Line, Speech};
-pub use wire::{Abilities, CompareDelete, Raw, proposals_max};
+pub(crate) use script::{DELETE, PROBE, ROUTING, init_digests};
+pub(crate) use shown::config_value;
+pub use speech::{Encoded, Frame};
+pub use wire::{Capabilities, CompareDelete, RespValue, max_proposal};

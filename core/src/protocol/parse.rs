@@ -6,25 +6,28 @@ use crate::protocol::classify;
 use crate::protocol::command::{Command, Renewal};
 use crate::protocol::marker::Marker;
 use crate::protocol::plain;
-use crate::protocol::reply::{Counted, Grant, LeaseWord, Refusal, RefusalKind, ReleaseWord, Reply};
+use crate::protocol::reply::{
+    FenceStatus, Grant, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
+};
 use crate::protocol::shared;
-use crate::protocol::shown::{parse_changes, parse_info, parse_view, slot_of};
+use crate::protocol::shown::{parse_info, parse_refresh, parse_slot, parse_view};
 use crate::protocol::trial;
-use crate::protocol::wire::{Abilities, Raw};
+use crate::protocol::wire::{Capabilities, RespValue};
 
 /// The reply to `command` in the server's words, of which there is one per line of [`encode`].
 ///
 /// [`encode`]: crate::protocol::encode
 pub fn parse(
     command: &Command,
-    can: &Abilities,
-    words: impl IntoIterator<Item = Raw>,
+    can: &Capabilities,
+    words: impl IntoIterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let mut words = words.into_iter();
     let mut reply = parse_main(command, can, &mut words)?;
-    if let (Command::Acquire(claim), Reply::Granted(grant)) = (command.bare(), &mut reply) {
+    if let (Command::Acquire(claim), Reply::Granted(grant)) = (command.inner(), &mut reply) {
         // After an error the flag may be set.
-        grant.flag = claim.reads_flag(can) && !matches!(words.next(), Some(Raw::Int(0)));
+        grant.waiting_flag =
+            claim.reads_flag(can) && !matches!(words.next(), Some(RespValue::Int(0)));
     }
     Ok(reply)
 }
@@ -32,8 +35,8 @@ pub fn parse(
 /// Parses every word except the check of the waiting flag, which is the last one.
 fn parse_main(
     command: &Command,
-    can: &Abilities,
-    mut words: impl Iterator<Item = Raw>,
+    can: &Capabilities,
+    mut words: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     match command {
         Command::Acquire(claim) if claim.is_plain(can) => {
@@ -45,92 +48,101 @@ fn parse_main(
         Command::Extend { leases, .. } if !can.scripts => {
             return plain::parse_extend(leases, words);
         }
-        Command::Extend { leases, fill_in } if plain::lengthens(leases, fill_in.as_ref(), can) => {
-            return plain::parse_lengthened(leases, words);
+        Command::Extend {
+            leases,
+            restore_for: fill_in,
+        } if plain::can_use_pexpire(leases, fill_in.as_ref(), can) => {
+            return plain::parse_pexpire_renewal(leases, words);
         }
         Command::Inspect { .. } if !can.scripts => return plain::parse_view(words),
         Command::Trial { .. } => return trial::parse(words),
-        Command::Recall { owner, .. } => return parse_recall(owner.as_ref(), words),
-        Command::Changes => return parse_changes(words),
+        Command::CheckDone { owner, .. } => return parse_check_done(owner.as_ref(), words),
+        Command::RefreshInfo => return parse_refresh(words),
         _ => {}
     }
     // Everything else is answered in one word, and about a read/write lock in the same.
     let word = match words.next() {
-        Some(Raw::Error(code, text)) => return Err(classify(&code, &text)),
+        Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
         Some(word) => word,
-        None => return Err(nonsense()),
+        None => return Err(unexpected_reply()),
     };
-    match (command.bare(), word) {
-        (Command::Acquire(claim) | Command::Poll(claim, _), Raw::List(list)) => {
+    match (command.inner(), word) {
+        (Command::Acquire(claim) | Command::Poll(claim, _), RespValue::List(list)) => {
             parse_claim(list, &claim.keys, false)
         }
-        (Command::Adopt { claim, .. }, Raw::List(list)) => parse_claim(list, &claim.keys, true),
-        (Command::Acquire(_), Raw::Bytes(token)) => {
-            granted(counted_of(&token)?, false, None, Vec::new())
+        (Command::Adopt { claim, .. }, RespValue::List(list)) => {
+            parse_claim(list, &claim.keys, true)
+        }
+        (Command::Acquire(_), RespValue::Bytes(token)) => {
+            granted(parse_fence_status(&token)?, false, None, Vec::new())
         }
         (
-            Command::Release(_) | Command::Unadopt { .. } | Command::Shift { .. },
-            Raw::Int(found),
+            Command::Release(_) | Command::Unadopt { .. } | Command::Downgrade { .. },
+            RespValue::Int(found),
         ) => match found {
-            1 => Ok(Reply::Released(ReleaseWord::Done)),
-            0 => Ok(Reply::Released(ReleaseWord::Missing)),
-            2 => Ok(Reply::Released(ReleaseWord::Other)),
-            _ => Err(nonsense()),
+            1 => Ok(Reply::Released(ReleaseStatus::Done)),
+            0 => Ok(Reply::Released(ReleaseStatus::Missing)),
+            2 => Ok(Reply::Released(ReleaseStatus::OtherOwner)),
+            _ => Err(unexpected_reply()),
         },
-        (Command::Leave { .. } | Command::Call { .. } | Command::Intend { .. }, Raw::Int(gone)) => {
-            Ok(Reply::Left(gone == 1))
-        }
-        (Command::Look { .. }, Raw::Int(found)) => Ok(Reply::Looked(found == 1)),
-        (Command::Extend { leases, .. }, Raw::List(list)) => {
+        (
+            Command::Leave { .. } | Command::NotifyNext { .. } | Command::WriteIntent { .. },
+            RespValue::Int(gone),
+        ) => Ok(Reply::Left(gone == 1)),
+        (Command::CheckQueue { .. }, RespValue::Int(found)) => Ok(Reply::HasWaiters(found == 1)),
+        (Command::Extend { leases, .. }, RespValue::List(list)) => {
             let words = list.into_iter().map(|word| match word {
-                Raw::Int(1) => Ok(LeaseWord::Renewed),
-                Raw::Int(0) => Ok(LeaseWord::Missing),
-                Raw::Int(2) => Ok(LeaseWord::Other),
-                Raw::Int(3) => Ok(LeaseWord::FilledIn),
-                Raw::Int(4) => Ok(LeaseWord::Uncounted),
-                Raw::Int(5) => Ok(LeaseWord::Longer),
-                Raw::Int(6) => Ok(LeaseWord::Unheard),
-                _ => Err(nonsense()),
+                RespValue::Int(1) => Ok(RenewStatus::Renewed),
+                RespValue::Int(0) => Ok(RenewStatus::Missing),
+                RespValue::Int(2) => Ok(RenewStatus::OtherOwner),
+                RespValue::Int(3) => Ok(RenewStatus::Restored),
+                RespValue::Int(4) => Ok(RenewStatus::FenceNotRaised),
+                RespValue::Int(5) => Ok(RenewStatus::ExpiresLater),
+                RespValue::Int(6) => Ok(RenewStatus::Unconfirmed),
+                _ => Err(unexpected_reply()),
             });
             per_lease(leases, words)
         }
-        (Command::Raise { .. }, Raw::Bytes(bytes)) => fence_of(&bytes).map(Reply::Raised),
-        (Command::Inspect { keys }, Raw::List(list)) => parse_view(keys, &list),
-        (Command::Remember { .. } | Command::Announce { .. }, Raw::Okay | Raw::Nil) => {
-            Ok(Reply::Remembered)
+        (Command::RaiseFence { .. }, RespValue::Bytes(bytes)) => {
+            parse_fence(&bytes).map(Reply::Raised)
         }
-        (Command::Mark(_), Raw::List(list)) => Marker::read(&list),
-        (Command::Sharers { .. }, Raw::List(list)) => shared::parse_sharers(&list)
-            .map(Reply::Sharers)
-            .ok_or_else(nonsense),
-        (Command::Ping { .. }, _) => Ok(Reply::Tried),
-        (Command::Facts | Command::Memory, Raw::Bytes(bytes)) => {
-            Ok(Reply::Facts(Box::new(parse_info(&bytes))))
+        (Command::Inspect { keys }, RespValue::List(list)) => parse_view(keys, &list),
+        (
+            Command::MarkDone { .. } | Command::SetWaitingFlag { .. },
+            RespValue::Okay | RespValue::Nil,
+        ) => Ok(Reply::Stored),
+        (Command::Marker(_), RespValue::List(list)) => Marker::parse(&list),
+        (Command::InspectRwLock { .. }, RespValue::List(list)) => shared::parse_holders(&list)
+            .map(Reply::RwLockHolders)
+            .ok_or_else(unexpected_reply),
+        (Command::Ping { .. }, _) => Ok(Reply::Ok),
+        (Command::Info | Command::MemoryInfo, RespValue::Bytes(bytes)) => {
+            Ok(Reply::Info(Box::new(parse_info(&bytes))))
         }
-        _ => Err(nonsense()),
+        _ => Err(unexpected_reply()),
     }
 }
 
 /// Parses the lock's value, if there is an `owner` to compare it with, and the time left of the job's mark.
-fn parse_recall(
+fn parse_check_done(
     owner: Option<&OwnerToken>,
-    mut words: impl Iterator<Item = Raw>,
+    mut words: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let is_owner = match owner.map(|owner| (owner, words.next())) {
         None => true,
-        Some((owner, Some(Raw::Bytes(value)))) => value == owner.as_bytes(),
-        Some((_, Some(Raw::Nil))) => false,
-        Some((_, word)) => return Err(fault_of(word)),
+        Some((owner, Some(RespValue::Bytes(value)))) => value == owner.as_bytes(),
+        Some((_, Some(RespValue::Nil))) => false,
+        Some((_, word)) => return Err(to_fault(word)),
     };
     match words.next() {
-        Some(Raw::Int(-2)) if is_owner => Ok(Reply::Recalled(None)),
-        Some(Raw::Int(-2)) => Ok(Reply::Refused(Refusal::bare(RefusalKind::Missing))),
+        Some(RespValue::Int(-2)) if is_owner => Ok(Reply::DoneFor(None)),
+        Some(RespValue::Int(-2)) => Ok(Reply::Refused(Refusal::new(RefusalKind::Missing))),
         // Another program wrote the mark without an expiry.
-        Some(Raw::Int(-1)) => Ok(Reply::Recalled(Some(u64::MAX))),
-        Some(Raw::Int(ms)) => u64::try_from(ms)
-            .map(|ms| Reply::Recalled(Some(ms)))
-            .map_err(|_| nonsense()),
-        word => Err(fault_of(word)),
+        Some(RespValue::Int(-1)) => Ok(Reply::DoneFor(Some(u64::MAX))),
+        Some(RespValue::Int(ms)) => u64::try_from(ms)
+            .map(|ms| Reply::DoneFor(Some(ms)))
+            .map_err(|_| unexpected_reply()),
+        word => Err(to_fault(word)),
     }
 }
 
@@ -138,109 +150,114 @@ fn parse_recall(
 /// renewed where all of them are.
 pub(super) fn per_lease(
     leases: &[Renewal],
-    words: impl Iterator<Item = Result<LeaseWord, Fault>>,
+    words: impl Iterator<Item = Result<RenewStatus, Fault>>,
 ) -> Result<Reply, Fault> {
     let mut words = words.collect::<Result<Vec<_>, _>>()?.into_iter();
     let mut said = Vec::with_capacity(leases.len());
     for lease in leases {
         let mut of_keys = words.by_ref().take(lease.keys.parts().len());
-        let first = of_keys.next().ok_or_else(nonsense)?;
-        said.push(of_keys.fold(first, LeaseWord::and));
+        let first = of_keys.next().ok_or_else(unexpected_reply)?;
+        said.push(of_keys.fold(first, RenewStatus::worst));
     }
     match words.next() {
-        Some(_) => Err(nonsense()),
+        Some(_) => Err(unexpected_reply()),
         None => Ok(Reply::Extended(said)),
     }
 }
 
 pub(super) fn granted(
-    counted: Counted,
+    counted: FenceStatus,
     again: bool,
     score: Option<u64>,
     slots: Vec<u32>,
 ) -> Result<Reply, Fault> {
     Ok(Reply::Granted(Grant {
-        counted,
-        again,
+        fence: counted,
+        already_owned: again,
         score,
         slots,
-        flag: false,
+        waiting_flag: false,
     }))
 }
 
 /// The fault in a word that is no answer.
-pub(super) fn fault_of(word: Option<Raw>) -> Fault {
+pub(super) fn to_fault(word: Option<RespValue>) -> Fault {
     match word {
-        Some(Raw::Error(code, text)) => classify(&code, &text),
-        _ => nonsense(),
+        Some(RespValue::Error(code, text)) => classify(&code, &text),
+        _ => unexpected_reply(),
     }
 }
 
 /// A refusal has the waiter's score, or the owner where a lease was to be taken over, and which lock it is.
-fn parse_claim(list: Vec<Raw>, keys: &Keys, names_owner: bool) -> Result<Reply, Fault> {
-    let text = |word: Option<&Raw>| match word {
-        Some(Raw::Bytes(bytes)) => Ok(bytes.clone()),
-        _ => Err(nonsense()),
+fn parse_claim(list: Vec<RespValue>, keys: &Keys, names_owner: bool) -> Result<Reply, Fault> {
+    let text = |word: Option<&RespValue>| match word {
+        Some(RespValue::Bytes(bytes)) => Ok(bytes.clone()),
+        _ => Err(unexpected_reply()),
     };
-    let score = |word: Option<&Raw>| match word {
-        Some(Raw::Bytes(bytes)) => Ok(std::str::from_utf8(bytes)
+    let score = |word: Option<&RespValue>| match word {
+        Some(RespValue::Bytes(bytes)) => Ok(std::str::from_utf8(bytes)
             .ok()
             .and_then(|text| text.parse().ok())),
         None => Ok(None),
-        _ => Err(nonsense()),
+        _ => Err(unexpected_reply()),
     };
-    let span = |word: Option<&Raw>| match word {
-        Some(Raw::Int(number)) => Ok(u64::try_from(*number).ok()),
-        _ => Err(nonsense()),
+    let span = |word: Option<&RespValue>| match word {
+        Some(RespValue::Int(number)) => Ok(u64::try_from(*number).ok()),
+        _ => Err(unexpected_reply()),
     };
     match list.first() {
-        Some(Raw::Int(kind @ 1..=2)) => granted(
-            counted_of(&text(list.get(1))?)?,
+        Some(RespValue::Int(kind @ 1..=2)) => granted(
+            parse_fence_status(&text(list.get(1))?)?,
             *kind == 2,
             score(list.get(2))?,
-            list.iter().skip(3).map(slot_of).collect::<Result<_, _>>()?,
+            list.iter()
+                .skip(3)
+                .map(parse_slot)
+                .collect::<Result<_, _>>()?,
         ),
-        Some(Raw::Int(0)) => {
+        Some(RespValue::Int(0)) => {
             let why = match &*text(list.get(1))? {
                 b"held" => RefusalKind::Held,
                 b"newer" => RefusalKind::Newer,
                 b"foreign" => RefusalKind::Foreign,
                 b"queued" => RefusalKind::Queued,
-                b"buried" => RefusalKind::Buried,
+                b"buried" => RefusalKind::Tombstoned,
                 b"missing" => RefusalKind::Missing,
                 b"spent" => RefusalKind::Spent,
-                _ => return Err(nonsense()),
+                _ => return Err(unexpected_reply()),
             };
             let owner = names_owner
                 .then(|| text(list.get(4)))
                 .transpose()?
                 .filter(|owner| !owner.is_empty());
             Ok(Reply::Refused(Refusal {
-                why,
+                kind: why,
                 ttl_ms: span(list.get(2))?,
-                place: span(list.get(3))?,
+                waiters_ahead: span(list.get(3))?,
                 score: if names_owner {
                     None
                 } else {
                     score(list.get(4))?
                 },
                 owner,
-                at: match list.get(5).filter(|_| keys.is_multi()) {
-                    Some(Raw::Int(index)) => Some(usize::try_from(*index).map_err(|_| nonsense())?),
-                    Some(_) => return Err(nonsense()),
+                key_index: match list.get(5).filter(|_| keys.is_multi()) {
+                    Some(RespValue::Int(index)) => {
+                        Some(usize::try_from(*index).map_err(|_| unexpected_reply())?)
+                    }
+                    Some(_) => return Err(unexpected_reply()),
                     None => None,
                 },
             }))
         }
-        _ => Err(nonsense()),
+        _ => Err(unexpected_reply()),
     }
 }
 
-fn counted_of(bytes: &[u8]) -> Result<Counted, Fault> {
-    fence_of(bytes).map(|token| token.map_or(Counted::No, Counted::At))
+fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {
+    parse_fence(bytes).map(|token| token.map_or(FenceStatus::Unused, FenceStatus::Raised))
 }
 
-pub(super) fn fence_of(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
+pub(super) fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -250,11 +267,11 @@ pub(super) fn fence_of(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
     number
         .and_then(FencingToken::new)
         .map(Some)
-        .ok_or_else(nonsense)
+        .ok_or_else(unexpected_reply)
 }
 
 /// A reply that does not fit its command: nothing is known of what the server did.
-pub(super) fn nonsense() -> Fault {
+pub(super) fn unexpected_reply() -> Fault {
     Fault::unresolved(FaultClass::Protocol, "the reply does not fit the command")
 }
 

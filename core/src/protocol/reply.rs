@@ -12,94 +12,94 @@ pub enum Reply {
     /// The key is not the caller's.
     Refused(Refusal),
     /// What became of each lease, in the order asked.
-    Extended(Vec<LeaseWord>),
+    Extended(Vec<RenewStatus>),
     /// What a release or a roll-back found.
-    Released(ReleaseWord),
+    Released(ReleaseStatus),
     /// The same, and somebody waits here and was not called.
-    Awaited(ReleaseWord),
+    ReleasedWithWaiters(ReleaseStatus),
     /// The counter after a write-back; `None` where the key is not the caller's.
     Raised(Option<FencingToken>),
     /// Whether the waiter was in the queue.
     Left(bool),
     /// Whether anybody stands in the queue.
-    Looked(bool),
+    HasWaiters(bool),
     /// A resource on this node.
-    View(View),
+    Inspected(LockView),
     /// For how many milliseconds more it is remembered that the job is done; `None` where it is not.
-    Recalled(Option<u64>),
+    DoneFor(Option<u64>),
     /// The mark of a completed job, or the waiting flag, is stored.
-    Remembered,
+    Stored,
     /// The server takes what a lock needs.
-    Tried,
+    Ok,
     /// Who holds a read/write lock on this node.
-    Sharers(Sharers),
+    RwLockHolders(RwLockView),
     /// The server.
-    Facts(Box<Facts>),
+    Info(Box<ServerInfo>),
     /// The node's marker.
     Marker(Box<Marker>),
     /// Another server of the cluster has the keys.
-    Elsewhere(Redirect),
+    Redirected(Redirect),
 }
 
 /// A key won.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     /// What the node's fencing counter says of it.
-    pub counted: Counted,
+    pub fence: FenceStatus,
     /// True where the key was already the caller's: an earlier reply was lost, or two entries of
     /// the node list are one server.
-    pub again: bool,
+    pub already_owned: bool,
     /// The place the waiter had, if it came from the queue.
     pub score: Option<u64>,
     /// The slots that a semaphore's home picked.
     pub slots: Vec<u32>,
     /// True if the claim checked the waiting flag and found it set.
-    pub flag: bool,
+    pub waiting_flag: bool,
 }
 
 /// What a fencing counter says of a key won.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Counted {
+pub enum FenceStatus {
     /// It was not asked, or cannot count.
-    No,
+    Unused,
     /// It went up to exactly this while the key was the caller's.
-    At(FencingToken),
+    Raised(FencingToken),
     /// It was at the proposal or past it already: the key is not counted yet.
-    Behind,
+    ProposalTooLow,
 }
 
 /// A key not won.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Why.
-    pub why: RefusalKind,
+    pub kind: RefusalKind,
     /// How long the holder's key still lives, if known.
     pub ttl_ms: Option<u64>,
     /// Waiters before this one in the queue, and 1 for any number ahead of a newcomer; 1 where a ticket was refused that somebody had adopted.
-    pub place: Option<u64>,
+    pub waiters_ahead: Option<u64>,
     /// This waiter's score, to keep its place by.
     pub score: Option<u64>,
     /// The owner's token, where an adopter needs to know whether one other adopter has a majority.
     pub owner: Option<Vec<u8>>,
     /// Which of several names it is that was not won, where that was told.
-    pub at: Option<usize>,
+    pub key_index: Option<usize>,
 }
 
 impl Refusal {
     /// Returns true if waiters are ahead of the caller on this node, whether the lock is free there or not.
     pub fn has_waiters_ahead(&self) -> bool {
-        self.why == RefusalKind::Queued || self.place > Some(0)
+        self.kind == RefusalKind::Queued || self.waiters_ahead > Some(0)
     }
 
     /// A refusal with nothing known but the reason.
-    pub fn bare(why: RefusalKind) -> Self {
+    pub fn new(why: RefusalKind) -> Self {
         Refusal {
-            why,
+            kind: why,
             ttl_ms: None,
-            place: None,
+            waiters_ahead: None,
             score: None,
             owner: None,
-            at: None,
+            key_index: None,
         }
     }
 }
@@ -116,7 +116,7 @@ pub enum RefusalKind {
     /// It is free, but others wait for it.
     Queued,
     /// This attempt's own release came first.
-    Buried,
+    Tombstoned,
     /// There is no key to adopt.
     Missing,
     /// The ticket's work is done.
@@ -125,37 +125,37 @@ pub enum RefusalKind {
 
 /// What became of one lease in an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeaseWord {
+pub enum RenewStatus {
     /// Its key lives on.
     Renewed,
     /// Its key lives on, and its fencing counter could not be raised.
-    Uncounted,
+    FenceNotRaised,
     /// Its key lives on, for longer than it was to: the server's clock may have been set back.
-    Longer,
+    ExpiresLater,
     /// Its key lives on, on a node that the restart guard keeps from voting. This counts only if the node also confirmed
     /// the current deadline: see [`crate::quorum::Backing`].
     RenewedWhileGuarded,
     /// There is no key.
     Missing,
     /// Another owns it.
-    Other,
+    OtherOwner,
     /// It was missing and was set again.
-    FilledIn,
+    Restored,
     /// There is no answer that counts: for example, its server in a cluster did not reply, or a later renewal ran first.
-    Unheard,
+    Unconfirmed,
 }
 
-impl LeaseWord {
+impl RenewStatus {
     /// What becomes of a lease with two keys: the word that counts less.
-    pub fn and(self, other: LeaseWord) -> LeaseWord {
+    pub fn worst(self, other: RenewStatus) -> RenewStatus {
         let weight = |word| match word {
-            LeaseWord::Renewed => 0,
-            LeaseWord::Uncounted => 1,
-            LeaseWord::Longer => 2,
-            LeaseWord::RenewedWhileGuarded | LeaseWord::FilledIn => 3,
-            LeaseWord::Unheard => 4,
-            LeaseWord::Missing => 5,
-            LeaseWord::Other => 6,
+            RenewStatus::Renewed => 0,
+            RenewStatus::FenceNotRaised => 1,
+            RenewStatus::ExpiresLater => 2,
+            RenewStatus::RenewedWhileGuarded | RenewStatus::Restored => 3,
+            RenewStatus::Unconfirmed => 4,
+            RenewStatus::Missing => 5,
+            RenewStatus::OtherOwner => 6,
         };
         if weight(other) > weight(self) {
             other
@@ -167,18 +167,18 @@ impl LeaseWord {
 
 /// What a release found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReleaseWord {
+pub enum ReleaseStatus {
     /// The caller's key, now deleted (or swapped back).
     Done,
     /// No key.
     Missing,
     /// Another owner's key, left alone.
-    Other,
+    OtherOwner,
 }
 
 /// A resource on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct View {
+pub struct LockView {
     /// The key's value, if it is a string; a secret.
     pub value: Option<Vec<u8>>,
     /// True where the key holds another type.
@@ -206,16 +206,16 @@ pub struct SlotView {
 
 /// A read/write lock on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Sharers {
+pub struct RwLockView {
     /// Who holds it: the strongest first, readers in the order in which their time ends.
-    pub held: Vec<Sharer>,
+    pub holders: Vec<RwLockHolder>,
     /// Waiters in its queues here.
     pub waiters: u64,
 }
 
 /// One holder of a read/write lock on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sharer {
+pub struct RwLockHolder {
     /// How it holds it.
     pub mode: Mode,
     /// Its token; a secret.
@@ -226,7 +226,7 @@ pub struct Sharer {
 
 /// What a server says of itself; each part only where it may be asked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Facts {
+pub struct ServerInfo {
     /// `redis` or `valkey`, `memory` for the embedded node.
     pub server: Option<String>,
     /// Its version.

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use crate::error::Fault;
 use crate::protocol::command::Command;
 use crate::protocol::encode::encode;
-use crate::protocol::speech::Speech;
-use crate::protocol::wire::Abilities;
+use crate::protocol::speech::Encoded;
+use crate::protocol::wire::Capabilities;
 
 /// A command shared by the nodes it goes to. Nodes with the same abilities get the same words, so
 /// these are made once.
@@ -16,21 +16,25 @@ pub struct Request {
     command: Command,
     /// True where it is said to a server that is about to get the slot.
     is_asking: bool,
-    spelled: OnceLock<(Abilities, Result<Speech, Fault>)>,
+    encoded: OnceLock<(Capabilities, Result<Encoded, Fault>)>,
 }
 
 impl Request {
     /// Hands the words for a server with these abilities to `say`; a fault where it cannot serve
     /// the command.
-    pub fn spell<T>(&self, can: &Abilities, say: impl FnOnce(&Speech) -> T) -> Result<T, Fault> {
+    pub fn encode<T>(
+        &self,
+        can: &Capabilities,
+        say: impl FnOnce(&Encoded) -> T,
+    ) -> Result<T, Fault> {
         let spell = || {
             let speech = encode(&self.command, can);
             match self.is_asking {
-                true => speech.map(Speech::asking),
+                true => speech.map(Encoded::with_asking),
                 false => speech,
             }
         };
-        let (abilities, speech) = self.spelled.get_or_init(|| (*can, spell()));
+        let (abilities, speech) = self.encoded.get_or_init(|| (*can, spell()));
         if abilities == can {
             speech.as_ref().map(say).map_err(Clone::clone)
         } else {
@@ -39,7 +43,7 @@ impl Request {
     }
 
     /// The same for another server of a cluster: `once`, where the slot is only on its way there.
-    pub fn elsewhere(&self, once: bool) -> Self {
+    pub fn redirected(&self, once: bool) -> Self {
         Request {
             is_asking: once,
             ..Request::from(self.command.clone())
@@ -57,7 +61,7 @@ impl From<Command> for Request {
         Request {
             command,
             is_asking: false,
-            spelled: OnceLock::new(),
+            encoded: OnceLock::new(),
         }
     }
 }

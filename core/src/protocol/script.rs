@@ -35,7 +35,7 @@ macro_rules! scripts {
 
         /// Makes all digests now. A process that forked while the engine made one would leave it locked for ever
         /// in its child.
-        pub(crate) fn make_digests() {
+        pub(crate) fn init_digests() {
             $( LazyLock::force(&$name.digest); )*
         }
     };

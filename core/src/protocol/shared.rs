@@ -1,13 +1,13 @@
 //! Commands about read/write locks as words, and what only they are answered with.
 
-use crate::config::{Keys, Mode, OwnerToken, Stance};
+use crate::config::{Keys, Mode, OwnerToken, RwState};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::command::{Claim, Command, Place, Release, WaiterId, Wake};
-use crate::protocol::encode::{channels, counter, proposal, raised_to};
-use crate::protocol::reply::{Sharer, Sharers};
+use crate::protocol::command::{Claim, Command, QueuePosition, Release, WaiterId, Wake};
+use crate::protocol::encode::{channel_prefix_arg, counter_arg, fence_target, proposal_arg};
+use crate::protocol::reply::{RwLockHolder, RwLockView};
 use crate::protocol::script::{self, Script};
-use crate::protocol::speech::Speech;
-use crate::protocol::wire::{Abilities, Raw};
+use crate::protocol::speech::Encoded;
+use crate::protocol::wire::{Capabilities, RespValue};
 
 /// What a waiter of a read/write lock waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub enum WaiterKind {
 
 impl WaiterKind {
     /// Whoever claims the lock in this stance. An operation behind the first is an upgrade.
-    pub fn of(stance: Stance) -> Self {
+    pub fn of(stance: RwState) -> Self {
         match stance.mode {
             Mode::Read => WaiterKind::Reader,
             Mode::Upgradeable => WaiterKind::Upgradeable,
@@ -44,76 +44,87 @@ impl WaiterKind {
 }
 
 /// A waiter as it stands in a queue: what it waits for, and `s` where it listens, `p` where it polls.
-pub fn shared_member(id: &WaiterId, kind: WaiterKind, listens: bool) -> String {
+pub fn queue_member(id: &WaiterId, kind: WaiterKind, listens: bool) -> String {
     let way = if listens { 's' } else { 'p' };
     format!("{}:{}:{}:{way}", id.client.0, id.number, kind.letter())
 }
 
 /// The words for a command about a read/write lock; a fault where no such lock knows it, which is the caller's mistake.
-pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) -> Result<(), Fault> {
+pub(super) fn encode(
+    speech: &mut Encoded,
+    command: &Command,
+    can: &Capabilities,
+) -> Result<(), Fault> {
     // Those that have none say in words of their own how an owner holds the lock.
     let stance = match command {
-        Command::Shared(stance, _) => *stance,
-        _ => Stance::first(Mode::Read),
+        Command::RwLock(stance, _) => *stance,
+        _ => RwState::initial(Mode::Read),
     };
-    match command.bare() {
-        Command::Acquire(claim) => ask(speech, stance, claim, None, can),
-        Command::Poll(claim, place) => ask(speech, stance, claim, Some(place), can),
+    match command.inner() {
+        Command::Acquire(claim) => encode_claim(speech, stance, claim, None, can),
+        Command::Poll(claim, place) => encode_claim(speech, stance, claim, Some(place), can),
         Command::Leave { keys, waiter } => {
-            call(speech, can, &script::SHARED_LEAVE, keys, []);
+            call_script(speech, can, &script::SHARED_LEAVE, keys, []);
             let kind = WaiterKind::of(stance);
-            speech.word(shared_member(waiter, kind, can.wake).as_bytes());
-            channels(speech, keys, can);
+            speech.arg(queue_member(waiter, kind, can.wake).as_bytes());
+            channel_prefix_arg(speech, keys, can);
         }
-        Command::Release(release) => give_back(speech, stance, release, can),
-        Command::Extend { leases, fill_in } => {
+        Command::Release(release) => encode_release(speech, stance, release, can),
+        Command::Extend {
+            leases,
+            restore_for: fill_in,
+        } => {
             let mut names = Vec::with_capacity(3 + 3 * leases.len());
-            names.extend(leases.first().map(|lease| can.fence(&lease.keys)));
+            names.extend(leases.first().map(|lease| can.fence_key(&lease.keys)));
             for lease in leases {
                 let keys = &lease.keys;
                 names.extend([keys.exclusive(), keys.readers(), keys.operations()]);
             }
             names.extend(leases.iter().filter_map(|lease| lease.sequence_key(can)));
             let ticket = fill_in.iter().zip(leases.first());
-            names.extend(ticket.flat_map(|(ticket, lease)| lease.keys.signs(ticket, &lease.token)));
-            speech.call(&script::SHARED_EXTEND, names.iter());
+            names.extend(
+                ticket.flat_map(|(ticket, lease)| {
+                    lease.keys.late_command_markers(ticket, &lease.token)
+                }),
+            );
+            speech.call_script(&script::SHARED_EXTEND, names.iter());
             for lease in leases {
-                owner(speech, &lease.token, lease.stance.unwrap_or(stance));
+                owner_args(speech, &lease.token, lease.rw_state.unwrap_or(stance));
                 speech.number(lease.ttl.as_millis());
-                speech.number(raised_to(lease.fence, can));
-                counter(speech, &lease.keys, can);
+                speech.number(fence_target(lease.fence, can));
+                counter_arg(speech, &lease.keys, can);
                 speech.number(lease.sequence_argument(can));
             }
         }
-        Command::Raise {
+        Command::RaiseFence {
             keys,
             token,
             to,
-            past,
+            must_increase: past,
         } => {
-            call(speech, can, &script::SHARED_RAISE, keys, []);
-            owner(speech, token, stance);
+            call_script(speech, can, &script::SHARED_RAISE, keys, []);
+            owner_args(speech, token, stance);
             speech.number(*to);
             speech.flag(*past);
-            counter(speech, keys, can);
+            counter_arg(speech, keys, can);
         }
         Command::Adopt {
             claim,
             from,
             ticket,
-            seen_ms,
+            retention_ms: seen_ms,
             takes_free,
         } => {
-            let marks = claim.keys.signs(ticket, &claim.token);
+            let marks = claim.keys.late_command_markers(ticket, &claim.token);
             let marks = marks.into_iter().chain(claim.keys.worker_keys(ticket));
-            call(speech, can, &script::SHARED_ADOPT, &claim.keys, marks);
-            owner(speech, &claim.token, stance);
+            call_script(speech, can, &script::SHARED_ADOPT, &claim.keys, marks);
+            owner_args(speech, &claim.token, stance);
             speech.number(claim.ttl.as_millis());
-            proposal(speech, claim, can);
-            speech.word(from.as_bytes());
+            proposal_arg(speech, claim, can);
+            speech.arg(from.as_bytes());
             speech.number(*seen_ms);
             speech.flag(*takes_free);
-            counter(speech, &claim.keys, can);
+            counter_arg(speech, &claim.keys, can);
         }
         Command::Unadopt {
             keys,
@@ -122,14 +133,14 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
             ticket,
             tomb_ms,
         } => {
-            let marks = keys.signs(ticket, to);
+            let marks = keys.late_command_markers(ticket, to);
             let marks = marks.into_iter().chain(keys.worker_keys(ticket));
-            call(speech, can, &script::SHARED_UNADOPT, keys, marks);
-            speech.word(from.as_bytes());
-            speech.word(to.as_bytes());
+            call_script(speech, can, &script::SHARED_UNADOPT, keys, marks);
+            speech.arg(from.as_bytes());
+            speech.arg(to.as_bytes());
             speech.number(*tomb_ms);
         }
-        Command::Intend {
+        Command::WriteIntent {
             keys,
             waiter,
             upgrades,
@@ -139,24 +150,26 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
                 true => WaiterKind::Upgrader,
                 false => WaiterKind::Writer,
             };
-            call(speech, can, &script::SHARED_INTEND, keys, []);
-            speech.word(shared_member(waiter, kind, can.wake).as_bytes());
+            call_script(speech, can, &script::SHARED_INTEND, keys, []);
+            speech.arg(queue_member(waiter, kind, can.wake).as_bytes());
             speech.number(*beat_ms);
         }
-        Command::Shift {
+        Command::Downgrade {
             keys,
             token,
             to,
             undo,
             wake,
         } => {
-            call(speech, can, &script::SHARED_SHIFT, keys, []);
-            owner(speech, token, *to);
+            call_script(speech, can, &script::SHARED_SHIFT, keys, []);
+            owner_args(speech, token, *to);
             speech.flag(*undo);
-            speech.number(turn(*wake));
-            channels(speech, keys, can);
+            speech.number(wake_code(*wake));
+            channel_prefix_arg(speech, keys, can);
         }
-        Command::Sharers { keys } => call(speech, can, &script::SHARED_INSPECT, keys, []),
+        Command::InspectRwLock { keys } => {
+            call_script(speech, can, &script::SHARED_INSPECT, keys, [])
+        }
         _ => {
             let why = "a command that a read/write lock does not know";
             return Err(Fault::refused(FaultClass::Unsupported, why));
@@ -165,56 +178,62 @@ pub(super) fn encode(speech: &mut Speech, command: &Command, can: &Abilities) ->
     Ok(())
 }
 
-fn ask(speech: &mut Speech, stance: Stance, claim: &Claim, place: Option<&Place>, can: &Abilities) {
+fn encode_claim(
+    speech: &mut Encoded,
+    stance: RwState,
+    claim: &Claim,
+    place: Option<&QueuePosition>,
+    can: &Capabilities,
+) {
     let keys = &claim.keys;
-    call(
+    call_script(
         speech,
         can,
         &script::SHARED_CLAIM,
         keys,
         [keys.tombstone(&claim.token)],
     );
-    owner(speech, &claim.token, stance);
+    owner_args(speech, &claim.token, stance);
     speech.number(claim.ttl.as_millis());
-    proposal(speech, claim, can);
-    speech.flag(claim.heed_queue);
-    waiting(speech, stance, place, can);
-    channels(speech, keys, can);
-    counter(speech, keys, can);
+    proposal_arg(speech, claim, can);
+    speech.flag(claim.respects_queue);
+    waiter_args(speech, stance, place, can);
+    channel_prefix_arg(speech, keys, can);
+    counter_arg(speech, keys, can);
 }
 
-fn give_back(speech: &mut Speech, stance: Stance, release: &Release, can: &Abilities) {
+fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can: &Capabilities) {
     let (keys, spent) = (&release.keys, release.spent.as_ref());
     let marks = [
         keys.tombstone(&release.token),
         // Without a ticket no mark is set, and any key that is declared already does.
-        spent.map_or_else(|| keys.exclusive(), |spent| keys.spent(&spent.ticket)),
+        spent.map_or_else(|| keys.exclusive(), |spent| keys.ticket_mark(&spent.ticket)),
     ];
     let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
     let marks = marks.into_iter().chain(worker.into_iter().flatten());
-    call(speech, can, &script::SHARED_RELEASE, keys, marks);
-    owner(speech, &release.token, stance);
-    speech.number(raised_to(release.fence, can));
-    speech.number(release.tomb_ms);
-    speech.number(turn(release.wake));
+    call_script(speech, can, &script::SHARED_RELEASE, keys, marks);
+    owner_args(speech, &release.token, stance);
+    speech.number(fence_target(release.fence, can));
+    speech.number(release.tombstone_ms);
+    speech.number(wake_code(release.wake));
     // Without a score it had no place.
-    let place = release.put_back.as_ref();
-    waiting(
+    let place = release.requeue.as_ref();
+    waiter_args(
         speech,
         stance,
         place.filter(|place| place.score.is_some()),
         can,
     );
     speech.number(spent.map_or(0, |spent| spent.retention_ms));
-    speech.word(spent.map_or(b"", |spent| spent.from.as_bytes()));
-    channels(speech, keys, can);
-    counter(speech, keys, can);
+    speech.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
+    channel_prefix_arg(speech, keys, can);
+    counter_arg(speech, keys, can);
 }
 
 /// A script about one lock, with the keys that all have, and `more`.
-fn call(
-    speech: &mut Speech,
-    can: &Abilities,
+fn call_script(
+    speech: &mut Encoded,
+    can: &Capabilities,
     script: &'static Script,
     keys: &Keys,
     more: impl IntoIterator<Item = String>,
@@ -225,63 +244,72 @@ fn call(
         keys.exclusive(),
         keys.readers(),
         keys.operations(),
-        can.fence(keys),
+        can.fence_key(keys),
         keys.reader_queue(),
         keys.writer_queue(),
-        keys.shared_beats(),
+        keys.rwlock_heartbeats(),
     ]);
     names.extend(more);
-    speech.call(script, names.iter());
+    speech.call_script(script, names.iter());
 }
 
-fn owner(speech: &mut Speech, token: &OwnerToken, stance: Stance) {
-    speech.word(token.as_bytes());
-    speech.word(stance.mode.letter().as_bytes());
+fn owner_args(speech: &mut Encoded, token: &OwnerToken, stance: RwState) {
+    speech.arg(token.as_bytes());
+    speech.arg(stance.mode.letter().as_bytes());
     speech.number(stance.op);
 }
 
 /// A waiter, its beat and its old score; three empty words where nobody waits.
-fn waiting(speech: &mut Speech, stance: Stance, place: Option<&Place>, can: &Abilities) {
+fn waiter_args(
+    speech: &mut Encoded,
+    stance: RwState,
+    place: Option<&QueuePosition>,
+    can: &Capabilities,
+) {
     let Some(place) = place else {
         for _ in 0..3 {
-            speech.word(b"");
+            speech.arg(b"");
         }
         return;
     };
     let kind = WaiterKind::of(stance);
-    speech.word(shared_member(&place.waiter, kind, can.wake).as_bytes());
-    speech.number(place.beat_ms);
+    speech.arg(queue_member(&place.waiter, kind, can.wake).as_bytes());
+    speech.number(place.heartbeat_ms);
     match place.score {
         Some(score) => speech.number(score),
-        None => speech.word(b""),
+        None => speech.arg(b""),
     }
 }
 
 /// What is to be done for those who wait.
-fn turn(wake: Wake) -> u64 {
+fn wake_code(wake: Wake) -> u64 {
     match wake {
-        Wake::Nobody => 0,
-        Wake::First | Wake::Next | Wake::Look => 1,
-        Wake::Turn => 2,
+        Wake::Skip => 0,
+        Wake::IfFree | Wake::Always | Wake::CheckQueue => 1,
+        Wake::ReadersTurn => 2,
     }
 }
 
 /// What `shared_inspect.lua` says.
-pub(super) fn parse_sharers(list: &[Raw]) -> Option<Sharers> {
+pub(super) fn parse_holders(list: &[RespValue]) -> Option<RwLockView> {
     let (first, rest) = list.split_first()?;
-    let Raw::Int(waiters) = first else {
+    let RespValue::Int(waiters) = first else {
         return None;
     };
-    let sharer = |words: &[Raw]| match words {
-        [Raw::Bytes(mode), Raw::Bytes(owner), Raw::Int(left)] => Some(Sharer {
-            mode: Mode::of_letter(mode)?,
+    let sharer = |words: &[RespValue]| match words {
+        [
+            RespValue::Bytes(mode),
+            RespValue::Bytes(owner),
+            RespValue::Int(left),
+        ] => Some(RwLockHolder {
+            mode: Mode::from_letter(mode)?,
             owner: owner.clone(),
             ttl_ms: u64::try_from(*left).ok()?,
         }),
         _ => None,
     };
-    Some(Sharers {
-        held: rest.chunks(3).map(sharer).collect::<Option<_>>()?,
+    Some(RwLockView {
+        holders: rest.chunks(3).map(sharer).collect::<Option<_>>()?,
         waiters: u64::try_from(*waiters).ok()?,
     })
 }
@@ -297,26 +325,34 @@ mod tests {
             client: ClientId("c".into()),
             number: 7,
         };
-        let upgrade = Stance {
+        let upgrade = RwState {
             mode: Mode::Write,
             op: 4,
         };
-        let member = shared_member(&waiter, WaiterKind::of(upgrade), true);
+        let member = queue_member(&waiter, WaiterKind::of(upgrade), true);
         assert_eq!(member, "c:7:x:s");
         assert_eq!(waiter_number(member.as_bytes()), Some(7));
-        let first = |mode| shared_member(&waiter, WaiterKind::of(Stance::first(mode)), false);
+        let first = |mode| queue_member(&waiter, WaiterKind::of(RwState::initial(mode)), false);
         assert_eq!(Mode::ALL.map(first), ["c:7:r:p", "c:7:u:p", "c:7:w:p"]);
     }
 
     #[test]
     fn holders_are_read_in_threes() {
-        let bytes = |text: &str| Raw::Bytes(text.into());
-        let list = [Raw::Int(2), bytes("u"), bytes("q1.x"), Raw::Int(9)];
-        let sharers = parse_sharers(&list).expect("well formed");
-        assert_eq!((sharers.waiters, sharers.held.len()), (2, 1));
-        assert_eq!(sharers.held[0].mode, Mode::Upgradeable);
-        assert!(parse_sharers(&list[..3]).is_none());
-        assert!(parse_sharers(&[]).is_none());
-        assert!(parse_sharers(&[Raw::Int(0), bytes("q"), bytes("o"), Raw::Int(1)]).is_none());
+        let bytes = |text: &str| RespValue::Bytes(text.into());
+        let list = [
+            RespValue::Int(2),
+            bytes("u"),
+            bytes("q1.x"),
+            RespValue::Int(9),
+        ];
+        let sharers = parse_holders(&list).expect("well formed");
+        assert_eq!((sharers.waiters, sharers.holders.len()), (2, 1));
+        assert_eq!(sharers.holders[0].mode, Mode::Upgradeable);
+        assert!(parse_holders(&list[..3]).is_none());
+        assert!(parse_holders(&[]).is_none());
+        assert!(
+            parse_holders(&[RespValue::Int(0), bytes("q"), bytes("o"), RespValue::Int(1)])
+                .is_none()
+        );
     }
 }

@@ -3,12 +3,12 @@
 use crate::config::Keys;
 use crate::error::Fault;
 use crate::protocol::classify;
-use crate::protocol::parse::{fence_of, nonsense};
-use crate::protocol::reply::{Facts, Reply, SlotView, View};
-use crate::protocol::wire::Raw;
+use crate::protocol::parse::{parse_fence, unexpected_reply};
+use crate::protocol::reply::{LockView, Reply, ServerInfo, SlotView};
+use crate::protocol::wire::RespValue;
 
 /// The lines of `INFO` that matter to a lock.
-pub(super) fn parse_info(bytes: &[u8]) -> Facts {
+pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
     let text = String::from_utf8_lossy(bytes);
     let field = |name: &str| {
         let line = text
@@ -25,7 +25,7 @@ pub(super) fn parse_info(bytes: &[u8]) -> Facts {
     };
     let valkey = field("valkey_version");
     let server = if valkey.is_some() { "valkey" } else { "redis" };
-    Facts {
+    ServerInfo {
         server: field("server_name").or(Some(server.to_owned())),
         version: valkey.or_else(|| field("redis_version")),
         mode: field("redis_mode").or_else(|| field("server_mode")),
@@ -42,32 +42,32 @@ pub(super) fn parse_info(bytes: &[u8]) -> Facts {
 pub(super) const SETTINGS: [&str; 2] = ["maxmemory-policy", "appendonly"];
 
 /// What may change while a connection lasts. Of settings nothing is told where the user may not ask.
-pub(super) fn parse_changes(mut words: impl Iterator<Item = Raw>) -> Result<Reply, Fault> {
+pub(super) fn parse_refresh(mut words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
     let told = match words.next() {
-        Some(Raw::Bytes(bytes)) => parse_info(&bytes),
-        Some(Raw::Error(code, text)) => return Err(classify(&code, &text)),
-        _ => return Err(nonsense()),
+        Some(RespValue::Bytes(bytes)) => parse_info(&bytes),
+        Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
+        _ => return Err(unexpected_reply()),
     };
     let [eviction, append_only] = SETTINGS.map(|name| {
         let answer = words.next()?;
-        setting(&answer, name).map(str::to_owned)
+        config_value(&answer, name).map(str::to_owned)
     });
-    Ok(Reply::Facts(Box::new(Facts {
+    Ok(Reply::Info(Box::new(ServerInfo {
         role: told.role,
         replicas: told.replicas,
         eviction,
         append_only: append_only.map(|value| value == "yes"),
-        ..Facts::default()
+        ..ServerInfo::default()
     })))
 }
 
 /// One pair of a `CONFIG GET` reply.
-pub fn setting<'a>(answer: &'a Raw, name: &str) -> Option<&'a str> {
-    let Raw::List(list) = answer else {
+pub fn config_value<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
+    let RespValue::List(list) = answer else {
         return None;
     };
     list.chunks_exact(2).find_map(|pair| match pair {
-        [Raw::Bytes(key), Raw::Bytes(value)] if key == name.as_bytes() => {
+        [RespValue::Bytes(key), RespValue::Bytes(value)] if key == name.as_bytes() => {
             std::str::from_utf8(value).ok()
         }
         _ => None,
@@ -75,24 +75,35 @@ pub fn setting<'a>(answer: &'a Raw, name: &str) -> Option<&'a str> {
 }
 
 /// A lock, or the slots of a semaphore that are taken.
-pub(super) fn parse_view(keys: &Keys, list: &[Raw]) -> Result<Reply, Fault> {
-    let [Raw::Int(waiters), Raw::Bytes(counter), taken @ ..] = list else {
-        return Err(nonsense());
+pub(super) fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
+    let [
+        RespValue::Int(waiters),
+        RespValue::Bytes(counter),
+        taken @ ..,
+    ] = list
+    else {
+        return Err(unexpected_reply());
     };
-    let mut view = View {
-        counter: fence_of(counter)?,
+    let mut view = LockView {
+        counter: parse_fence(counter)?,
         waiters: u64::try_from(*waiters).ok(),
-        ..View::default()
+        ..LockView::default()
     };
     for lock in taken.chunks(4) {
-        let [which, Raw::Bytes(kind), Raw::Bytes(value), Raw::Int(left)] = lock else {
-            return Err(nonsense());
+        let [
+            which,
+            RespValue::Bytes(kind),
+            RespValue::Bytes(value),
+            RespValue::Int(left),
+        ] = lock
+        else {
+            return Err(unexpected_reply());
         };
         let (is_text, ttl_ms) = (kind == b"string", u64::try_from(*left).ok());
         match keys.is_semaphore() {
             true if !is_text => return Err(classify("WRONGTYPE", "")),
             true => view.slots.push(SlotView {
-                slot: slot_of(which)?,
+                slot: parse_slot(which)?,
                 value: value.clone(),
                 ttl_ms,
             }),
@@ -106,12 +117,12 @@ pub(super) fn parse_view(keys: &Keys, list: &[Raw]) -> Result<Reply, Fault> {
         // Each slot has a counter of its own.
         view.counter = None;
     }
-    Ok(Reply::View(view))
+    Ok(Reply::Inspected(view))
 }
 
-pub(super) fn slot_of(word: &Raw) -> Result<u32, Fault> {
+pub(super) fn parse_slot(word: &RespValue) -> Result<u32, Fault> {
     match word {
-        Raw::Int(number) => u32::try_from(*number).map_err(|_| nonsense()),
-        _ => Err(nonsense()),
+        RespValue::Int(number) => u32::try_from(*number).map_err(|_| unexpected_reply()),
+        _ => Err(unexpected_reply()),
     }
 }

@@ -6,48 +6,48 @@ use crate::protocol::script::Script;
 
 /// The lines that one command is said in, each a command for the server.
 #[derive(Debug, Clone)]
-pub struct Speech {
+pub struct Encoded {
     /// Every word as a bulk string.
     bytes: Vec<u8>,
-    lines: SmallVec<[Line; 4]>,
+    frames: SmallVec<[Frame; 4]>,
 }
 
 /// One line of a speech.
 #[derive(Debug, Clone, Copy)]
-pub struct Line {
+pub struct Frame {
     /// The script to call; the words are then the number of keys, the keys, and the arguments.
     pub script: Option<&'static Script>,
-    words: usize,
-    first: usize,
+    arg_count: usize,
+    start: usize,
     end: usize,
 }
 
-impl Speech {
+impl Encoded {
     /// Nothing said yet.
     pub fn new() -> Self {
-        Speech {
+        Encoded {
             bytes: Vec::with_capacity(384),
-            lines: SmallVec::new(),
+            frames: SmallVec::new(),
         }
     }
 
     /// One plain command.
     pub fn plain(words: &[&str]) -> Self {
-        let mut speech = Speech::new();
-        speech.words(words);
+        let mut speech = Encoded::new();
+        speech.command(words);
         speech
     }
 
     /// Adds a plain command; more may follow.
-    pub fn words(&mut self, words: &[&str]) {
+    pub fn command(&mut self, words: &[&str]) {
         self.begin(None);
         for word in words {
-            self.word(word.as_bytes());
+            self.arg(word.as_bytes());
         }
     }
 
     /// Adds a line that calls a script with these keys; its arguments follow.
-    pub fn call<K: AsRef<str>>(
+    pub fn call_script<K: AsRef<str>>(
         &mut self,
         script: &'static Script,
         keys: impl ExactSizeIterator<Item = K>,
@@ -55,45 +55,45 @@ impl Speech {
         self.begin(Some(script));
         self.number(keys.len() as u64);
         for key in keys {
-            self.word(key.as_ref().as_bytes());
+            self.arg(key.as_ref().as_bytes());
         }
     }
 
     /// The same said to a server of a cluster that is about to get the slot of its only line.
-    pub(super) fn asking(mut self) -> Self {
-        self.words(&["ASKING"]);
-        self.lines.rotate_right(1);
+    pub(super) fn with_asking(mut self) -> Self {
+        self.command(&["ASKING"]);
+        self.frames.rotate_right(1);
         self
     }
 
     fn begin(&mut self, script: Option<&'static Script>) {
         let first = self.bytes.len();
-        self.lines.push(Line {
+        self.frames.push(Frame {
             script,
-            words: 0,
-            first,
+            arg_count: 0,
+            start: first,
             end: first,
         });
     }
 
     /// Adds a word to the last line.
-    pub fn word(&mut self, word: &[u8]) {
-        head(&mut self.bytes, b'$', word.len());
+    pub fn arg(&mut self, word: &[u8]) {
+        write_header(&mut self.bytes, b'$', word.len());
         self.bytes.extend_from_slice(word);
-        self.end_word();
+        self.end_arg();
     }
 
-    fn end_word(&mut self) {
+    fn end_arg(&mut self) {
         self.bytes.extend_from_slice(b"\r\n");
-        if let Some(line) = self.lines.last_mut() {
-            line.words += 1;
+        if let Some(line) = self.frames.last_mut() {
+            line.arg_count += 1;
             line.end = self.bytes.len();
         }
     }
 
     /// Adds a word made of pieces.
-    pub fn pieces(&mut self, pieces: &[&str]) {
-        head(
+    pub fn arg_from_segments(&mut self, pieces: &[&str]) {
+        write_header(
             &mut self.bytes,
             b'$',
             pieces.iter().map(|piece| piece.len()).sum(),
@@ -101,29 +101,29 @@ impl Speech {
         for piece in pieces {
             self.bytes.extend_from_slice(piece.as_bytes());
         }
-        self.end_word();
+        self.end_arg();
     }
 
     /// Adds a number in decimal digits.
     pub fn number(&mut self, number: u64) {
         let mut room = [0; 20];
-        self.word(digits(number, &mut room));
+        self.arg(digits(number, &mut room));
     }
 
     /// Adds `1` for yes and an empty word for no.
     pub fn flag(&mut self, yes: bool) {
-        self.word(if yes { b"1" } else { b"" });
+        self.arg(if yes { b"1" } else { b"" });
     }
 
     /// The lines one by one.
-    pub fn lines(&self) -> impl ExactSizeIterator<Item = Line> {
-        self.lines.iter().copied()
+    pub fn frames(&self) -> impl ExactSizeIterator<Item = Frame> {
+        self.frames.iter().copied()
     }
 
     /// The words of one of the lines, for who sends them in a way of his own.
-    pub fn words_of(&self, line: Line) -> Vec<&[u8]> {
-        let mut rest = &self.bytes[line.first..line.end];
-        let mut words = Vec::with_capacity(line.words);
+    pub fn args_of(&self, line: Frame) -> Vec<&[u8]> {
+        let mut rest = &self.bytes[line.start..line.end];
+        let mut words = Vec::with_capacity(line.arg_count);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\r') {
             let length = rest[1..end]
                 .iter()
@@ -136,33 +136,37 @@ impl Speech {
     }
 
     /// Writes one of the lines as it goes over the wire: a script by its digest, or with its text.
-    pub fn write(&self, line: Line, with_text: bool, out: &mut Vec<u8>) {
+    pub fn write(&self, line: Frame, with_text: bool, out: &mut Vec<u8>) {
         let call = line.script.map(|script| match with_text {
             true => (&b"EVAL"[..], script.body()),
             false => (&b"EVALSHA"[..], script.digest()),
         });
-        head(out, b'*', line.words + if call.is_some() { 2 } else { 0 });
+        write_header(
+            out,
+            b'*',
+            line.arg_count + if call.is_some() { 2 } else { 0 },
+        );
         if let Some((verb, script)) = call {
-            bulk(out, verb);
-            bulk(out, script.as_bytes());
+            write_bulk(out, verb);
+            write_bulk(out, script.as_bytes());
         }
-        out.extend_from_slice(&self.bytes[line.first..line.end]);
+        out.extend_from_slice(&self.bytes[line.start..line.end]);
     }
 }
 
-impl Default for Speech {
+impl Default for Encoded {
     fn default() -> Self {
-        Speech::new()
+        Encoded::new()
     }
 }
 
-fn bulk(out: &mut Vec<u8>, word: &[u8]) {
-    head(out, b'$', word.len());
+fn write_bulk(out: &mut Vec<u8>, word: &[u8]) {
+    write_header(out, b'$', word.len());
     out.extend_from_slice(word);
     out.extend_from_slice(b"\r\n");
 }
 
-fn head(out: &mut Vec<u8>, kind: u8, count: usize) {
+fn write_header(out: &mut Vec<u8>, kind: u8, count: usize) {
     // Every word has one: nearly all are so short that nothing need be counted at run time.
     let (tens, ones) = (b'0' + (count / 10 % 10) as u8, b'0' + (count % 10) as u8);
     match count {
@@ -194,23 +198,23 @@ mod tests {
     use super::*;
     use crate::protocol::script;
 
-    fn written(speech: &Speech, index: usize, with_text: bool) -> String {
-        let (mut out, line) = (Vec::new(), speech.lines().nth(index).expect("a line"));
+    fn written(speech: &Encoded, index: usize, with_text: bool) -> String {
+        let (mut out, line) = (Vec::new(), speech.frames().nth(index).expect("a line"));
         speech.write(line, with_text, &mut out);
         String::from_utf8(out).expect("text").replace("\r\n", " ")
     }
 
     #[test]
     fn words_and_lines_keep_their_bounds() {
-        let mut speech = Speech::plain(&["SET", "", "a b"]);
+        let mut speech = Encoded::plain(&["SET", "", "a b"]);
         speech.number(0);
-        speech.call(&script::DELETE, ["k"].into_iter());
+        speech.call_script(&script::DELETE, ["k"].into_iter());
         speech.number(u64::MAX);
         speech.flag(true);
         speech.flag(false);
-        assert_eq!(speech.lines().len(), 2);
-        let first = speech.lines().next().expect("a line");
-        assert_eq!(speech.words_of(first), [&b"SET"[..], b"", b"a b", b"0"]);
+        assert_eq!(speech.frames().len(), 2);
+        let first = speech.frames().next().expect("a line");
+        assert_eq!(speech.args_of(first), [&b"SET"[..], b"", b"a b", b"0"]);
         assert_eq!(
             written(&speech, 0, true),
             "*4 $3 SET $0  $3 a b $1 0 ",

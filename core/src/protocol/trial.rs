@@ -6,10 +6,10 @@ use crate::error::{Fault, FaultClass};
 use crate::protocol::classify;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
 use crate::protocol::encode::append;
-use crate::protocol::parse::nonsense;
+use crate::protocol::parse::unexpected_reply;
 use crate::protocol::reply::Reply;
-use crate::protocol::speech::Speech;
-use crate::protocol::wire::{Abilities, Raw};
+use crate::protocol::speech::Encoded;
+use crate::protocol::wire::{Capabilities, RespValue};
 
 /// All clients use one owner token, so concurrent trials do not block each other.
 const OWNER: &str = "q1.0000000000000000000000000000000000000000.health/0/rust/";
@@ -20,13 +20,13 @@ const TTL_MS: u64 = 1000;
 /// Appends the commands of one trial on `key`. Real locks use plain commands or scripts depending on contention, so the
 /// trial runs both forms if the server supports both.
 pub(super) fn encode(
-    speech: &mut Speech,
+    speech: &mut Encoded,
     key: &str,
     fencing: bool,
-    can: &Abilities,
+    can: &Capabilities,
 ) -> Result<(), Fault> {
     let valid = OwnerToken::parse(OWNER).zip(Ttl::from_millis(TTL_MS).ok());
-    let (token, ttl) = valid.ok_or_else(nonsense)?;
+    let (token, ttl) = valid.ok_or_else(unexpected_reply)?;
     let keys = Keys::trial(key);
     // The smallest token runs the fencing commands and advances a shared counter by one at most.
     let fence = FencingToken::new(1).filter(|_| fencing);
@@ -35,7 +35,7 @@ pub(super) fn encode(
         token: token.clone(),
         ttl,
         proposal: fence.map(FencingToken::get),
-        heed_queue: true,
+        respects_queue: true,
         queued_since: None,
         checks_flag: false,
     });
@@ -44,48 +44,53 @@ pub(super) fn encode(
             keys: keys.clone(),
             token: token.clone(),
             ttl,
-            by_script,
+            needs_script: by_script,
             sequence: 1,
             worker_lock: None,
             is_exact: false,
             fence: fence.filter(|_| by_script),
-            stance: None,
+            rw_state: None,
         }],
-        fill_in: None,
+        restore_for: None,
     };
     let release = |wake| {
         Command::Release(Release {
             keys: keys.clone(),
             token: token.clone(),
             fence: None,
-            tomb_ms: 0,
+            tombstone_ms: 0,
             spent: None,
             wake,
-            put_back: None,
+            requeue: None,
         })
     };
-    for command in [&acquire, &renew(true), &renew(false), &release(Wake::Look)] {
+    for command in [
+        &acquire,
+        &renew(true),
+        &renew(false),
+        &release(Wake::CheckQueue),
+    ] {
         append(speech, command, can)?;
     }
     if can.scripts {
-        let scripts_only = Abilities {
+        let scripts_only = Capabilities {
             plain: false,
             ..*can
         };
         append(speech, &acquire, &scripts_only)?;
-        append(speech, &release(Wake::Next), &scripts_only)?;
+        append(speech, &release(Wake::Always), &scripts_only)?;
     }
     Ok(())
 }
 
 /// Returns the first error among the replies to a trial. A key that another client's trial holds is not an error.
-pub(super) fn parse(words: impl Iterator<Item = Raw>) -> Result<Reply, Fault> {
-    let mut result = Err(nonsense());
+pub(super) fn parse(words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
+    let mut result = Err(unexpected_reply());
     for word in words {
         match word {
-            Raw::Error(code, text) => return Err(fault_of(&code, &text)),
-            Raw::Other => return Err(nonsense()),
-            _ => result = Ok(Reply::Tried),
+            RespValue::Error(code, text) => return Err(classify_trial_error(&code, &text)),
+            RespValue::Other => return Err(unexpected_reply()),
+            _ => result = Ok(Reply::Ok),
         }
     }
     result
@@ -93,7 +98,7 @@ pub(super) fn parse(words: impl Iterator<Item = Raw>) -> Result<Reply, Fault> {
 
 /// Classifies an error reply. A key of another type normally means that another program holds a lock, but the trial
 /// touches only Quorlock's own keys.
-fn fault_of(code: &str, text: &str) -> Fault {
+fn classify_trial_error(code: &str, text: &str) -> Fault {
     let fault = classify(code, text);
     if fault.class != FaultClass::ForeignFormat {
         return fault;

@@ -3,49 +3,49 @@
 use std::sync::Arc;
 
 use crate::config::Ttl;
-use crate::node::{Link, Standing};
-use crate::protocol::{MarkWord, Marker, MarkerState};
+use crate::node::{ConnectionState, VoteStatus};
+use crate::protocol::{Marker, MarkerOp, MarkerState};
 
 /// One node as the warden sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum View {
+pub(super) enum NodeView {
     /// A connection is being made.
-    Awaited,
+    Connecting,
     /// Out of reach.
-    Away,
+    Unreachable,
     /// It votes without a marker.
-    Free,
+    Unguarded,
     /// Its marker could not be read.
-    Unread,
+    Unreadable,
     /// Its marker.
     Marked(Arc<Marker>),
 }
 
 /// What the warden wants of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MarkRequest {
+pub(super) struct MarkerRequest {
     pub(super) node: usize,
-    pub(super) word: MarkWord,
+    pub(super) op: MarkerOp,
     pub(super) ttl_max: Ttl,
 }
 
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum Decision {
     /// Nothing.
-    Rest,
+    Idle,
     /// All nodes are blank: see whether they still are, and open them.
-    Begin,
+    Bootstrap,
     /// This.
-    Do(Vec<MarkRequest>),
+    Send(Vec<MarkerRequest>),
 }
 
 /// What the decision depends on besides the nodes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct Policy {
     pub(super) quorum: usize,
     /// How many blank nodes make a new cluster: all.
-    pub(super) fresh: usize,
+    pub(super) blank_needed: usize,
     /// Whether a new cluster may begin without waiting.
     pub(super) assume_fresh: bool,
     /// True where this client has seen the cluster in use.
@@ -57,29 +57,29 @@ pub(super) struct Rules {
 }
 
 /// What is to be done, given what is seen of all nodes.
-pub(super) fn decide(views: &[View], rules: Rules) -> Plan {
+pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
     let markers = || {
         views
             .iter()
             .enumerate()
             .filter_map(|(node, view)| match view {
-                View::Marked(marker) => Some((node, marker)),
+                NodeView::Marked(marker) => Some((node, marker)),
                 _ => None,
             })
     };
-    let is_blank = |view: &View| match view {
-        View::Marked(marker) => marker.state.is_blank(),
-        View::Free => true,
-        View::Awaited | View::Away | View::Unread => false,
+    let is_blank = |view: &NodeView| match view {
+        NodeView::Marked(marker) => marker.state.is_blank(),
+        NodeView::Unguarded => true,
+        NodeView::Connecting | NodeView::Unreachable | NodeView::Unreadable => false,
     };
     let in_use = rules.in_use || markers().any(|(_, marker)| !marker.state.is_blank());
     let blank = views.iter().filter(|view| is_blank(view)).count();
     if rules.assume_fresh
         && !rules.in_use
-        && blank >= rules.fresh
+        && blank >= rules.blank_needed
         && markers().any(|(_, marker)| marker.state.is_blank())
     {
-        return Plan::Begin;
+        return Decision::Bootstrap;
     }
     let longest = markers()
         .map(|(_, marker)| marker.ttl_max_ms)
@@ -88,56 +88,59 @@ pub(super) fn decide(views: &[View], rules: Rules) -> Plan {
     let longest = if rules.own_ttl_only { 0 } else { longest };
     let ttl_max = Ttl::from_millis(longest).map_or(rules.ttl_max, |ttl| ttl.max(rules.ttl_max));
     let heard = markers().count();
-    let all_asked = !views.contains(&View::Awaited) && heard >= rules.quorum;
+    let all_asked = !views.contains(&NodeView::Connecting) && heard >= rules.quorum;
     let begun: Vec<&Marker> = markers()
         .map(|(_, marker)| &**marker)
-        .filter(|marker| marker.state == MarkerState::Open && !marker.with.is_empty())
+        .filter(|marker| marker.state == MarkerState::Open && !marker.opened_with.is_empty())
         .collect();
     let request = |(node, marker): (usize, &Arc<Marker>)| {
         let id = marker.id.clone();
-        let not_voting = MarkWord::NotVoting {
+        let not_voting = MarkerOp::NotVoting {
             id: id.clone(),
             in_use,
         };
-        let with = begun.iter().find(|other| other.with.contains(&id));
+        let with = begun.iter().find(|other| other.opened_with.contains(&id));
         let word = match (marker.state, with) {
             // The cluster began without it, because whoever opened the others was stopped.
             (MarkerState::New | MarkerState::Blank, Some(other)) if rules.assume_fresh => {
-                MarkWord::Open {
+                MarkerOp::Open {
                     id,
-                    with: other.with.clone(),
+                    with: other.opened_with.clone(),
                 }
             }
             (MarkerState::New | MarkerState::Lost, _) if all_asked => not_voting,
             (MarkerState::Blank, _) if in_use => not_voting,
             // A node that votes is told by those who use a ttl, and forgets it after them.
             (MarkerState::Open, _) => return None,
-            _ if marker.ttl_max_ms < ttl_max.as_millis() => MarkWord::Look,
+            _ if marker.ttl_max_ms < ttl_max.as_millis() => MarkerOp::Refresh,
             _ => return None,
         };
-        Some(MarkRequest {
+        Some(MarkerRequest {
             node,
-            word,
+            op: word,
             ttl_max,
         })
     };
-    let requests: Vec<MarkRequest> = markers().filter_map(request).collect();
+    let requests: Vec<MarkerRequest> = markers().filter_map(request).collect();
     if requests.is_empty() {
-        Plan::Rest
+        Decision::Idle
     } else {
-        Plan::Do(requests)
+        Decision::Send(requests)
     }
 }
 
 /// One node, by the state of the way to it.
-pub(super) fn view(link: &Link) -> View {
+pub(super) fn view(link: &ConnectionState) -> NodeView {
     match link {
-        Link::Connecting => View::Awaited,
-        Link::Down(_) => View::Away,
-        Link::Up { standing, .. } => match standing {
-            Standing::Unasked | Standing::Blind => View::Free,
-            Standing::Unread(_) => View::Unread,
-            Standing::Marked(marker) => View::Marked(Arc::clone(marker)),
+        ConnectionState::Connecting => NodeView::Connecting,
+        ConnectionState::Down(_) => NodeView::Unreachable,
+        ConnectionState::Up {
+            vote_status: standing,
+            ..
+        } => match standing {
+            VoteStatus::Unguarded | VoteStatus::MarkerDenied => NodeView::Unguarded,
+            VoteStatus::MarkerUnreadable(_) => NodeView::Unreadable,
+            VoteStatus::Marked(marker) => NodeView::Marked(Arc::clone(marker)),
         },
     }
 }
@@ -147,23 +150,23 @@ mod tests {
     use super::*;
     use MarkerState::{Blank, Lost, New, NotVoting, Open};
 
-    fn marked(id: &str, state: MarkerState, ttl_max_ms: u64, with: &[&str]) -> View {
-        View::Marked(Arc::new(Marker {
+    fn marked(id: &str, state: MarkerState, ttl_max_ms: u64, with: &[&str]) -> NodeView {
+        NodeView::Marked(Arc::new(Marker {
             state,
             id: id.to_owned(),
             left_ms: 1,
             ttl_max_ms,
-            told_ms: ttl_max_ms,
-            with: with.iter().map(|id| (*id).to_owned()).collect(),
+            recorded_ttl_ms: ttl_max_ms,
+            opened_with: with.iter().map(|id| (*id).to_owned()).collect(),
             run: None,
-            takes_turns: false,
+            runs_alternate: false,
         }))
     }
 
-    fn rules() -> Rules {
-        Rules {
+    fn rules() -> Policy {
+        Policy {
             quorum: 2,
-            fresh: 3,
+            blank_needed: 3,
             assume_fresh: true,
             in_use: false,
             ttl_max: Ttl::MIN,
@@ -171,19 +174,19 @@ mod tests {
         }
     }
 
-    fn requests(views: &[View], rules: Rules) -> Vec<(usize, MarkWord, u64)> {
+    fn requests(views: &[NodeView], rules: Policy) -> Vec<(usize, MarkerOp, u64)> {
         match decide(views, rules) {
-            Plan::Do(requests) => requests
+            Decision::Send(requests) => requests
                 .into_iter()
-                .map(|request| (request.node, request.word, request.ttl_max.as_millis()))
+                .map(|request| (request.node, request.op, request.ttl_max.as_millis()))
                 .collect(),
-            Plan::Rest => Vec::new(),
-            Plan::Begin => panic!("a new cluster"),
+            Decision::Idle => Vec::new(),
+            Decision::Bootstrap => panic!("a new cluster"),
         }
     }
 
-    fn not_voting(id: &str, in_use: bool) -> MarkWord {
-        MarkWord::NotVoting {
+    fn not_voting(id: &str, in_use: bool) -> MarkerOp {
+        MarkerOp::NotVoting {
             id: id.to_owned(),
             in_use,
         }
@@ -193,28 +196,32 @@ mod tests {
     fn a_cluster_is_new_only_where_all_nodes_are_blank() {
         let new = |id| marked(id, New, 10, &[]);
         let all = [new("a"), marked("b", Blank, 10, &[]), new("c")];
-        assert_eq!(decide(&all, rules()), Plan::Begin);
-        let seen = Rules {
+        assert_eq!(decide(&all, rules()), Decision::Bootstrap);
+        let seen = Policy {
             in_use: true,
             ..rules()
         };
         assert_eq!(requests(&all, seen).len(), 3, "this client remembers");
-        let waits = Rules {
+        let waits = Policy {
             assume_fresh: false,
             ..rules()
         };
         assert_eq!(requests(&all, waits)[0], (0, not_voting("a", false), 10));
         // One is missing: the others wait for a ttl, and stay blank.
-        let two = [new("a"), new("b"), View::Away];
+        let two = [new("a"), new("b"), NodeView::Unreachable];
         let expected = [
             (0, not_voting("a", false), 10),
             (1, not_voting("b", false), 10),
         ];
         assert_eq!(requests(&two, rules()), expected);
-        let two = [new("a"), new("b"), View::Awaited];
-        assert_eq!(decide(&two, rules()), Plan::Rest, "it may still come");
-        let one = [new("a"), View::Away, View::Away];
-        assert_eq!(decide(&one, rules()), Plan::Rest, "nobody is there to ask");
+        let two = [new("a"), new("b"), NodeView::Connecting];
+        assert_eq!(decide(&two, rules()), Decision::Idle, "it may still come");
+        let one = [new("a"), NodeView::Unreachable, NodeView::Unreachable];
+        assert_eq!(
+            decide(&one, rules()),
+            Decision::Idle,
+            "nobody is there to ask"
+        );
     }
 
     #[test]
@@ -231,7 +238,7 @@ mod tests {
         let views = [
             marked("a", Blank, 70, &[]),
             marked("b", NotVoting, 70, &[]),
-            View::Away,
+            NodeView::Unreachable,
         ];
         assert_eq!(requests(&views, rules()), [(0, not_voting("a", true), 70)]);
     }
@@ -244,7 +251,7 @@ mod tests {
             marked("b", New, 10, &[]),
             marked("x", New, 10, &[]),
         ];
-        let open = MarkWord::Open {
+        let open = MarkerOp::Open {
             id: "b".to_owned(),
             with: with.map(str::to_owned).to_vec(),
         };

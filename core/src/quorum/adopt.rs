@@ -6,107 +6,107 @@
 
 use std::sync::Arc;
 
-use crate::config::{OwnerToken, PlantedBug, Stance, Terms, Ticket};
+use crate::config::{InjectedBug, LeaseOptions, OwnerToken, RwState, Ticket};
 use crate::error::NodeOutcome;
-use crate::protocol::{Claim, Command, RefusalKind, Reply, Request, Spent};
-use crate::quorum::ballot::{Ballot, Why, Won, listed_twice};
-use crate::quorum::refusals::Refusals;
-use crate::quorum::{Nodes, Sent, Sweep, Verdict, Vote};
+use crate::protocol::{Claim, Command, RefusalKind, Reply, Request, SpentTicket};
+use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
+use crate::quorum::refusals::AdoptRefusals;
+use crate::quorum::{Cleanup, NodeSet, Sent, Verdict, Vote};
 
 /// An adoption not won; what it changed is being rolled back.
 #[derive(Debug)]
-pub struct NotAdopted {
+pub struct AdoptFailure {
     /// Why.
-    pub why: Rejection,
+    pub reason: AdoptFailReason,
     /// What each node said.
     pub outcomes: Vec<NodeOutcome>,
 }
 
 /// Why a ticket was not taken.
 #[derive(Debug)]
-pub enum Rejection {
+pub enum AdoptFailReason {
     /// The ticket's work is done: a duplicate delivery should stop.
     Spent,
     /// One other adopter holds the lock: this is a redelivery while it works.
     Adopted,
     /// A newer version of Quorlock has marked the ticket, or holds the lock, in a way that this one cannot read.
-    Newer,
+    NewerFormat,
     /// The lease ran out before it was adopted, and somebody without this ticket holds the lock.
     Overtaken,
     /// The lease ran out before it was adopted, or was released.
     Expired,
     /// No majority came together, as for a claim that is not won.
-    NotWon(Why),
+    NoQuorum(FailReason),
 }
 
 /// Tries to adopt, once. Cancelled at any point, it is rolled back.
 pub async fn adopt(
-    nodes: &Arc<Nodes>,
+    nodes: &Arc<NodeSet>,
     keys: &crate::config::Keys,
     ticket: &Ticket,
-    terms: &Terms,
+    terms: &LeaseOptions,
     token: OwnerToken,
-) -> Result<Won, NotAdopted> {
+) -> Result<Acquired, AdoptFailure> {
     let mut ballot = Ballot::new(nodes, keys, terms, token);
-    ballot.held.stance = ticket.mode().map(Stance::first);
+    ballot.held.rw_state = ticket.mode().map(RwState::initial);
     // Rolled back, the ticket must not have less time than it had.
     ballot.held.ttl = terms.ttl.max(ticket.ttl);
-    let used = Spent {
+    let used = SpentTicket {
         ticket: ticket.id.clone(),
         from: ticket.token.clone(),
         retention_ms: terms.ticket_retention_ms,
     };
-    let first_only = nodes.planted.has(PlantedBug::AdoptFirstOfMulti);
+    let first_only = nodes.bugs.has(InjectedBug::AdoptFirstOfMulti);
     let claim = Claim {
-        keys: keys.first_if(first_only),
-        ..ballot.claim()
+        keys: keys.first_only_if(first_only),
+        ..ballot.new_claim()
     };
-    let command = Arc::<Request>::from(ballot.held.say(Command::Adopt {
+    let command = Arc::<Request>::from(ballot.held.wrap_command(Command::Adopt {
         claim,
         from: used.from.clone(),
         ticket: used.ticket.clone(),
-        seen_ms: used.retention_ms,
+        retention_ms: used.retention_ms,
         takes_free: false,
     }));
     ballot.held.ticket = Some(used.clone());
     let mut adoption = Adoption {
         ballot,
-        used,
-        refusals: Refusals::new(nodes),
+        ticket: used,
+        refusals: AdoptRefusals::new(nodes),
         claimed: 0,
         won: false,
     };
     for node in 0..nodes.size() {
-        adoption.ballot.round.ask(node, &command);
+        adoption.ballot.round.send(node, &command);
     }
-    adoption.gather(&command).await
+    adoption.collect_votes(&command).await
 }
 
 /// An adoption under way. Unless won, dropping it rolls it back.
 struct Adoption<'a> {
     ballot: Ballot<'a>,
-    used: Spent,
-    refusals: Refusals,
+    ticket: SpentTicket,
+    refusals: AdoptRefusals,
     /// The nodes that had no key and were asked to grant the free lock, one bit each.
     claimed: u32,
     won: bool,
 }
 
 impl Adoption<'_> {
-    async fn gather(&mut self, command: &Arc<Request>) -> Result<Won, NotAdopted> {
+    async fn collect_votes(&mut self, command: &Arc<Request>) -> Result<Acquired, AdoptFailure> {
         while let Some(answered) = self.ballot.round.next().await {
             let node = answered.node;
             match answered.result {
-                Ok(Reply::Granted(grant)) if grant.again && self.is_first_answer(node) => {
-                    return Err(
-                        self.lost(Rejection::NotWon(Why::Misconfigured(listed_twice(node))))
-                    );
+                Ok(Reply::Granted(grant)) if grant.already_owned && self.is_first_reply(node) => {
+                    return Err(self.failure(AdoptFailReason::NoQuorum(
+                        FailReason::Misconfigured(duplicate_node_error(node)),
+                    )));
                 }
-                Ok(Reply::Granted(grant)) => self.ballot.grant(node, grant.counted),
+                Ok(Reply::Granted(grant)) => self.ballot.record_grant(node, grant.fence),
                 Ok(Reply::Refused(refusal)) => {
                     self.ballot.tally.set(node, Vote::Against);
-                    if refusal.why == RefusalKind::Spent {
-                        return Err(self.lost(Rejection::Spent));
+                    if refusal.kind == RefusalKind::Spent {
+                        return Err(self.failure(AdoptFailReason::Spent));
                     }
                     self.refusals.record(node, refusal);
                 }
@@ -119,29 +119,29 @@ impl Adoption<'_> {
                     };
                     self.ballot.tally.set(node, vote);
                     // The reply may be lost though the swap was made: ask again who owns the key.
-                    if fault.may_have_run && self.ballot.round.times(node) == 1 {
-                        self.ballot.tally.set(node, Vote::Open);
-                        self.ballot.round.ask(node, command);
+                    if fault.may_have_run && self.ballot.round.request_count(node) == 1 {
+                        self.ballot.tally.set(node, Vote::Pending);
+                        self.ballot.round.send(node, command);
                     }
                 }
             }
             if self.ballot.tally.verdict() == Verdict::Won {
-                return self.settle().await;
+                return self.finish().await;
             }
             self.claim_missing(command);
             // A spent ticket is told from an expired one by any node that knows, so a lost round
             // listens until every node has answered or the time is up.
         }
         self.ballot.tally.close(|_| false);
-        let defeat = Rejection::NotWon(Why::Defeat(self.ballot.tally.defeat()));
-        let why = self.refusals.rejection().unwrap_or(defeat);
-        Err(self.lost(why))
+        let defeat = AdoptFailReason::NoQuorum(FailReason::Vote(self.ballot.tally.failure()));
+        let why = self.refusals.reason().unwrap_or(defeat);
+        Err(self.failure(why))
     }
 
     /// True where the node was asked once, and so cannot have this try's token from before.
-    fn is_first_answer(&self, node: usize) -> bool {
-        let planted = &self.ballot.nodes.planted;
-        self.ballot.round.times(node) == 1 && !planted.has(PlantedBug::AdoptWithOneToken)
+    fn is_first_reply(&self, node: usize) -> bool {
+        let planted = &self.ballot.nodes.bugs;
+        self.ballot.round.request_count(node) == 1 && !planted.has(InjectedBug::AdoptWithOneToken)
     }
 
     /// Claims the nodes that have no key, once the ticket's keys are known to block every majority.
@@ -150,39 +150,39 @@ impl Adoption<'_> {
     /// acquired the lock then, but the adopter still needs a majority.
     fn claim_missing(&mut self, command: &Request) {
         let ballot = &mut self.ballot;
-        if ballot.tally.count(Vote::For) < self.refusals.blocking() {
+        if ballot.tally.count(Vote::For) < self.refusals.blocking_count() {
             return;
         }
         let mut claim = Command::clone(command);
-        if let Command::Adopt { takes_free, .. } = claim.bare_mut() {
+        if let Command::Adopt { takes_free, .. } = claim.inner_mut() {
             *takes_free = true;
         }
         let claim = Arc::<Request>::from(claim);
         for node in 0..ballot.nodes.size() {
             if self.claimed & (1 << node) == 0 && self.refusals.take_missing(node) {
                 self.claimed |= 1 << node;
-                ballot.tally.set(node, Vote::Open);
-                ballot.prolong();
-                ballot.round.ask(node, &claim);
+                ballot.tally.set(node, Vote::Pending);
+                ballot.extend_timeout();
+                ballot.round.send(node, &claim);
             }
         }
     }
 
-    async fn settle(&mut self) -> Result<Won, NotAdopted> {
-        match self.ballot.settle().await {
+    async fn finish(&mut self) -> Result<Acquired, AdoptFailure> {
+        match self.ballot.finish().await {
             Ok(mut won) => {
                 self.won = true;
                 // The publisher's key is still on nodes that did not hear of this.
-                won.held.sent.iter_mut().for_each(Sent::may_hold_others);
+                won.held.sent.iter_mut().for_each(Sent::require_cleanup);
                 Ok(won)
             }
-            Err(why) => Err(self.lost(Rejection::NotWon(why))),
+            Err(why) => Err(self.failure(AdoptFailReason::NoQuorum(why))),
         }
     }
 
-    fn lost(&mut self, why: Rejection) -> NotAdopted {
-        NotAdopted {
-            why,
+    fn failure(&mut self, why: AdoptFailReason) -> AdoptFailure {
+        AdoptFailure {
+            reason: why,
             outcomes: self.ballot.round.outcomes(),
         }
     }
@@ -194,23 +194,23 @@ impl Drop for Adoption<'_> {
             || self
                 .ballot
                 .nodes
-                .planted
-                .has(PlantedBug::AdoptWithoutRollBack)
+                .bugs
+                .has(InjectedBug::AdoptWithoutRollBack)
         {
             return;
         }
         self.ballot.round.void().set();
         let held = &self.ballot.held;
-        drop(Sweep::start(
+        drop(Cleanup::start(
             self.ballot.nodes,
             &self.ballot.round.sent(),
             held.ttl,
             None,
-            held.say(Command::Unadopt {
+            held.wrap_command(Command::Unadopt {
                 keys: held.keys.clone(),
-                from: self.used.from.clone(),
+                from: self.ticket.from.clone(),
                 to: held.token.clone(),
-                ticket: self.used.ticket.clone(),
+                ticket: self.ticket.ticket.clone(),
                 tomb_ms: 0,
             }),
         ));

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::error::FaultClass;
-use crate::node::{Link, Mailbox};
+use crate::node::{ConnectionState, Mailbox};
 use crate::protocol::Command;
-use crate::quorum::Nodes;
-use crate::quorum::sweep::{definite, said_later};
+use crate::quorum::NodeSet;
+use crate::quorum::sweep::{release_status, with_remaining_retention};
 
 /// The most lock keys whose marks are kept for one node. If there are more, the oldest marks are dropped.
 const KEYS_MAX: usize = 16_384;
@@ -79,17 +79,17 @@ impl Backlog {
 
 /// Sends the mark of `release` to `node` when the node is reachable again. Does nothing if `release` writes no mark.
 pub(super) fn send_mark_later(
-    nodes: &Arc<Nodes>,
+    nodes: &Arc<NodeSet>,
     node: usize,
     release: &Command,
     released_at: Instant,
 ) {
-    if !release.leaves_mark() {
+    if !release.marks_done() {
         return;
     }
     let mut state = nodes.backlogs[node].state();
     state.push(Mark {
-        release: release.reduced(false, false),
+        release: release.for_node(false, false),
         released_at,
     });
     let has_task = std::mem::replace(&mut state.has_task, true);
@@ -102,12 +102,12 @@ pub(super) fn send_mark_later(
 }
 
 /// Sends marks until none is left or the node is closed.
-async fn drain(nodes: Arc<Nodes>, node: usize) {
+async fn drain(nodes: Arc<NodeSet>, node: usize) {
     let backlog = &nodes.backlogs[node];
     let mut delay = RETRY_MIN;
     loop {
-        let mut link = nodes.all[node].link();
-        let is_up = |link: &Link| matches!(link, Link::Up { .. });
+        let mut link = nodes.all[node].connection_state();
+        let is_up = |link: &ConnectionState| matches!(link, ConnectionState::Up { .. });
         if link.wait_for(is_up).await.is_err() {
             return;
         }
@@ -117,9 +117,9 @@ async fn drain(nodes: Arc<Nodes>, node: usize) {
         }
         let mut sent = Vec::new();
         for mark in batch {
-            let release = said_later(&mark.release, mark.released_at.elapsed());
+            let release = with_remaining_retention(&mark.release, mark.released_at.elapsed());
             // Otherwise its retention has expired.
-            if release.leaves_mark() {
+            if release.marks_done() {
                 let mailbox = Mailbox::new();
                 let listener = Arc::clone(&mailbox) as _;
                 nodes.submit(node, &release.into(), Instant::now(), listener);
@@ -128,7 +128,7 @@ async fn drain(nodes: Arc<Nodes>, node: usize) {
         }
         let mut has_failed = false;
         for (mark, mailbox) in sent {
-            match definite(mailbox.next().await.result) {
+            match release_status(mailbox.next().await.result) {
                 Ok(_) => {}
                 Err(fault) if fault.class == FaultClass::Closed => return,
                 Err(_) => {
@@ -157,7 +157,7 @@ mod tests {
         for number in 0..KEYS_MAX + 10 {
             let keys = Keys::new("", &number.to_string()).expect("valid");
             state.push(Mark {
-                release: Command::Look { keys },
+                release: Command::CheckQueue { keys },
                 released_at: Instant::now(),
             });
         }

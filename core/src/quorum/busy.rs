@@ -7,20 +7,20 @@ use tokio::sync::Notify;
 
 /// Counts work under way.
 #[derive(Debug, Default)]
-pub struct Busy {
+pub struct TaskTracker {
     count: AtomicUsize,
-    less: Notify,
+    progress: Notify,
 }
 
 /// One piece of work; it is under way for as long as this lives.
 #[derive(Debug)]
-pub struct Work(Arc<Busy>);
+pub struct TaskToken(Arc<TaskTracker>);
 
-impl Busy {
+impl TaskTracker {
     /// Begins a piece of work.
-    pub fn begin(self: &Arc<Self>) -> Work {
+    pub fn token(self: &Arc<Self>) -> TaskToken {
         self.count.fetch_add(1, Ordering::SeqCst);
-        Work(Arc::clone(self))
+        TaskToken(Arc::clone(self))
     }
 
     /// True where nothing is under way.
@@ -29,14 +29,14 @@ impl Busy {
     }
 
     /// Something else has ended that somebody may wait for.
-    pub(super) fn tell(&self) {
-        self.less.notify_waiters();
+    pub(super) fn notify(&self) {
+        self.progress.notify_waiters();
     }
 
     /// Ends once `is_over` says so, which is asked whenever something has ended.
-    pub async fn until(&self, is_over: impl Fn() -> bool) {
+    pub async fn wait_until(&self, is_over: impl Fn() -> bool) {
         loop {
-            let less = self.less.notified();
+            let less = self.progress.notified();
             if is_over() {
                 return;
             }
@@ -45,10 +45,10 @@ impl Busy {
     }
 }
 
-impl Drop for Work {
+impl Drop for TaskToken {
     fn drop(&mut self) {
         if self.0.count.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.tell();
+            self.0.notify();
         }
     }
 }

@@ -6,81 +6,81 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{Keys, Mode, OwnerToken, PlantedBug, Stance, Terms};
+use crate::config::{InjectedBug, Keys, LeaseOptions, Mode, OwnerToken, RwState};
 use crate::error::{Error, FaultClass, NodeOutcome, NodeStatus};
-use crate::node::Answered;
+use crate::node::Response;
 use crate::protocol::{
-    Claim, ClientId, Command, Grant, Place, Refusal, RefusalKind, Reply, Request, WaiterId,
+    Claim, ClientId, Command, Grant, QueuePosition, Refusal, RefusalKind, Reply, Request, WaiterId,
 };
-use crate::quorum::ballot::{Ballot, Why, Won, listed_twice};
-use crate::quorum::queue_nodes::{NodeSet, queue_nodes, witnesses};
-use crate::quorum::release::{shift, undo_claim};
-use crate::quorum::{Defeat, Next, Nodes, Verdict, Vote};
+use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
+use crate::quorum::queue_nodes::{NodeMask, queue_nodes, witnesses};
+use crate::quorum::release::{downgrade, undo_claim};
+use crate::quorum::{NodeSet, RoundEvent, Verdict, Vote, VoteFailure};
 
 /// What is claimed, and by whom.
 #[derive(Debug, Clone)]
-pub struct Bid<'a> {
+pub struct ClaimTarget<'a> {
     /// The resource.
     pub keys: &'a Keys,
     /// How the claimant is to stand in a read/write lock; `None` for every other lock.
-    pub stance: Option<Stance>,
+    pub rw_state: Option<RwState>,
     /// Of an upgrade: the owner that has the lock already, and what it goes back to where it fails.
-    pub upgrade: Option<(&'a OwnerToken, Stance)>,
+    pub upgrade: Option<(&'a OwnerToken, RwState)>,
 }
 
 /// How an attempt goes about it.
 #[derive(Debug, Clone)]
-pub enum Approach {
+pub enum Strategy {
     /// Asks all nodes concurrently, as a newcomer that yields to every waiter.
-    AllAtOnce,
+    Newcomer,
     /// Polls the queue node, and asks the other nodes once it grants. Repeats briefly on nodes that reject.
-    ThroughHome(usize, Place),
+    QueueFirst(usize, QueuePosition),
     /// Asks all nodes concurrently, as the first waiter after its notification.
-    Called(usize, Place),
+    Notified(usize, QueuePosition),
     /// Asks all nodes concurrently, as a waiter that suspects a stale key on the queue node.
-    PastHome(usize, Place),
+    BypassQueueNode(usize, QueuePosition),
 }
 
-impl Approach {
+impl Strategy {
     /// Returns the node in whose queue the caller waits.
-    pub fn home(&self) -> Option<usize> {
-        self.position().map(|(home, _)| home)
+    pub fn queue_node(&self) -> Option<usize> {
+        self.queue_entry().map(|(home, _)| home)
     }
 
-    fn place(&self) -> Option<&Place> {
-        self.position().map(|(_, place)| place)
+    fn queue_position(&self) -> Option<&QueuePosition> {
+        self.queue_entry().map(|(_, place)| place)
     }
 
-    fn position(&self) -> Option<(usize, &Place)> {
+    fn queue_entry(&self) -> Option<(usize, &QueuePosition)> {
         match self {
-            Approach::AllAtOnce => None,
-            Approach::ThroughHome(home, place)
-            | Approach::Called(home, place)
-            | Approach::PastHome(home, place) => Some((*home, place)),
+            Strategy::Newcomer => None,
+            Strategy::QueueFirst(home, place)
+            | Strategy::Notified(home, place)
+            | Strategy::BypassQueueNode(home, place) => Some((*home, place)),
         }
     }
 }
 
 /// A lock not won; everything that was sent is being undone.
 #[derive(Debug)]
-pub struct NotWon {
+pub struct ClaimFailure {
     /// Why.
-    pub why: Why,
+    pub reason: FailReason,
     /// What the refusals told.
-    pub told: Told,
+    pub refusals: Refusals,
     /// What each node said.
     pub outcomes: Vec<NodeOutcome>,
 }
 
-impl NotWon {
+impl ClaimFailure {
     /// If this attempt asked only the queue node, copies the other nodes' outcomes from the `earlier` attempt that
     /// found no majority. An error can then name the fault of every node.
-    pub fn keep_outcomes_of(&mut self, earlier: &NotWon) {
+    pub fn inherit_outcomes(&mut self, earlier: &ClaimFailure) {
         let lacked_majority = matches!(
-            earlier.why,
-            Why::Defeat(Defeat::Unavailable) | Why::HomeFaulted
+            earlier.reason,
+            FailReason::Vote(VoteFailure::Unavailable) | FailReason::QueueNodeFailed
         );
-        if !matches!(self.why, Why::HomeFaulted) || !lacked_majority {
+        if !matches!(self.reason, FailReason::QueueNodeFailed) || !lacked_majority {
             return;
         }
         for (outcome, earlier) in self.outcomes.iter_mut().zip(&earlier.outcomes) {
@@ -93,50 +93,50 @@ impl NotWon {
 
 /// What the refusals of an attempt told.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Told {
+pub struct Refusals {
     /// The longest remaining time of the holder's key on any node that told.
-    pub holder_left: Option<Duration>,
+    pub holder_ttl: Option<Duration>,
     /// True where a foreign library holds it, which wakes nobody.
     pub foreign: bool,
     /// Where the waiter stands in the queue.
-    pub place: Option<u64>,
+    pub waiters_ahead: Option<u64>,
     /// What keeps its place there.
     pub score: Option<u64>,
     /// Which of several names it was that was not won, where a node told; of a semaphore the last slot that its
     /// home had picked.
-    pub at: Option<usize>,
+    pub blocked_index: Option<usize>,
 }
 
-impl Told {
+impl Refusals {
     /// A node refused.
-    fn note(&mut self, refusal: &Refusal, is_home: bool) {
-        self.foreign |= refusal.why == RefusalKind::Foreign;
+    fn record(&mut self, refusal: &Refusal, is_home: bool) {
+        self.foreign |= refusal.kind == RefusalKind::Foreign;
         let left = refusal.ttl_ms.map(Duration::from_millis);
-        self.holder_left = self.holder_left.max(left);
-        if is_home || self.at.is_none() || refusal.why == RefusalKind::Queued {
-            self.at = refusal.at.or(self.at);
+        self.holder_ttl = self.holder_ttl.max(left);
+        if is_home || self.blocked_index.is_none() || refusal.kind == RefusalKind::Queued {
+            self.blocked_index = refusal.key_index.or(self.blocked_index);
         }
         if is_home {
-            self.place = refusal.place;
+            self.waiters_ahead = refusal.waiters_ahead;
             self.score = refusal.score.or(self.score);
         }
     }
 }
 
 /// How long a waiter that has the home insists on the other nodes.
-const INSIST: Duration = Duration::from_millis(30);
+const RETRY_WINDOW: Duration = Duration::from_millis(30);
 
 /// Tries to win what `bid` says on `terms`, once: the nodes are asked now. Cancelled at any point, it
 /// undoes what it did.
 pub fn claim(
-    nodes: &Arc<Nodes>,
-    bid: Bid<'_>,
-    terms: &Terms,
-    approach: Approach,
-) -> impl Future<Output = Result<Won, NotWon>> {
-    let mut attempt = Attempt::begin(nodes, &bid, terms, approach);
+    nodes: &Arc<NodeSet>,
+    bid: ClaimTarget<'_>,
+    terms: &LeaseOptions,
+    approach: Strategy,
+) -> impl Future<Output = Result<Acquired, ClaimFailure>> {
+    let mut attempt = Attempt::start(nodes, &bid, terms, approach);
     // Without the arguments beside it, it is small enough for the allocator's quick way.
-    async move { attempt.gather().await }
+    async move { attempt.collect_votes().await }
 }
 
 /// An attempt under way. Unless won, dropping it undoes it.
@@ -144,120 +144,132 @@ struct Attempt<'a> {
     ballot: Ballot<'a>,
     /// What the nodes are asked that heed no queue.
     claim: Arc<Request>,
-    approach: Approach,
+    strategy: Strategy,
     /// What a failed upgrade goes back to.
-    back: Option<Stance>,
-    home_granted: bool,
+    rollback_state: Option<RwState>,
+    queue_node_granted: bool,
     /// The nodes whose queues may hold waiters that are ahead of the caller.
-    queue_nodes: NodeSet,
+    queue_nodes: NodeMask,
     /// A node that granted has the waiting flag.
     saw_flag: bool,
-    insist_until: Option<Instant>,
+    retry_until: Option<Instant>,
     /// Nodes that refused and are asked again, and when.
-    refusing: Vec<usize>,
+    to_retry: Vec<usize>,
     /// Nodes that were asked again: each has answered at least once.
-    insisted: BTreeSet<usize>,
-    again_at: Option<Instant>,
-    again_after: Duration,
-    told: Told,
+    retried: BTreeSet<usize>,
+    retry_at: Option<Instant>,
+    retry_delay: Duration,
+    refusals: Refusals,
     won: bool,
 }
 
 impl<'a> Attempt<'a> {
-    fn begin(nodes: &'a Arc<Nodes>, bid: &Bid<'_>, terms: &Terms, approach: Approach) -> Self {
+    fn start(
+        nodes: &'a Arc<NodeSet>,
+        bid: &ClaimTarget<'_>,
+        terms: &LeaseOptions,
+        approach: Strategy,
+    ) -> Self {
         let approach = match approach {
             // Which slots the others are asked for is known once the home has picked them.
-            Approach::Called(home, place) | Approach::PastHome(home, place)
-                if bid.keys.is_undecided() =>
+            Strategy::Notified(home, place) | Strategy::BypassQueueNode(home, place)
+                if bid.keys.is_slot_choice_pending() =>
             {
-                Approach::ThroughHome(home, place)
+                Strategy::QueueFirst(home, place)
             }
             approach => approach,
         };
         let owner = bid.upgrade.map(|(owner, _)| owner.clone());
         let token = owner.unwrap_or_else(|| nodes.fresh_token());
         let mut ballot = Ballot::new(nodes, bid.keys, terms, token);
-        ballot.held.stance = bid.stance;
+        ballot.held.rw_state = bid.rw_state;
         // Writers make their intent known on every node, and on every node newcomers heed it. Of those who wait, the
         // writers would find themselves before them there.
-        let heeds_writers = bid.stance.is_some_and(|stance| match approach {
-            Approach::AllAtOnce => true,
-            Approach::PastHome(..) => stance.mode != Mode::Write,
-            Approach::ThroughHome(..) | Approach::Called(..) => false,
+        let heeds_writers = bid.rw_state.is_some_and(|stance| match approach {
+            Strategy::Newcomer => true,
+            Strategy::BypassQueueNode(..) => stance.mode != Mode::Write,
+            Strategy::QueueFirst(..) | Strategy::Notified(..) => false,
         });
         // Each name of a multi-lock has its own queue. A waiter is in one, and yields to earlier waiters in the others.
-        let heeds_names = bid.keys.has_many_homes()
-            && !(approach.home().is_some() && nodes.planted.has(PlantedBug::OtherQueuesIgnored));
-        let score = approach.place().and_then(|place| place.score);
+        let heeds_names = bid.keys.has_multiple_queues()
+            && !(approach.queue_node().is_some()
+                && nodes.bugs.has(InjectedBug::OtherQueuesIgnored));
+        let score = approach.queue_position().and_then(|place| place.score);
         let claim = Claim {
-            heed_queue: heeds_writers || heeds_names,
+            respects_queue: heeds_writers || heeds_names,
             queued_since: score.filter(|_| heeds_names),
-            ..ballot.claim()
+            ..ballot.new_claim()
         };
         let mut attempt = Attempt {
-            claim: ballot.held.say(Command::Acquire(claim.clone())).into(),
+            claim: ballot
+                .held
+                .wrap_command(Command::Acquire(claim.clone()))
+                .into(),
             ballot,
-            approach,
-            back: bid.upgrade.map(|(_, back)| back),
-            home_granted: false,
-            queue_nodes: NodeSet::default(),
+            strategy: approach,
+            rollback_state: bid.upgrade.map(|(_, back)| back),
+            queue_node_granted: false,
+            queue_nodes: NodeMask::default(),
             saw_flag: false,
-            insist_until: None,
-            refusing: Vec::new(),
-            insisted: BTreeSet::new(),
-            again_at: None,
-            again_after: Duration::ZERO,
-            told: Told::default(),
+            retry_until: None,
+            to_retry: Vec::new(),
+            retried: BTreeSet::new(),
+            retry_at: None,
+            retry_delay: Duration::ZERO,
+            refusals: Refusals::default(),
             won: false,
         };
-        attempt.ask_first(claim);
+        attempt.send_first_requests(claim);
         attempt
     }
 
-    fn home(&self) -> Option<usize> {
-        self.approach.home()
+    fn queue_node(&self) -> Option<usize> {
+        self.strategy.queue_node()
     }
 
     /// True while the home has not answered, or is not there to answer.
-    fn home_is_open(&self) -> bool {
-        self.home()
-            .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Open)
+    fn queue_node_is_pending(&self) -> bool {
+        self.queue_node()
+            .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Pending)
     }
 
-    fn ask_first(&mut self, claim: Claim) {
-        let Some((home, place)) = self.approach.position() else {
-            return self.ask_as_newcomer(&claim);
+    fn send_first_requests(&mut self, claim: Claim) {
+        let Some((home, place)) = self.strategy.queue_entry() else {
+            return self.send_as_newcomer(&claim);
         };
         let nodes = self.ballot.nodes;
-        if claim.keys.has_many_homes() {
+        if claim.keys.has_multiple_queues() {
             self.queue_nodes = queue_nodes(nodes, &claim.keys);
         }
-        let is_called = matches!(self.approach, Approach::Called(..));
-        if is_called && self.ballot.held.stance.is_none() && !claim.keys.is_multi() {
+        let is_called = matches!(self.strategy, Strategy::Notified(..));
+        if is_called && self.ballot.held.rw_state.is_none() && !claim.keys.is_multi() {
             // The notification shows that this waiter is first, and it stays first until it leaves the queue.
-            self.ballot.round.ask(home, &self.claim);
-            if self.planted(PlantedBug::PositionLeftEarly) {
+            self.ballot.round.send(home, &self.claim);
+            if self.has_bug(InjectedBug::PositionLeftEarly) {
                 let (keys, waiter) = (claim.keys, place.waiter.clone());
-                nodes.tell(home, &Command::Leave { keys, waiter }.into());
+                nodes.send_and_forget(home, &Command::Leave { keys, waiter }.into());
             }
         } else {
             self.queue_nodes.insert(home);
-            let poll = self.ballot.held.say(Command::Poll(claim, place.clone()));
-            self.ballot.round.ask(home, &poll.into());
+            let poll = self
+                .ballot
+                .held
+                .wrap_command(Command::Poll(claim, place.clone()));
+            self.ballot.round.send(home, &poll.into());
         }
-        match self.approach {
-            Approach::ThroughHome(..) if nodes.is_needed(home) => {}
-            Approach::ThroughHome(..) => {
+        match self.strategy {
+            Strategy::QueueFirst(..) if nodes.is_needed(home) => {}
+            Strategy::QueueFirst(..) => {
                 let timeout = nodes.settings.stall_timeout(self.ballot.held.ttl);
                 self.ballot.round.shorten(timeout);
             }
-            _ => self.ask_all_but(Some(home)),
+            _ => self.send_to_all_except(Some(home)),
         }
     }
 
     /// Asks the queue nodes to check their queues, the other witnesses to check the waiting flag, and the remaining
     /// nodes only for the lock.
-    fn ask_as_newcomer(&mut self, claim: &Claim) {
+    fn send_as_newcomer(&mut self, claim: &Claim) {
         let nodes = self.ballot.nodes;
         self.queue_nodes = queue_nodes(nodes, &claim.keys);
         let witnesses = witnesses(nodes, &claim.keys);
@@ -265,11 +277,11 @@ impl<'a> Attempt<'a> {
         let is_both = self.queue_nodes.iter().nth(1).is_some();
         let request = |heed_queue, checks_flag| {
             let claim = Claim {
-                heed_queue,
+                respects_queue: heed_queue,
                 checks_flag,
                 ..claim.clone()
             };
-            Arc::<Request>::from(self.ballot.held.say(Command::Acquire(claim)))
+            Arc::<Request>::from(self.ballot.held.wrap_command(Command::Acquire(claim)))
         };
         let for_queue_nodes = request(true, is_both);
         let is_witness = |node: &usize| witnesses.contains(*node);
@@ -277,68 +289,66 @@ impl<'a> Attempt<'a> {
         let has_witness = (0..nodes.size())
             .filter(is_other)
             .any(|node| is_witness(&node));
-        let for_witnesses = has_witness.then(|| request(claim.heed_queue, true));
-        if self.planted(PlantedBug::SlotsPickedPerNode) {
+        let for_witnesses = has_witness.then(|| request(claim.respects_queue, true));
+        if self.has_bug(InjectedBug::SlotsPickedPerNode) {
             self.claim = picked_per_node(&self.claim);
         }
         for node in self.queue_nodes.iter() {
-            self.ballot.round.ask(node, &for_queue_nodes);
+            self.ballot.round.send(node, &for_queue_nodes);
         }
         for node in (0..nodes.size()).filter(is_other) {
             let witness = for_witnesses.as_ref().filter(|_| is_witness(&node));
-            self.ballot.round.ask(node, witness.unwrap_or(&self.claim));
+            self.ballot.round.send(node, witness.unwrap_or(&self.claim));
         }
     }
 
-    fn ask_all_but(&mut self, home: Option<usize>) {
-        let planted = &self.ballot.nodes.planted;
-        if planted.has(PlantedBug::SlotsPickedPerNode) {
+    fn send_to_all_except(&mut self, home: Option<usize>) {
+        let planted = &self.ballot.nodes.bugs;
+        if planted.has(InjectedBug::SlotsPickedPerNode) {
             self.claim = picked_per_node(&self.claim);
         }
         for node in 0..self.ballot.nodes.size() {
             if Some(node) != home {
-                self.ballot.round.ask(node, &self.claim);
+                self.ballot.round.send(node, &self.claim);
             }
         }
     }
 
     /// Counts answers until the attempt is decided.
-    async fn gather(&mut self) -> Result<Won, NotWon> {
+    async fn collect_votes(&mut self) -> Result<Acquired, ClaimFailure> {
         loop {
-            let insisting = self.may_insist() && !self.refusing.is_empty();
-            let pause = self.again_at.filter(|_| insisting);
+            let insisting = self.may_retry() && !self.to_retry.is_empty();
+            let pause = self.retry_at.filter(|_| insisting);
             match self.ballot.round.next_or(pause).await {
-                Next::Answer(answered) => {
-                    if let Some(why) = self.count(answered) {
-                        return Err(self.lost(why));
+                RoundEvent::Reply(answered) => {
+                    if let Some(why) = self.record_reply(answered) {
+                        return Err(self.failure(why));
                     }
                     match self.ballot.tally.verdict() {
                         Verdict::Won if self.awaits_queue_node() => {}
-                        Verdict::Won => return self.settle().await,
-                        Verdict::Lost if !self.may_insist() && !self.home_is_open() => {
-                            let defeat = self.ballot.tally.defeat();
-                            return Err(self.lost(Why::Defeat(defeat)));
+                        Verdict::Won => return self.finish().await,
+                        Verdict::Lost if !self.may_retry() && !self.queue_node_is_pending() => {
+                            let defeat = self.ballot.tally.failure();
+                            return Err(self.failure(FailReason::Vote(defeat)));
                         }
                         _ => {}
                     }
                 }
-                Next::Pause => self.insist(),
-                Next::Over => {
-                    let home_is_open = self.home_is_open();
+                RoundEvent::Timer => self.retry_refused(),
+                RoundEvent::Finished => {
+                    let home_is_open = self.queue_node_is_pending();
                     // A queue node that does not respond cannot keep the order, and must not block the lock.
                     if self.ballot.tally.verdict() == Verdict::Won && !home_is_open {
-                        return self.settle().await;
+                        return self.finish().await;
                     }
-                    self.ballot
-                        .tally
-                        .close(|node| self.insisted.contains(&node));
-                    let defeat = self.ballot.tally.defeat();
+                    self.ballot.tally.close(|node| self.retried.contains(&node));
+                    let defeat = self.ballot.tally.failure();
                     let why = if home_is_open {
-                        Why::HomeFaulted
+                        FailReason::QueueNodeFailed
                     } else {
-                        Why::Defeat(defeat)
+                        FailReason::Vote(defeat)
                     };
-                    return Err(self.lost(why));
+                    return Err(self.failure(why));
                 }
             }
         }
@@ -346,11 +356,11 @@ impl<'a> Attempt<'a> {
 
     /// Returns true if a majority is not enough yet, because a queue node may still report waiters that are ahead.
     fn awaits_queue_node(&self) -> bool {
-        let may_overtake = match self.approach {
-            Approach::AllAtOnce => self.saw_flag && !self.planted(PlantedBug::WaitingFlagIgnored),
+        let may_overtake = match self.strategy {
+            Strategy::Newcomer => self.saw_flag && !self.has_bug(InjectedBug::WaitingFlagIgnored),
             _ => true,
         };
-        let is_open = |node| self.ballot.tally.vote(node) == Vote::Open;
+        let is_open = |node| self.ballot.tally.vote(node) == Vote::Pending;
         may_overtake && self.queue_nodes.iter().any(is_open)
     }
 
@@ -364,25 +374,28 @@ impl<'a> Attempt<'a> {
     }
 
     /// Counts one answer; a reason where it decides the attempt by itself.
-    fn count(&mut self, answered: Answered) -> Option<Why> {
+    fn record_reply(&mut self, answered: Response) -> Option<FailReason> {
         let node = answered.node;
-        let (is_home, keys) = (self.home() == Some(node), &self.ballot.held.keys);
+        let (is_home, keys) = (self.queue_node() == Some(node), &self.ballot.held.keys);
         match answered.result {
-            Ok(Reply::Granted(grant)) if is_home && !are_wanted(keys, &grant.slots) => {
+            Ok(Reply::Granted(grant)) if is_home && !are_valid_slots(keys, &grant.slots) => {
                 self.ballot.tally.set(node, Vote::Faulted);
             }
             Ok(Reply::Granted(grant)) => {
-                return self.granted(node, grant).err().map(Why::Misconfigured);
+                return self
+                    .record_grant(node, grant)
+                    .err()
+                    .map(FailReason::Misconfigured);
             }
             Ok(Reply::Refused(refusal)) => {
                 return self
-                    .refused(node, refusal)
-                    .then_some(Why::Defeat(Defeat::Contended));
+                    .record_refusal(node, refusal)
+                    .then_some(FailReason::Vote(VoteFailure::Contended));
             }
             Ok(_) => self.ballot.tally.set(node, Vote::Faulted),
             Err(fault) if fault.class == FaultClass::ForeignFormat => {
                 self.ballot.tally.set(node, Vote::Against);
-                self.told.foreign = true;
+                self.refusals.foreign = true;
             }
             Err(fault) => {
                 let permanent = fault.class.is_permanent();
@@ -394,126 +407,128 @@ impl<'a> Attempt<'a> {
                         Vote::Faulted
                     },
                 );
-                if self.planted(PlantedBug::FaultCountsAsGrant) {
+                if self.has_bug(InjectedBug::FaultCountsAsGrant) {
                     self.ballot.tally.set(node, Vote::For);
                 }
                 // The reply may have been lost after the server ran the command: on a new
                 // connection it tells whether the key there is ours.
                 let lost_reply = fault.may_have_run && fault.class == FaultClass::Disconnected;
-                if lost_reply && !is_home && self.ballot.round.times(node) == 1 {
-                    self.ballot.tally.set(node, Vote::Open);
-                    self.ballot.round.ask(node, &self.claim);
+                if lost_reply && !is_home && self.ballot.round.request_count(node) == 1 {
+                    self.ballot.tally.set(node, Vote::Pending);
+                    self.ballot.round.send(node, &self.claim);
                 }
             }
         }
-        is_home.then_some(Why::HomeFaulted)
+        is_home.then_some(FailReason::QueueNodeFailed)
     }
 
     /// Asks the nodes that refused again: their holder's release may be on its way to them.
-    fn insist(&mut self) {
-        self.again_after = (self.again_after * 2).max(Duration::from_millis(1));
-        self.again_at = Some(Instant::now() + self.again_after);
-        for node in std::mem::take(&mut self.refusing) {
-            self.insisted.insert(node);
-            self.ballot.tally.set(node, Vote::Open);
-            self.ballot.round.ask(node, &self.claim);
+    fn retry_refused(&mut self) {
+        self.retry_delay = (self.retry_delay * 2).max(Duration::from_millis(1));
+        self.retry_at = Some(Instant::now() + self.retry_delay);
+        for node in std::mem::take(&mut self.to_retry) {
+            self.retried.insert(node);
+            self.ballot.tally.set(node, Vote::Pending);
+            self.ballot.round.send(node, &self.claim);
         }
     }
 
     /// Counts a grant; an error where two entries of the node list turn out to be one server.
-    fn granted(&mut self, node: usize, grant: Grant) -> Result<(), Error> {
-        if grant.again
-            && self.ballot.round.times(node) == 1
-            && !self.planted(PlantedBug::CountVotesTwice)
+    fn record_grant(&mut self, node: usize, grant: Grant) -> Result<(), Error> {
+        if grant.already_owned
+            && self.ballot.round.request_count(node) == 1
+            && !self.has_bug(InjectedBug::CountVotesTwice)
         {
-            return Err(listed_twice(node));
+            return Err(duplicate_node_error(node));
         }
-        if self.planted(PlantedBug::CountVotesTwice) && grant.again {
+        if self.has_bug(InjectedBug::CountVotesTwice) && grant.already_owned {
             self.ballot.tally.count_again();
         }
-        self.ballot.grant(node, grant.counted);
-        self.saw_flag |= grant.flag;
-        if self.home() == Some(node) {
-            self.home_granted = true;
-            if self.ballot.held.keys.is_undecided() {
+        self.ballot.record_grant(node, grant.fence);
+        self.saw_flag |= grant.waiting_flag;
+        if self.queue_node() == Some(node) {
+            self.queue_node_granted = true;
+            if self.ballot.held.keys.is_slot_choice_pending() {
                 let keys = self.ballot.held.keys.with_slots(&grant.slots);
                 self.claim = amended(&self.claim, |claim| claim.keys = keys.clone());
-                self.told.at = grant.slots.last().map(|slot| *slot as usize);
+                self.refusals.blocked_index = grant.slots.last().map(|slot| *slot as usize);
                 self.ballot.held.keys = keys;
             }
-            self.told.score = grant.score.or(self.told.score);
-            if matches!(self.approach, Approach::ThroughHome(..)) {
-                if self.ballot.held.keys.has_many_homes() {
-                    self.claim = amended(&self.claim, |claim| claim.queued_since = self.told.score);
+            self.refusals.score = grant.score.or(self.refusals.score);
+            if matches!(self.strategy, Strategy::QueueFirst(..)) {
+                if self.ballot.held.keys.has_multiple_queues() {
+                    self.claim = amended(&self.claim, |claim| {
+                        claim.queued_since = self.refusals.score
+                    });
                 }
-                self.ballot.prolong();
-                self.ask_all_but(Some(node));
+                self.ballot.extend_timeout();
+                self.send_to_all_except(Some(node));
             }
-            let end = Instant::now() + INSIST.min(self.ballot.held.ttl.as_duration() / 4);
-            self.insist_until = Some(end);
-            self.again_at = Some(Instant::now());
+            let end = Instant::now() + RETRY_WINDOW.min(self.ballot.held.ttl.as_duration() / 4);
+            self.retry_until = Some(end);
+            self.retry_at = Some(Instant::now());
         }
         Ok(())
     }
 
     /// Counts a refusal; true where it decides the attempt.
-    fn refused(&mut self, node: usize, refusal: Refusal) -> bool {
-        let some_count = self.planted(PlantedBug::SomeOfMultiCount);
-        if some_count && refusal.at > Some(0) && refusal.why == RefusalKind::Held {
-            self.ballot.grant(node, self.ballot.proposal());
+    fn record_refusal(&mut self, node: usize, refusal: Refusal) -> bool {
+        let some_count = self.has_bug(InjectedBug::SomeOfMultiCount);
+        if some_count && refusal.key_index > Some(0) && refusal.kind == RefusalKind::Held {
+            self.ballot
+                .record_grant(node, self.ballot.counter_at_proposal());
             return false;
         }
         self.ballot.tally.set(node, Vote::Against);
-        let is_home = self.home() == Some(node);
-        self.told.note(&refusal, is_home);
+        let is_home = self.queue_node() == Some(node);
+        self.refusals.record(&refusal, is_home);
         if is_home {
             // Where it says that others go first, they do. That somebody has the lock is for the majority to say, where
             // the others were asked as well. Whom the home of a read/write lock calls in vain is late for its turn.
-            let asks_home_only = match self.approach {
-                Approach::ThroughHome(..) => true,
-                Approach::Called(..) => self.ballot.held.stance.is_some(),
-                Approach::AllAtOnce | Approach::PastHome(..) => false,
+            let asks_home_only = match self.strategy {
+                Strategy::QueueFirst(..) => true,
+                Strategy::Notified(..) => self.ballot.held.rw_state.is_some(),
+                Strategy::Newcomer | Strategy::BypassQueueNode(..) => false,
             };
-            let is_believed = self.planted(PlantedBug::HomeIsBelieved);
+            let is_believed = self.has_bug(InjectedBug::QueueNodeTrustedAlone);
             return asks_home_only || is_believed || refusal.has_waiters_ahead();
         }
-        self.refusing.push(node);
+        self.to_retry.push(node);
         // Waiters of a read/write lock are ordered by their queue node alone.
-        let yields = self.home().is_none() || self.ballot.held.stance.is_none();
+        let yields = self.queue_node().is_none() || self.ballot.held.rw_state.is_none();
         yields && refusal.has_waiters_ahead()
     }
 
-    fn planted(&self, bug: PlantedBug) -> bool {
-        self.ballot.nodes.planted.has(bug)
+    fn has_bug(&self, bug: InjectedBug) -> bool {
+        self.ballot.nodes.bugs.has(bug)
     }
 
-    fn may_insist(&self) -> bool {
-        self.insist_until
-            .is_some_and(|until| Instant::now() < until)
+    fn may_retry(&self) -> bool {
+        self.retry_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// The majority has granted: agrees on the fencing token and checks the validity.
-    async fn settle(&mut self) -> Result<Won, NotWon> {
+    async fn finish(&mut self) -> Result<Acquired, ClaimFailure> {
         if self.may_take_slots_of_waiter() {
-            return Err(self.lost(Why::Defeat(Defeat::Contended)));
+            return Err(self.failure(FailReason::Vote(VoteFailure::Contended)));
         }
-        match self.ballot.settle().await {
+        match self.ballot.finish().await {
             Ok(won) => {
                 self.won = true;
-                let home = self.home().map(|home| self.ballot.tally.vote(home));
-                Ok(Won {
-                    past_home: home == Some(Vote::Against),
+                let home = self.queue_node().map(|home| self.ballot.tally.vote(home));
+                Ok(Acquired {
+                    bypassed_queue_node: home == Some(Vote::Against),
                     ..won
                 })
             }
-            Err(why) => Err(self.lost(why)),
+            Err(why) => Err(self.failure(why)),
         }
     }
 
-    fn lost(&mut self, why: Why) -> NotWon {
-        NotWon {
-            why,
-            told: self.told,
+    fn failure(&mut self, why: FailReason) -> ClaimFailure {
+        ClaimFailure {
+            reason: why,
+            refusals: self.refusals,
             outcomes: self.ballot.round.outcomes(),
         }
     }
@@ -521,10 +536,10 @@ impl<'a> Attempt<'a> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if self.won || self.planted(PlantedBug::NoCleanUp) {
+        if self.won || self.has_bug(InjectedBug::NoCleanUp) {
             return;
         }
-        let not_undone = self.planted(PlantedBug::MultiWithoutRollBack);
+        let not_undone = self.has_bug(InjectedBug::MultiWithoutRollBack);
         if not_undone && self.ballot.held.keys.is_multi() {
             return;
         }
@@ -533,35 +548,40 @@ impl Drop for Attempt<'_> {
         let asked_one = self.ballot.held.sent.len() == 1;
         if asked_one
             && self
-                .home()
+                .queue_node()
                 .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Against)
         {
             // The home alone was asked, and said no: there is nothing to undo.
             return;
         }
-        if self.planted(PlantedBug::ReleaseOnlyWhereGranted) {
+        if self.has_bug(InjectedBug::ReleaseOnlyWhereGranted) {
             let tally = &self.ballot.tally;
             self.ballot
                 .held
                 .sent
                 .retain(|sent| tally.vote(sent.node) == Vote::For);
         }
-        if let Some(back) = self.back {
-            if self.planted(PlantedBug::UpgradeUndoneByRelease) {
+        if let Some(back) = self.rollback_state {
+            if self.has_bug(InjectedBug::UpgradeUndoneByRelease) {
                 undo_claim(self.ballot.nodes, &self.ballot.held, None, None);
             } else {
-                shift(self.ballot.nodes, &self.ballot.held, back, true);
+                downgrade(self.ballot.nodes, &self.ballot.held, back, true);
             }
             return;
         }
-        let place = self.approach.place().filter(|_| self.home_granted);
-        let put_back = place.map(|place| Place {
-            score: self.told.score.or(place.score),
+        let place = self
+            .strategy
+            .queue_position()
+            .filter(|_| self.queue_node_granted);
+        let put_back = place.map(|place| QueuePosition {
+            score: self.refusals.score.or(place.score),
             ..place.clone()
         });
-        let home = self
-            .home()
-            .or_else(|| self.ballot.nodes.home(&self.ballot.held.keys, |_| false));
+        let home = self.queue_node().or_else(|| {
+            self.ballot
+                .nodes
+                .queue_node(&self.ballot.held.keys, |_| false)
+        });
         undo_claim(self.ballot.nodes, &self.ballot.held, home, put_back);
     }
 }
@@ -577,11 +597,13 @@ fn amended(request: &Arc<Request>, change: impl FnOnce(&mut Claim)) -> Arc<Reque
 }
 
 /// True where the home picked what `keys` want; of other locks there is nothing to pick.
-fn are_wanted(keys: &Keys, slots: &[u32]) -> bool {
+fn are_valid_slots(keys: &Keys, slots: &[u32]) -> bool {
     let different: BTreeSet<&u32> = slots.iter().collect();
-    let wanted = usize::try_from(keys.wanted()).is_ok_and(|wanted| wanted == slots.len());
-    let possible = different.len() == slots.len() && slots.iter().all(|slot| *slot < keys.limit());
-    !keys.is_undecided() || wanted && possible
+    let wanted =
+        usize::try_from(keys.requested_permits()).is_ok_and(|wanted| wanted == slots.len());
+    let possible =
+        different.len() == slots.len() && slots.iter().all(|slot| *slot < keys.total_permits());
+    !keys.is_slot_choice_pending() || wanted && possible
 }
 
 /// The planted bug: each node is asked for any slots, as a counting semaphore per node would be.
@@ -591,14 +613,14 @@ fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
         _ => return Arc::clone(claim),
     };
     let id = &claim.token.id()[..12];
-    let place = Place {
+    let place = QueuePosition {
         waiter: WaiterId {
             client: ClientId("planted".into()),
             number: u64::from_str_radix(id, 16).unwrap_or(0),
         },
-        beat_ms: 0,
+        heartbeat_ms: 0,
         score: None,
-        at: 0,
+        index: 0,
     };
     let keys = claim.keys.with_slots(&[]);
     let any = Claim {

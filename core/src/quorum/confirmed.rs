@@ -5,25 +5,25 @@
 use std::sync::{Arc, Weak};
 
 use crate::config::FencingToken;
-use crate::quorum::Nodes;
+use crate::quorum::NodeSet;
 
 /// The connections over which leases were renewed.
-pub struct Connections {
-    nodes: Weak<Nodes>,
+pub struct ConnectionEpochs {
+    nodes: Weak<NodeSet>,
     epochs: Vec<Option<u64>>,
 }
 
-impl Connections {
+impl ConnectionEpochs {
     /// The present ones.
-    pub fn of(nodes: &Arc<Nodes>) -> Arc<Self> {
-        Arc::new(Connections {
+    pub fn snapshot(nodes: &Arc<NodeSet>) -> Arc<Self> {
+        Arc::new(ConnectionEpochs {
             nodes: Arc::downgrade(nodes),
             epochs: (0..nodes.size()).map(|node| nodes.epoch(node)).collect(),
         })
     }
 
     /// True where this is the list, and the connection to `node` is still the same.
-    fn has(&self, nodes: &Arc<Nodes>, node: usize) -> bool {
+    fn is_current(&self, nodes: &Arc<NodeSet>, node: usize) -> bool {
         self.nodes.as_ptr() == Arc::as_ptr(nodes)
             && self.epochs[node].is_some()
             && self.epochs[node] == nodes.epoch(node)
@@ -32,28 +32,29 @@ impl Connections {
 
 /// What was found out when one lease was renewed last; by itself that it never was.
 #[derive(Default)]
-pub struct Confirmed {
+pub struct LastRenewal {
     token: Option<FencingToken>,
     /// One bit for each node.
-    by: u32,
-    over: Option<Arc<Connections>>,
+    confirmed_by: u32,
+    connections: Option<Arc<ConnectionEpochs>>,
 }
 
-impl Confirmed {
+impl LastRenewal {
     /// The nodes of the bits `by` renewed a lease, and have `token`, if it has one.
-    pub fn new(token: Option<FencingToken>, by: u32, over: Arc<Connections>) -> Self {
-        Confirmed {
+    pub fn new(token: Option<FencingToken>, by: u32, over: Arc<ConnectionEpochs>) -> Self {
+        LastRenewal {
             token,
-            by,
-            over: Some(over),
+            confirmed_by: by,
+            connections: Some(over),
         }
     }
 
     /// The other nodes, one bit for each: another may have the keys there, and they may not have `token`.
-    pub fn unsure(&self, nodes: &Arc<Nodes>, token: Option<FencingToken>) -> u32 {
+    pub fn unconfirmed(&self, nodes: &Arc<NodeSet>, token: Option<FencingToken>) -> u32 {
         let is_sure = |node: usize| {
-            let over = self.over.as_ref().filter(|_| self.token == token);
-            self.by & (1 << node) != 0 && over.is_some_and(|over| over.has(nodes, node))
+            let over = self.connections.as_ref().filter(|_| self.token == token);
+            self.confirmed_by & (1 << node) != 0
+                && over.is_some_and(|over| over.is_current(nodes, node))
         };
         let unsure = (0..nodes.size()).filter(|node| !is_sure(*node));
         unsure.fold(0, |all, node| all | 1 << node)

@@ -10,53 +10,53 @@ use tokio::time::Instant;
 use crate::config::Keys;
 
 /// How long a resource counts as wanted after it last showed.
-const REMEMBERED: Duration = Duration::from_millis(300);
+const DEFAULT_LIFETIME: Duration = Duration::from_millis(300);
 /// Below this size, entries that are out of date are not worth removing.
-const FULL: usize = 256;
+const PRUNE_MIN: usize = 256;
 
 /// What one client knows of the locks that others want.
 #[derive(Debug, Default)]
-pub struct Crowd(Mutex<Wanted>);
+pub struct ContentionCache(Mutex<Entries>);
 
 #[derive(Debug, Default)]
-struct Wanted {
+struct Entries {
     /// Until when each counts.
-    until: BTreeMap<Keys, Instant>,
+    expiry: BTreeMap<Keys, Instant>,
     /// How many are too many to keep those among them that no longer count.
-    full: usize,
+    prune_at: usize,
 }
 
-impl Crowd {
+impl ContentionCache {
     /// Others want `keys` as well.
-    pub fn note(&self, keys: &Keys) {
-        self.note_for(keys, REMEMBERED);
+    pub fn insert(&self, keys: &Keys) {
+        self.insert_for(keys, DEFAULT_LIFETIME);
     }
 
     /// Records `keys` for `duration`.
-    pub fn note_for(&self, keys: &Keys, duration: Duration) {
+    pub fn insert_for(&self, keys: &Keys, duration: Duration) {
         let now = Instant::now();
-        let mut wanted = self.wanted();
-        if wanted.until.len() >= wanted.full.max(FULL) {
-            wanted.until.retain(|_, until| *until > now);
+        let mut wanted = self.entries();
+        if wanted.expiry.len() >= wanted.prune_at.max(PRUNE_MIN) {
+            wanted.expiry.retain(|_, until| *until > now);
             // Twice those that are left: else each note would sweep where thousands are wanted at a time.
-            wanted.full = 2 * wanted.until.len();
+            wanted.prune_at = 2 * wanted.expiry.len();
         }
-        wanted.until.insert(keys.clone(), now + duration);
+        wanted.expiry.insert(keys.clone(), now + duration);
     }
 
     /// Nobody else wants `keys` any more.
-    pub fn forget(&self, keys: &Keys) {
-        self.wanted().until.remove(keys);
+    pub fn remove(&self, keys: &Keys) {
+        self.entries().expiry.remove(keys);
     }
 
     /// True where others wanted `keys` lately.
-    pub fn wants(&self, keys: &Keys) -> bool {
-        let wanted = self.wanted();
-        let until = wanted.until.get(keys);
+    pub fn contains(&self, keys: &Keys) -> bool {
+        let wanted = self.entries();
+        let until = wanted.expiry.get(keys);
         until.is_some_and(|until| *until > Instant::now())
     }
 
-    fn wanted(&self) -> MutexGuard<'_, Wanted> {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -68,20 +68,20 @@ mod tests {
     /// Each note swept all of them: with 3,000 names wanted at a time it took 140 µs, on the engine's thread.
     #[tokio::test(start_paused = true)]
     async fn thousands_that_are_wanted_are_not_swept_for_each_note() {
-        let crowd = Crowd::default();
+        let crowd = ContentionCache::default();
         let keys = |name: usize| Keys::new("", &name.to_string()).expect("valid");
         for name in 0..10_000 {
-            crowd.note(&keys(name));
+            crowd.insert(&keys(name));
         }
-        assert!(crowd.wanted().full > 10_000, "the next note sweeps");
-        assert!(crowd.wants(&keys(0)));
-        tokio::time::advance(REMEMBERED).await;
+        assert!(crowd.entries().prune_at > 10_000, "the next note sweeps");
+        assert!(crowd.contains(&keys(0)));
+        tokio::time::advance(DEFAULT_LIFETIME).await;
         for name in 10_000..30_000 {
-            crowd.note(&keys(name));
-            tokio::time::advance(REMEMBERED / 100).await;
+            crowd.insert(&keys(name));
+            tokio::time::advance(DEFAULT_LIFETIME / 100).await;
         }
         assert!(
-            crowd.wanted().until.len() <= FULL,
+            crowd.entries().expiry.len() <= PRUNE_MIN,
             "what is over is dropped"
         );
     }

@@ -7,10 +7,10 @@ use std::task::Context;
 use std::time::Duration;
 
 use crate::config::{
-    Clock, Entropy, Fencing, Moment, OwnerLabel, OwnerToken, Planted, PlantedBug, Settings,
+    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, OwnerLabel, OwnerToken, Settings,
 };
-use crate::node::MarkerTerms;
-use crate::quorum::{Busy, Crowd, Proposals};
+use crate::node::MarkerConfig;
+use crate::quorum::{ContentionCache, TaskTracker, TokenProposer};
 
 /// A task that outlives the call which started it.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -22,24 +22,24 @@ pub trait Spawn: Send + Sync + 'static {
 
     /// The same for a task that somebody waits for and that nothing stands in the way of: where that is
     /// faster, it may begin on the caller's thread.
-    fn begin(&self, task: Task) {
+    fn spawn_eager(&self, task: Task) {
         self.spawn(task);
     }
 
     /// The same for a task that its caller awaits at once, and so may poll by itself.
-    fn lend(&self, task: Task) -> Option<Arc<dyn Loan>> {
+    fn spawn_caller_polled(&self, task: Task) -> Option<Arc<dyn CallerPolled>> {
         self.spawn(task);
         None
     }
 }
 
 /// A task that its caller polls. It comes to its end even if the caller stops doing so.
-pub trait Loan: Send + Sync {
+pub trait CallerPolled: Send + Sync {
     /// Polls the task, unless it is over or the engine has taken it back.
     fn poll(&self, context: &mut Context<'_>);
 
     /// Leaves the rest to the engine. Whoever drops the loan before the task's end has to.
-    fn give_back(&self);
+    fn return_to_engine(&self);
 }
 
 /// What the operations of one client need beside its nodes: the same whichever list of nodes it uses.
@@ -51,25 +51,25 @@ pub struct Environment {
     /// Runs what outlives a call.
     pub spawner: Arc<dyn Spawn>,
     /// What is under way.
-    pub busy: Arc<Busy>,
+    pub tasks: Arc<TaskTracker>,
     /// What other clients want as well.
-    pub crowd: Crowd,
+    pub contention: ContentionCache,
     /// What this client proposed as fencing tokens.
-    pub proposals: Proposals,
+    pub proposals: TokenProposer,
     /// How nodes that lost data are kept from voting; `None` where they are not.
-    pub markers: Option<MarkerTerms>,
+    pub markers: Option<MarkerConfig>,
     /// The client's options.
     pub settings: Settings,
     /// Who this client says it is.
     pub label: OwnerLabel,
     /// Safety rules broken on purpose, in tests.
-    pub planted: Planted,
+    pub bugs: InjectedBugs,
 }
 
 impl Environment {
     /// Starts a task that closing waits for.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let work = self.busy.begin();
+        let work = self.tasks.token();
         self.spawner.spawn(Box::pin(async move {
             task.await;
             drop(work);
@@ -77,22 +77,22 @@ impl Environment {
     }
 
     /// The engine's time.
-    pub fn now(&self) -> Moment {
-        if self.planted.has(PlantedBug::WallClock) {
-            return Moment::from_nanos(self.clock.wall_micros() * 1000);
+    pub fn now(&self) -> BootTime {
+        if self.bugs.has(InjectedBug::WallClock) {
+            return BootTime::from_nanos(self.clock.wall_micros() * 1000);
         }
         self.clock.now()
     }
 
     /// An owner token never used before.
     pub fn fresh_token(&self) -> OwnerToken {
-        if self.planted.has(PlantedBug::OneTokenPerClient) {
+        if self.bugs.has(InjectedBug::OneTokenPerClient) {
             let text = format!("q1.{:0>40}.{}", self.label.as_str().len(), self.label);
             if let Some(token) = OwnerToken::parse(&text) {
                 return token;
             }
         }
-        OwnerToken::fresh(&*self.entropy, &self.label)
+        OwnerToken::random(&*self.entropy, &self.label)
     }
 
     /// A random span from zero to `most`: full jitter.

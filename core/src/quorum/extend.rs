@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::config::{Moment, PlantedBug, TicketId};
-use crate::node::Answered;
-use crate::protocol::{Claim, Command, LeaseWord, Renewal, Reply, Request, Spent};
+use crate::config::{BootTime, InjectedBug, TicketId};
+use crate::node::Response;
+use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request, SpentTicket};
 use crate::quorum::worker::WorkerRenewals;
-use crate::quorum::{Backing, Connections, Held, Nodes, Round, Sent, Votes};
+use crate::quorum::{Backing, ConnectionEpochs, HeldLock, LeaseVotes, NodeSet, Round, Sent};
 
 /// What the nodes said about each lease of a batch.
-pub struct Extended {
+pub struct RenewalVotes {
     /// When the renewals were sent.
-    pub sent: Moment,
+    pub sent_at: BootTime,
     /// Per lease, in the order asked.
-    pub votes: Vec<Votes>,
+    pub votes: Vec<LeaseVotes>,
     /// What each node said, for reports.
     pub outcomes: Vec<crate::error::NodeOutcome>,
 }
 
 /// What came of a batch once no node is waited for any more.
-pub struct Heard {
+pub struct RenewalReport {
     /// Which lease has no key on which of all nodes, by their numbers, and whether another has it there.
-    pub missing: Vec<(usize, usize, LeaseWord)>,
+    pub missing: Vec<(usize, usize, RenewStatus)>,
     /// Per lease the nodes that renewed it and have its token, one bit for each.
     pub confirmed: Vec<u32>,
     /// Per lease the nodes whose confirmation counts, including guarded nodes, one bit for each.
@@ -34,29 +34,29 @@ pub struct Heard {
     /// Per lease: true if a node reported that the key expires later than requested.
     pub outlives_ttl: Vec<bool>,
     /// The connections that it went over.
-    pub over: Arc<Connections>,
+    pub connections: Arc<ConnectionEpochs>,
 }
 
 /// A batch of renewals under way.
-pub struct Extension<'a> {
-    nodes: &'a Arc<Nodes>,
+pub struct RenewalRound<'a> {
+    nodes: &'a Arc<NodeSet>,
     round: Round<'a>,
-    sent: Moment,
-    leases: usize,
+    sent_at: BootTime,
+    lease_count: usize,
     /// Set before a hand-over, which also waits this long for the nodes that the majority does not need.
     wait_for_all: Option<Duration>,
     /// Per lease, in the order asked. A guarded node does not count for a lease without an entry.
     backings: Vec<Backing>,
-    heard: Heard,
+    report: RenewalReport,
     workers: Option<Box<WorkerRenewals<'a>>>,
 }
 
-impl<'a> Extension<'a> {
+impl<'a> RenewalRound<'a> {
     /// Sends the renewal of `leases` to every node and waits for answers for `timeout` at most. The nodes of the
     /// bits `unsure` may not have all of their keys and fencing tokens. Ahead of a hand-over with the ticket `fill_in` it
     /// sets missing keys again, which only a lease still valid may ask for.
     pub fn start(
-        nodes: &'a Arc<Nodes>,
+        nodes: &'a Arc<NodeSet>,
         mut leases: Vec<Renewal>,
         unsure: u32,
         fill_in: Option<TicketId>,
@@ -66,27 +66,30 @@ impl<'a> Extension<'a> {
         let sent = nodes.now();
         let workers = WorkerRenewals::start(nodes, &leases, unsure, timeout);
         let mut round = Round::new(nodes, timeout);
-        let heard = Heard {
+        let heard = RenewalReport {
             missing: Vec::new(),
             confirmed: vec![0; count],
             renewed_by: vec![0; count],
             outlives_ttl: vec![false; count],
-            over: Connections::of(nodes),
+            connections: ConnectionEpochs::snapshot(nodes),
         };
         let handed_over = leases.first().filter(|_| fill_in.is_some());
         let wait_for_all = handed_over.map(|lease| nodes.settings.minority_timeout(lease.ttl));
         let mut ask = |nodes: Vec<usize>, leases| {
             let fill_in = fill_in.clone();
-            let request = Arc::<Request>::from(Command::Extend { leases, fill_in });
+            let request = Arc::<Request>::from(Command::Extend {
+                leases,
+                restore_for: fill_in,
+            });
             for node in nodes {
-                round.ask(node, &request);
+                round.send(node, &request);
             }
         };
         let (doubtful, sure): (Vec<_>, Vec<_>) =
             (0..nodes.size()).partition(|node| unsure & (1 << node) != 0);
         if !doubtful.is_empty() {
             let by_script = |lease: &Renewal| Renewal {
-                by_script: true,
+                needs_script: true,
                 ..lease.clone()
             };
             ask(doubtful, leases.iter().map(by_script).collect());
@@ -95,14 +98,14 @@ impl<'a> Extension<'a> {
             leases.iter_mut().for_each(|lease| lease.fence = None);
             ask(sure, leases);
         }
-        Extension {
+        RenewalRound {
             nodes,
             round,
-            sent,
-            leases: count,
+            sent_at: sent,
+            lease_count: count,
             wait_for_all,
             backings: Vec::new(),
-            heard,
+            report: heard,
             workers,
         }
     }
@@ -116,39 +119,41 @@ impl<'a> Extension<'a> {
     }
 
     /// Counts the answers until every lease's fate is known, or the time is up.
-    pub async fn finish(&mut self) -> Extended {
-        let quorum = if self.nodes.planted.has(PlantedBug::ExtendByOne) {
+    pub async fn finish(&mut self) -> RenewalVotes {
+        let quorum = if self.nodes.bugs.has(InjectedBug::ExtendByOne) {
             1
         } else {
             self.nodes.quorum()
         };
-        let blank = Votes {
+        let blank = LeaseVotes {
             nodes: self.nodes.size(),
             quorum,
             renewed: 0,
             gone: 0,
             renewed_by: 0,
         };
-        let mut votes = vec![blank; self.leases];
+        let mut votes = vec![blank; self.lease_count];
         while let Some(answered) = self.round.next().await {
-            let words = self.words(answered);
+            let words = self.record_reply(answered);
             for (votes, word) in votes.iter_mut().zip(words) {
                 match word {
-                    LeaseWord::Renewed
-                    | LeaseWord::Uncounted
-                    | LeaseWord::Longer
-                    | LeaseWord::RenewedWhileGuarded => {
+                    RenewStatus::Renewed
+                    | RenewStatus::FenceNotRaised
+                    | RenewStatus::ExpiresLater
+                    | RenewStatus::RenewedWhileGuarded => {
                         votes.renewed += 1;
                     }
-                    LeaseWord::Other if self.nodes.planted.has(PlantedBug::OwnerNotAsked) => {
+                    RenewStatus::OtherOwner
+                        if self.nodes.bugs.has(InjectedBug::RenewalIgnoresOwner) =>
+                    {
                         votes.renewed += 1;
                     }
-                    LeaseWord::Missing | LeaseWord::Other => votes.gone += 1,
+                    RenewStatus::Missing | RenewStatus::OtherOwner => votes.gone += 1,
                     // Set again: it helps from now on, and is no vote that the lease held till now.
-                    LeaseWord::FilledIn | LeaseWord::Unheard => {}
+                    RenewStatus::Restored | RenewStatus::Unconfirmed => {}
                 }
             }
-            let settled = |votes: &Votes| {
+            let settled = |votes: &LeaseVotes| {
                 votes.renewed >= votes.quorum || votes.gone > votes.nodes - votes.quorum
             };
             if votes.iter().all(settled) {
@@ -158,63 +163,66 @@ impl<'a> Extension<'a> {
                 }
             }
         }
-        for (votes, nodes) in votes.iter_mut().zip(&self.heard.renewed_by) {
+        for (votes, nodes) in votes.iter_mut().zip(&self.report.renewed_by) {
             votes.renewed_by = *nodes;
         }
         if let Some(workers) = &mut self.workers {
-            Box::pin(workers.limit(&mut votes)).await;
+            Box::pin(workers.limit_votes(&mut votes)).await;
         }
-        let late = self.nodes.planted.has(PlantedBug::ExtendFromReply);
-        let sent = if late { self.nodes.now() } else { self.sent };
-        Extended {
-            sent,
+        let late = self.nodes.bugs.has(InjectedBug::ExtendFromReply);
+        let sent = if late { self.nodes.now() } else { self.sent_at };
+        RenewalVotes {
+            sent_at: sent,
             votes,
             outcomes: self.round.outcomes(),
         }
     }
 
     /// Listens to the nodes that were not needed, for `most` at most.
-    pub async fn rest(mut self, most: Duration) -> Heard {
+    pub async fn collect_remaining(mut self, most: Duration) -> RenewalReport {
         let by = Instant::now() + most;
         while let Ok(Some(answered)) = timeout_at(by, self.round.next()).await {
-            self.words(answered);
+            self.record_reply(answered);
         }
         if let Some(workers) = self.workers {
-            Box::pin(workers.add_to(&mut self.heard, by)).await;
+            Box::pin(workers.add_to(&mut self.report, by)).await;
         }
-        self.heard
+        self.report
     }
 
     /// What a node said about each lease, if it did.
-    fn words(&mut self, answered: Answered) -> Vec<LeaseWord> {
+    fn record_reply(&mut self, answered: Response) -> Vec<RenewStatus> {
         let Ok(Reply::Extended(mut words)) = answered.result else {
             return Vec::new();
         };
         let (node, now) = (answered.node, self.nodes.now());
-        for ((lease, word), renewed_by) in
-            words.iter_mut().enumerate().zip(&mut self.heard.renewed_by)
+        for ((lease, word), renewed_by) in words
+            .iter_mut()
+            .enumerate()
+            .zip(&mut self.report.renewed_by)
         {
             let backing = self.backings.get(lease);
             let is_backed = backing.is_some_and(|backing| backing.includes(node, now));
             match word {
-                LeaseWord::RenewedWhileGuarded if !is_backed => *word = LeaseWord::Unheard,
-                LeaseWord::Renewed
-                | LeaseWord::Uncounted
-                | LeaseWord::Longer
-                | LeaseWord::RenewedWhileGuarded => *renewed_by |= 1 << node,
+                RenewStatus::RenewedWhileGuarded if !is_backed => *word = RenewStatus::Unconfirmed,
+                RenewStatus::Renewed
+                | RenewStatus::FenceNotRaised
+                | RenewStatus::ExpiresLater
+                | RenewStatus::RenewedWhileGuarded => *renewed_by |= 1 << node,
                 _ => {}
             }
         }
-        let missing =
-            |(_, word): &(usize, &LeaseWord)| matches!(word, LeaseWord::Missing | LeaseWord::Other);
+        let missing = |(_, word): &(usize, &RenewStatus)| {
+            matches!(word, RenewStatus::Missing | RenewStatus::OtherOwner)
+        };
         let leases = words.iter().enumerate().filter(missing);
         let missing = leases.map(|(lease, word)| (lease, answered.node, *word));
-        self.heard.missing.extend(missing);
-        for (confirmed, word) in self.heard.confirmed.iter_mut().zip(&words) {
-            *confirmed |= u32::from(*word == LeaseWord::Renewed) << answered.node;
+        self.report.missing.extend(missing);
+        for (confirmed, word) in self.report.confirmed.iter_mut().zip(&words) {
+            *confirmed |= u32::from(*word == RenewStatus::Renewed) << answered.node;
         }
-        for (outlives, word) in self.heard.outlives_ttl.iter_mut().zip(&words) {
-            *outlives |= *word == LeaseWord::Longer;
+        for (outlives, word) in self.report.outlives_ttl.iter_mut().zip(&words) {
+            *outlives |= *word == RenewStatus::ExpiresLater;
         }
         words
     }
@@ -227,14 +235,14 @@ impl<'a> Extension<'a> {
 ///
 /// It is as if the first claim arrived there now, so all that is true of a late claim is true of this. The answer is no
 /// vote: a node counts again once it has renewed the key.
-pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
+pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<Sent> {
     let claim = Claim {
         keys: held.keys.clone(),
         token: held.token.clone(),
         ttl: held.ttl,
         // The counter gets the lease's own token with the next renewal.
         proposal: None,
-        heed_queue: false,
+        respects_queue: false,
         queued_since: None,
         checks_flag: false,
     };
@@ -243,22 +251,22 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
             claim: claim.clone(),
             from: spent.from.clone(),
             ticket: spent.ticket.clone(),
-            seen_ms: spent.retention_ms,
+            retention_ms: spent.retention_ms,
             takes_free: false,
         };
-        Arc::<Request>::from(held.say(adopt))
+        Arc::<Request>::from(held.wrap_command(adopt))
     });
-    let request = Arc::<Request>::from(held.say(Command::Acquire(claim)));
+    let request = Arc::<Request>::from(held.wrap_command(Command::Acquire(claim)));
     let registration = held.worker_lock().and_then(|_| held.registration());
     let timeout = nodes.settings.minority_timeout(held.ttl);
-    let mut round = Round::new(nodes, timeout).voided_by(&held.void);
+    let mut round = Round::new(nodes, timeout).cancelled_by(&held.cancel);
     for &node in missing {
         if let Some(adoption) = &adoption {
-            round.ask(node, adoption);
+            round.send(node, adoption);
         }
-        round.ask(node, &request);
+        round.send(node, &request);
         if let Some(registration) = &registration {
-            round.ask(node, registration);
+            round.send(node, registration);
         }
     }
     let mut sent = round.sent();
@@ -268,22 +276,22 @@ pub fn refill(nodes: &Nodes, held: &Held, missing: &[usize]) -> Vec<Sent> {
     sent
 }
 
-impl Held {
+impl HeldLock {
     /// The ticket that it came by, if it did without a gap.
-    pub fn adopted(&self) -> Option<&Spent> {
+    pub fn adopted(&self) -> Option<&SpentTicket> {
         let spent = self.ticket.as_ref();
         spent.filter(|spent| spent.from != self.token)
     }
 }
 
 /// Notes in `sent`, which says where a lock's keys may be, where they were set again.
-pub fn add_refilled(sent: &mut Vec<Sent>, nodes: &Nodes, refilled: &[Sent]) {
+pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent]) {
     for new in refilled {
         match sent.iter_mut().find(|old| old.node == new.node) {
             // What may still arrive decides how carefully it is released there.
-            Some(old) if old.may_come_late(nodes) => {
+            Some(old) if old.may_arrive_late(nodes) => {
                 old.raised = false;
-                old.may_hold_others();
+                old.require_cleanup();
             }
             Some(old) => *old = new.clone(),
             None => sent.push(new.clone()),

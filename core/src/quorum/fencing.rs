@@ -9,21 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::config::FencingToken;
-use crate::protocol::{Command, Counted, Reply, Request};
-use crate::quorum::{Held, Nodes, Round};
+use crate::protocol::{Command, FenceStatus, Reply, Request};
+use crate::quorum::{HeldLock, NodeSet, Round};
 
 /// Proposals of one client: unix time in microseconds, moved to the tokens that took a second round,
 /// so that clients whose wall clocks differ agree in one round all the same.
 #[derive(Debug, Default)]
-pub struct Proposals {
+pub struct TokenProposer {
     last: AtomicU64,
-    ahead: AtomicU64,
+    clock_offset: AtomicU64,
 }
 
-impl Proposals {
+impl TokenProposer {
     /// A proposal at this time by the client's wall clock, larger than every earlier one.
     pub fn next(&self, wall_micros: u64) -> u64 {
-        let at = wall_micros.saturating_add(self.ahead.load(Ordering::Relaxed));
+        let at = wall_micros.saturating_add(self.clock_offset.load(Ordering::Relaxed));
         let later = |last: u64| Some(at.max(last.saturating_add(1)));
         match self
             .last
@@ -37,7 +37,7 @@ impl Proposals {
     /// proposal was not.
     pub fn learn(&self, token: FencingToken, wall_micros: u64) {
         let ahead = token.get().saturating_sub(wall_micros);
-        self.ahead.store(ahead, Ordering::Relaxed);
+        self.clock_offset.store(ahead, Ordering::Relaxed);
         // A proposal too far in the future was cut by the servers: later ones begin at the token.
         self.last.store(token.get(), Ordering::Relaxed);
     }
@@ -55,14 +55,19 @@ pub(crate) enum Agreement {
 }
 
 /// Looks at what the counters of the nodes that granted say.
-pub(crate) fn agree(granted: impl Iterator<Item = Counted> + Clone, quorum: usize) -> Agreement {
-    let able = granted.clone().filter(|&counted| counted != Counted::No);
+pub(crate) fn agree(
+    granted: impl Iterator<Item = FenceStatus> + Clone,
+    quorum: usize,
+) -> Agreement {
+    let able = granted
+        .clone()
+        .filter(|&counted| counted != FenceStatus::Unused);
     if able.count() < quorum {
         return Agreement::Impossible;
     }
     let tokens = granted.filter_map(|counted| match counted {
-        Counted::At(token) => Some(token),
-        Counted::No | Counted::Behind => None,
+        FenceStatus::Raised(token) => Some(token),
+        FenceStatus::Unused | FenceStatus::ProposalTooLow => None,
     });
     let same = |value: &FencingToken| tokens.clone().filter(|other| other == value).count();
     match tokens.clone().find(|value| same(value) >= quorum) {
@@ -74,16 +79,16 @@ pub(crate) fn agree(granted: impl Iterator<Item = Counted> + Clone, quorum: usiz
 /// Raises the fencing counters to `to` while the lock is still `held`: true once a majority did. From
 /// then on the tokens up to `to` are the holder's to give away, because whoever wins the lock later shares a
 /// node with that majority, and there its token goes past the counter.
-pub async fn reserve(nodes: &Nodes, held: &Held, to: FencingToken) -> bool {
+pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) -> bool {
     let mut round = Round::new(nodes, nodes.settings.node_timeout(held.ttl));
-    let command = Arc::<Request>::from(Command::Raise {
+    let command = Arc::<Request>::from(Command::RaiseFence {
         keys: held.keys.clone(),
         token: held.token.clone(),
         to: to.get(),
-        past: false,
+        must_increase: false,
     });
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
     let mut raised = 0;
     while raised < nodes.quorum() {
@@ -105,9 +110,9 @@ mod tests {
         let at = |number| FencingToken::new(number).expect("in range");
         let agree = |numbers: &[u64], quorum| {
             let counted = numbers.iter().map(|&number| match number {
-                0 => Counted::No,
-                1 => Counted::Behind,
-                number => Counted::At(at(number)),
+                0 => FenceStatus::Unused,
+                1 => FenceStatus::ProposalTooLow,
+                number => FenceStatus::Raised(at(number)),
             });
             agree(counted, quorum)
         };
@@ -122,7 +127,7 @@ mod tests {
 
     #[test]
     fn proposals_grow_and_follow_the_tokens_seen() {
-        let proposals = Proposals::default();
+        let proposals = TokenProposer::default();
         let token = |number| FencingToken::new(number).expect("in range");
         assert_eq!(proposals.next(100), 100);
         assert_eq!(proposals.next(100), 101);

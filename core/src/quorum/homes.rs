@@ -6,12 +6,12 @@
 use crate::config::fnv_1a;
 
 /// What the nodes' scores are made of.
-pub struct Homes(Vec<u64>);
+pub struct NodeRanking(Vec<u64>);
 
-impl Homes {
+impl NodeRanking {
     /// For nodes at these addresses.
     pub fn new<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
-        Homes(addresses.into_iter().map(fnv_1a).collect())
+        NodeRanking(addresses.into_iter().map(fnv_1a).collect())
     }
 
     /// The first node by score that is `able`, for the resource with this hash.
@@ -53,7 +53,7 @@ mod tests {
     ];
 
     fn home(nodes: &[&'static str], hash: u64) -> &'static str {
-        let home = Homes::new(nodes.iter().copied()).first(hash, |_| true);
+        let home = NodeRanking::new(nodes.iter().copied()).first(hash, |_| true);
         nodes[home.expect("somebody")]
     }
 
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_next_by_score_stands_in() {
-        let homes = Homes::new(NODES);
+        let homes = NodeRanking::new(NODES);
         let first = homes.first(7, |_| true).expect("somebody");
         let second = homes.first(7, |node| node != first).expect("somebody");
         assert_ne!(first, second);

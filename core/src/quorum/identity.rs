@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::{Keys, OwnerToken, random_hex};
-use crate::node::{Answer, Mailbox, Node, Submission, Void};
-use crate::protocol::{Claim, Command, Release, ReleaseWord, Reply, Wake};
+use crate::node::{CancelFlag, Mailbox, Node, Responder, Submission};
+use crate::protocol::{Claim, Command, Release, ReleaseStatus, Reply, Wake};
 use crate::quorum::Environment;
 
 /// The minimum time to wait for each reply.
@@ -26,7 +26,7 @@ pub enum Identity {
 
 /// Compares two nodes by locking a random key through both. This needs no permission beyond those of a lock, and works
 /// behind proxies that hide the run id. Returns by `limit`.
-pub async fn compare(
+pub async fn compare_servers(
     environment: &Environment,
     first: &dyn Node,
     second: &dyn Node,
@@ -59,10 +59,10 @@ impl Probe {
         Probe {
             claim: Claim {
                 keys: Keys::identity_probe(&settings.key_prefix, &random_hex(entropy)),
-                token: OwnerToken::fresh(entropy, &environment.label),
+                token: OwnerToken::random(entropy, &environment.label),
                 ttl: settings.ttl,
                 proposal: None,
-                heed_queue: false,
+                respects_queue: false,
                 queued_since: None,
                 checks_flag: false,
             },
@@ -97,16 +97,19 @@ impl Probe {
 
     /// Returns whether the node already had the key.
     async fn acquire(&self, node: &dyn Node) -> Option<bool> {
-        match self.ask(node, Command::Acquire(self.claim.clone())).await? {
-            Reply::Granted(grant) => Some(grant.again),
+        match self
+            .request(node, Command::Acquire(self.claim.clone()))
+            .await?
+        {
+            Reply::Granted(grant) => Some(grant.already_owned),
             _ => None,
         }
     }
 
     /// Returns whether the node deleted the key.
     async fn release(&self, node: &dyn Node) -> Option<bool> {
-        match self.ask(node, self.release_command()).await? {
-            Reply::Released(word) => Some(word == ReleaseWord::Done),
+        match self.request(node, self.release_command()).await? {
+            Reply::Released(word) => Some(word == ReleaseStatus::Done),
             _ => None,
         }
     }
@@ -116,14 +119,14 @@ impl Probe {
             keys: self.claim.keys.clone(),
             token: self.claim.token.clone(),
             fence: None,
-            tomb_ms: 0,
+            tombstone_ms: 0,
             spent: None,
-            wake: Wake::Nobody,
-            put_back: None,
+            wake: Wake::Skip,
+            requeue: None,
         })
     }
 
-    async fn ask(&self, node: &dyn Node, command: Command) -> Option<Reply> {
+    async fn request(&self, node: &dyn Node, command: Command) -> Option<Reply> {
         let by = self.limit.min(Instant::now() + self.timeout);
         let mailbox = self.submit(node, command);
         timeout_at(by, mailbox.next()).await.ok()?.result.ok()
@@ -134,8 +137,8 @@ impl Probe {
         node.submit(Submission {
             command: command.into(),
             connect_by: Instant::now(),
-            void: Void::never(),
-            answer: Answer::new(0, Arc::clone(&mailbox) as _),
+            cancelled: CancelFlag::never(),
+            responder: Responder::new(0, Arc::clone(&mailbox) as _),
         });
         mailbox
     }

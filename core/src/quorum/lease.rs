@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::config::{Moment, Ttl, deadline};
+use crate::config::{BootTime, Ttl, deadline};
 use crate::error::words;
 
 /// Why a lease was lost.
@@ -55,9 +55,9 @@ impl fmt::Display for Loss {
 
 /// What one try to renew came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Renewed {
+pub enum RenewOutcome {
     /// A majority confirmed in time: the validity is extended.
-    Yes,
+    Extended,
     /// Too few answers: the old deadline stands.
     Unknown,
     /// It cannot be held any more.
@@ -68,7 +68,7 @@ pub enum Renewed {
 
 /// Where a lease stands. There is no way back from `Lost` or `Ended`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum LeaseStatus {
     /// Held until the deadline.
     Held,
     /// Lost, once and for good.
@@ -80,70 +80,76 @@ pub enum Standing {
 /// One lease.
 #[derive(Debug, Clone)]
 pub struct LeaseState {
-    deadline: Moment,
-    standing: Standing,
+    deadline: BootTime,
+    status: LeaseStatus,
 }
 
 impl LeaseState {
     /// A lease held until `deadline`.
-    pub fn held_until(deadline: Moment) -> Self {
+    pub fn held_until(deadline: BootTime) -> Self {
         LeaseState {
             deadline,
-            standing: Standing::Held,
+            status: LeaseStatus::Held,
         }
     }
 
     /// Where it stands, its deadline apart.
-    pub fn standing(&self) -> Standing {
-        self.standing
+    pub fn status(&self) -> LeaseStatus {
+        self.status
     }
 
     /// The instant from which it may not be used, unless renewed before.
-    pub fn deadline(&self) -> Moment {
+    pub fn deadline(&self) -> BootTime {
         self.deadline
     }
 
     /// True where it may be used at `now`.
-    pub fn is_held(&self, now: Moment) -> bool {
-        self.standing == Standing::Held && now < self.deadline
+    pub fn is_held(&self, now: BootTime) -> bool {
+        self.status == LeaseStatus::Held && now < self.deadline
     }
 
     /// A renewal with `ttl`, asked for at `sent` and counted at `now`: `renewed` nodes confirmed
     /// it, `gone` said that the key is no longer this lease's. On anything but a majority before
     /// the old deadline, the old deadline stands.
-    pub fn renew(&mut self, sent: Moment, now: Moment, ttl: Ttl, votes: Votes) -> Renewed {
-        match self.standing {
-            Standing::Held => {}
-            Standing::Lost(loss) => return Renewed::Lost(loss),
-            Standing::Ended => return Renewed::Ended,
+    pub fn renew(
+        &mut self,
+        sent: BootTime,
+        now: BootTime,
+        ttl: Ttl,
+        votes: LeaseVotes,
+    ) -> RenewOutcome {
+        match self.status {
+            LeaseStatus::Held => {}
+            LeaseStatus::Lost(loss) => return RenewOutcome::Lost(loss),
+            LeaseStatus::Ended => return RenewOutcome::Ended,
         }
         if let Some(loss) = self.expire(now) {
-            return Renewed::Lost(loss);
+            return RenewOutcome::Lost(loss);
         }
         if votes.renewed >= votes.quorum {
             self.deadline = self.deadline.max(deadline(sent, ttl));
-            return Renewed::Yes;
+            return RenewOutcome::Extended;
         }
         // A key that is gone is not set again, so this majority can never come together.
         if votes.gone > votes.nodes - votes.quorum {
-            self.standing = Standing::Lost(Loss::Majority);
-            return Renewed::Lost(Loss::Majority);
+            self.status = LeaseStatus::Lost(Loss::Majority);
+            return RenewOutcome::Lost(Loss::Majority);
         }
-        Renewed::Unknown
+        RenewOutcome::Unknown
     }
 
     /// Notices that the deadline has passed; says so once.
-    pub fn expire(&mut self, now: Moment) -> Option<Loss> {
-        (self.standing == Standing::Held && now >= self.deadline).then(|| self.lose(Loss::Expired))
+    pub fn expire(&mut self, now: BootTime) -> Option<Loss> {
+        (self.status == LeaseStatus::Held && now >= self.deadline).then(|| self.lose(Loss::Expired))
     }
 
     /// Its keys are about to be given less time: it may be used until `deadline` at most, unless renewed.
-    pub fn end_by(&mut self, deadline: Moment) {
+    pub fn limit_deadline(&mut self, deadline: BootTime) {
         self.deadline = self.deadline.min(deadline);
     }
 
     /// A claim of the same owner was won at `now`, until `deadline`; false where the lease is over.
-    pub fn win_again(&mut self, deadline: Moment, now: Moment) -> bool {
+    pub fn reacquire(&mut self, deadline: BootTime, now: BootTime) -> bool {
         let held = self.is_held(now) && now < deadline;
         if held {
             self.deadline = deadline;
@@ -153,31 +159,31 @@ impl LeaseState {
 
     /// Ends the lease as lost.
     pub fn lose(&mut self, loss: Loss) -> Loss {
-        if self.standing == Standing::Held {
-            self.standing = Standing::Lost(loss);
+        if self.status == LeaseStatus::Held {
+            self.status = LeaseStatus::Lost(loss);
         }
         loss
     }
 
     /// Ends the lease by its holder's will; true where it was held until now.
-    pub fn end(&mut self, now: Moment) -> bool {
+    pub fn end(&mut self, now: BootTime) -> bool {
         let held = self.is_held(now);
-        if self.standing == Standing::Held {
-            self.standing = Standing::Ended;
+        if self.status == LeaseStatus::Held {
+            self.status = LeaseStatus::Ended;
         }
         held
     }
 
     /// The planted bug: an extension counted after the deadline.
-    pub fn revive(&mut self, until: Moment) {
-        self.standing = Standing::Held;
+    pub fn revive(&mut self, until: BootTime) {
+        self.status = LeaseStatus::Held;
         self.deadline = until;
     }
 }
 
 /// The answers to one renewal.
 #[derive(Debug, Clone, Copy)]
-pub struct Votes {
+pub struct LeaseVotes {
     /// Configured nodes.
     pub nodes: usize,
     /// How many make a majority.
@@ -196,12 +202,12 @@ mod tests {
 
     use super::*;
 
-    fn at(ms: u64) -> Moment {
-        Moment::default() + Duration::from_millis(ms)
+    fn at(ms: u64) -> BootTime {
+        BootTime::default() + Duration::from_millis(ms)
     }
 
-    fn votes(renewed: usize, gone: usize) -> Votes {
-        Votes {
+    fn votes(renewed: usize, gone: usize) -> LeaseVotes {
+        LeaseVotes {
             nodes: 5,
             quorum: 3,
             renewed,
@@ -219,7 +225,7 @@ mod tests {
         let mut lease = LeaseState::held_until(at(988));
         assert_eq!(
             lease.renew(at(300), at(310), ttl(), votes(3, 0)),
-            Renewed::Yes
+            RenewOutcome::Extended
         );
         assert_eq!(lease.deadline(), at(1288));
         assert!(lease.is_held(at(1287)));
@@ -231,11 +237,11 @@ mod tests {
         let mut lease = LeaseState::held_until(at(988));
         assert_eq!(
             lease.renew(at(900), at(988), ttl(), votes(5, 0)),
-            Renewed::Lost(Loss::Expired)
+            RenewOutcome::Lost(Loss::Expired)
         );
         assert_eq!(
             lease.renew(at(989), at(990), ttl(), votes(5, 0)),
-            Renewed::Lost(Loss::Expired)
+            RenewOutcome::Lost(Loss::Expired)
         );
         assert!(!lease.is_held(at(0)));
     }
@@ -247,7 +253,7 @@ mod tests {
         assert!(lease.end(at(305)));
         assert_eq!(
             lease.renew(at(300), at(310), ttl(), votes(5, 0)),
-            Renewed::Ended
+            RenewOutcome::Ended
         );
         assert_eq!(lease.deadline(), at(988));
     }
@@ -257,12 +263,12 @@ mod tests {
         let mut lease = LeaseState::held_until(at(988));
         assert_eq!(
             lease.renew(at(300), at(350), ttl(), votes(2, 2)),
-            Renewed::Unknown
+            RenewOutcome::Unknown
         );
         assert_eq!(lease.deadline(), at(988));
         assert_eq!(
             lease.renew(at(400), at(450), ttl(), votes(2, 3)),
-            Renewed::Lost(Loss::Majority)
+            RenewOutcome::Lost(Loss::Majority)
         );
     }
 

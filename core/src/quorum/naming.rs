@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::NodeAddress;
 use crate::error::FaultClass;
-use crate::node::{Link, Node};
+use crate::node::{ConnectionState, Node};
 use crate::quorum::Environment;
-use crate::quorum::identity::{Identity, compare};
+use crate::quorum::identity::{Identity, compare_servers};
 
 /// The delay before an inconclusive comparison is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The results of the comparisons that a list change made. Empty for the first list of a client.
 #[derive(Default)]
-pub struct Naming {
+pub struct Aliases {
     /// A configured address without a connection or a vote, because another entry reaches the same server.
     pub alias: Option<Alias>,
     /// The index of the node that the change added. Its server may already have the keys of held leases.
@@ -48,7 +48,7 @@ pub struct UnverifiedPair {
     is_distinct: AtomicBool,
 }
 
-impl Naming {
+impl Aliases {
     /// Returns true if `node` must not vote now, because a connected node may be the same server.
     pub fn suspends(&self, node: &dyn Node) -> bool {
         self.unverified.iter().any(|pair| {
@@ -84,7 +84,7 @@ impl UnverifiedPair {
     pub async fn verify(self: Arc<Self>, environment: Arc<Environment>) {
         while self.both_vote().await {
             let limit = Instant::now() + COMPARE_TIMEOUT;
-            match compare(&environment, &*self.old, &*self.new, limit).await {
+            match compare_servers(&environment, &*self.old, &*self.new, limit).await {
                 Identity::Same => return,
                 Identity::Unknown if !self.report_different_runs() => sleep(RETRY_DELAY).await,
                 // Run ids decide for a server that rejects the probe, for example because its memory is full.
@@ -96,21 +96,20 @@ impl UnverifiedPair {
     }
 
     fn report_different_runs(&self) -> bool {
-        let runs = self.old.last_run().zip(self.new.last_run());
+        let runs = self.old.last_server_id().zip(self.new.last_server_id());
         self.old.votes() && self.new.votes() && runs.is_some_and(|(old, new)| old != new)
     }
 
     /// Waits until both nodes can vote. Returns false if either node is closed.
     async fn both_vote(&self) -> bool {
-        let is_closed =
-            |link: &Link| matches!(link, Link::Down(fault) if fault.class == FaultClass::Closed);
-        let (mut old, mut new) = (self.old.link(), self.new.link());
+        let is_closed = |link: &ConnectionState| matches!(link, ConnectionState::Down(fault) if fault.class == FaultClass::Closed);
+        let (mut old, mut new) = (self.old.connection_state(), self.new.connection_state());
         loop {
             let links = [&mut old, &mut new].map(|link| link.borrow_and_update().clone());
             if links.iter().any(is_closed) {
                 return false;
             }
-            if links.iter().all(Link::votes) {
+            if links.iter().all(ConnectionState::votes) {
                 return true;
             }
             let changed = tokio::select! {

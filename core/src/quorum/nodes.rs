@@ -9,37 +9,37 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::config::{Keys, NodeAddress, PlantedBug, quorum};
+use crate::config::{InjectedBug, Keys, NodeAddress, quorum};
 use crate::error::{Fault, FaultClass, NodeOutcome};
-use crate::node::{Answer, Link, Listener, Mailbox, Node, Submission, Void};
+use crate::node::{CancelFlag, ConnectionState, Listener, Mailbox, Node, Responder, Submission};
 use crate::protocol::Request;
 use crate::quorum::backlog::Backlog;
-use crate::quorum::{Busy, Environment, Homes, Naming};
+use crate::quorum::{Aliases, Environment, NodeRanking, TaskTracker};
 
 /// How long a node that is about to vote is waited for where a majority does.
 const SETTLE_MAX: Duration = Duration::from_millis(200);
 
 /// One list of nodes. It never changes: a client goes on to another one, and whoever asks several nodes stays with
 /// the list that it began with.
-pub struct Nodes {
+pub struct NodeSet {
     environment: Arc<Environment>,
     /// Every configured node, in the order of the configuration.
     pub all: Vec<Arc<dyn Node>>,
     /// Where they are, in the same order; nothing where a test made them.
     pub addresses: Vec<NodeAddress>,
     /// Which of them keeps whose queue.
-    pub(super) homes: Homes,
+    pub(super) ranking: NodeRanking,
     /// How much is still to be cleaned up on each.
     unclean: Vec<Arc<AtomicUsize>>,
     /// The marks that each node has missed.
     pub(super) backlogs: Vec<Arc<Backlog>>,
     /// Rounds under way in which this list's votes decide something.
-    pub voting: Arc<Busy>,
+    pub voting: Arc<TaskTracker>,
     /// Which addresses are, or may be, the same server.
-    pub naming: Naming,
+    pub aliases: Aliases,
 }
 
-impl Deref for Nodes {
+impl Deref for NodeSet {
     type Target = Environment;
 
     fn deref(&self) -> &Environment {
@@ -47,26 +47,26 @@ impl Deref for Nodes {
     }
 }
 
-impl fmt::Debug for Nodes {
+impl fmt::Debug for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = self.all.iter().map(|node| node.address());
         f.debug_list().entries(names).finish()
     }
 }
 
-impl Nodes {
+impl NodeSet {
     /// The first list of a client.
     pub fn new(
         environment: Arc<Environment>,
         all: Vec<Arc<dyn Node>>,
         addresses: Vec<NodeAddress>,
     ) -> Self {
-        Nodes {
-            homes: Homes::new(all.iter().map(|node| node.address())),
+        NodeSet {
+            ranking: NodeRanking::new(all.iter().map(|node| node.address())),
             unclean: all.iter().map(|_| Arc::default()).collect(),
             backlogs: all.iter().map(|_| Arc::default()).collect(),
             voting: Arc::default(),
-            naming: Naming::default(),
+            aliases: Aliases::default(),
             environment,
             all,
             addresses,
@@ -74,10 +74,10 @@ impl Nodes {
     }
 
     /// Another list of the same client, in which some nodes are those of this one.
-    pub fn changed(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
-        let mut changed = Nodes::new(Arc::clone(&self.environment), all, addresses);
+    pub fn successor(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
+        let mut changed = NodeSet::new(Arc::clone(&self.environment), all, addresses);
         for (index, node) in changed.all.iter().enumerate() {
-            if let Some(place) = self.place_of(&**node) {
+            if let Some(place) = self.index_of(&**node) {
                 changed.unclean[index] = Arc::clone(&self.unclean[place]);
                 changed.backlogs[index] = Arc::clone(&self.backlogs[place]);
             }
@@ -91,7 +91,7 @@ impl Nodes {
     }
 
     /// Where `node` stands in this list.
-    pub fn place_of(&self, node: &dyn Node) -> Option<usize> {
+    pub fn index_of(&self, node: &dyn Node) -> Option<usize> {
         let is_it = |one: &Arc<dyn Node>| std::ptr::addr_eq(Arc::as_ptr(one), node);
         self.all.iter().position(is_it)
     }
@@ -103,7 +103,7 @@ impl Nodes {
 
     /// The votes that make a majority of the configured nodes.
     pub fn quorum(&self) -> usize {
-        if self.planted.has(PlantedBug::HalfQuorum) {
+        if self.bugs.has(InjectedBug::HalfQuorum) {
             return (self.size() / 2).max(1);
         }
         quorum(self.size())
@@ -120,13 +120,13 @@ impl Nodes {
         self.all[index].submit(Submission {
             command: Arc::clone(command),
             connect_by,
-            void: Void::never(),
-            answer: Answer::new(index, listener),
+            cancelled: CancelFlag::never(),
+            responder: Responder::new(index, listener),
         });
     }
 
     /// Tells the node at `index` something, if it is connected. Nobody waits for the answer.
-    pub fn tell(&self, index: usize, command: &Arc<Request>) {
+    pub fn send_and_forget(&self, index: usize, command: &Arc<Request>) {
         self.submit(index, command, Instant::now(), Mailbox::new());
     }
 
@@ -157,7 +157,7 @@ impl Nodes {
     /// Waits until a majority is connected and votes, or can no longer, or `by`. A connection being made
     /// must not eat the time of a round; a node that cannot be reached, or may not vote for a while, must
     /// not delay the others.
-    pub async fn connected(&self, by: Instant) {
+    pub async fn wait_connected(&self, by: Instant) {
         if self.is_connected() {
             return;
         }
@@ -171,12 +171,18 @@ impl Nodes {
                     up += 1;
                     continue;
                 }
-                let mut link = node.link();
+                let mut link = node.connection_state();
                 match &*link.borrow_and_update() {
-                    Link::Up { standing, .. } if standing.votes() => up += 1,
-                    Link::Up { standing, .. } if standing.is_unsettled() => unsettled = true,
-                    Link::Connecting => {}
-                    Link::Up { .. } | Link::Down(_) => continue,
+                    ConnectionState::Up {
+                        vote_status: standing,
+                        ..
+                    } if standing.votes() => up += 1,
+                    ConnectionState::Up {
+                        vote_status: standing,
+                        ..
+                    } if standing.is_unsettled() => unsettled = true,
+                    ConnectionState::Connecting => {}
+                    ConnectionState::Up { .. } | ConnectionState::Down(_) => continue,
                 }
                 // Its driver is gone, and nothing will change: waiting for it would never wait.
                 if link.has_changed().is_err() {
@@ -201,16 +207,16 @@ impl Nodes {
 
     /// The node that keeps the queue for `keys`: the resource's own, or the next that is connected, able, and
     /// not `avoided`.
-    pub fn home(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
+    pub fn queue_node(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
         let is_home = |node| !avoided(node) && self.keeps_queues(node);
-        self.homes.first(keys.hash(), is_home)
+        self.ranking.first(keys.hash(), is_home)
     }
 
     /// Returns true if the node at `index` votes and its user may run the commands of a queue.
     pub(super) fn keeps_queues(&self, index: usize) -> bool {
         let node = &self.all[index];
-        let votes = node.votes() && !self.naming.suspends(&**node);
-        node.abilities().is_some_and(|can| can.queue) && votes
+        let votes = node.votes() && !self.aliases.suspends(&**node);
+        node.capabilities().is_some_and(|can| can.queue) && votes
     }
 
     /// The number of the connection to the node at `index`, if it is up.
@@ -233,9 +239,13 @@ impl Nodes {
     }
 
     /// Ends once `is_so` says yes, which is asked whenever the way to a node changes.
-    pub async fn until(&self, is_so: impl Fn() -> bool) {
+    pub async fn wait_until(&self, is_so: impl Fn() -> bool) {
         loop {
-            let mut links: Vec<_> = self.all.iter().map(|node| node.link()).collect();
+            let mut links: Vec<_> = self
+                .all
+                .iter()
+                .map(|node| node.connection_state())
+                .collect();
             for link in &mut links {
                 link.borrow_and_update();
             }
@@ -252,26 +262,29 @@ impl Nodes {
     }
 
     /// Why the node at `index` does not vote, where that is so.
-    pub fn obstacle(&self, index: usize) -> Option<Fault> {
-        match &*self.all[index].link().borrow() {
-            Link::Up { standing, .. } => standing.fault(),
-            Link::Connecting => {
+    pub fn voting_fault(&self, index: usize) -> Option<Fault> {
+        match &*self.all[index].connection_state().borrow() {
+            ConnectionState::Up {
+                vote_status: standing,
+                ..
+            } => standing.fault(),
+            ConnectionState::Connecting => {
                 let why = "no connection yet";
                 Some(Fault::refused(FaultClass::Timeout, why))
             }
-            Link::Down(fault) => Some(fault.clone()),
+            ConnectionState::Down(fault) => Some(fault.clone()),
         }
     }
 
     /// Begins a clean-up on the node at `index`, which [`Nodes::cleaned`] ends.
-    pub(super) fn clean(&self, index: usize) {
+    pub(super) fn begin_cleanup(&self, index: usize) {
         self.unclean[index].fetch_add(1, Ordering::AcqRel);
     }
 
     /// A clean-up on the node at `index` has ended.
-    pub(super) fn cleaned(&self, index: usize) {
+    pub(super) fn end_cleanup(&self, index: usize) {
         if self.unclean[index].fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.busy.tell();
+            self.tasks.notify();
         }
     }
 
@@ -282,20 +295,20 @@ impl Nodes {
     }
 
     /// Ends once nothing is under way in the client but clean-up on `most` of these nodes.
-    pub async fn idle_but_for(&self, most: usize) {
-        let is_over = || self.busy.is_idle() && self.unclean().len() <= most;
-        self.busy.until(is_over).await;
+    pub async fn wait_idle_except(&self, most: usize) {
+        let is_over = || self.tasks.is_idle() && self.unclean().len() <= most;
+        self.tasks.wait_until(is_over).await;
     }
 }
 
 /// A clean-up that takes longer than one answer. Dropped, it has ended.
-pub(super) struct Cleaning {
-    pub(super) nodes: Arc<Nodes>,
+pub(super) struct CleanupGuard {
+    pub(super) nodes: Arc<NodeSet>,
     pub(super) index: usize,
 }
 
-impl Drop for Cleaning {
+impl Drop for CleanupGuard {
     fn drop(&mut self) {
-        self.nodes.cleaned(self.index);
+        self.nodes.end_cleanup(self.index);
     }
 }

@@ -11,26 +11,26 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::config::Keys;
-use crate::protocol::{Command, Place, WaiterId};
-use crate::quorum::Nodes;
+use crate::protocol::{Command, QueuePosition, WaiterId};
+use crate::quorum::NodeSet;
 
 /// How long a holder may remain in the queue.
 const WINDOW: Duration = Duration::from_millis(10);
 
 /// The position of a holder that has not left the queue yet.
 #[derive(Debug)]
-pub struct Position {
-    nodes: Weak<Nodes>,
+pub struct HolderPosition {
+    nodes: Weak<NodeSet>,
     node: usize,
     keys: Keys,
     waiter: WaiterId,
     has_left: AtomicBool,
 }
 
-impl Position {
+impl HolderPosition {
     /// Describes the position of `waiter` in the queue of `keys` on `node`.
-    pub fn new(nodes: &Arc<Nodes>, node: usize, keys: &Keys, waiter: WaiterId) -> Self {
-        Position {
+    pub fn new(nodes: &Arc<NodeSet>, node: usize, keys: &Keys, waiter: WaiterId) -> Self {
+        HolderPosition {
             nodes: Arc::downgrade(nodes),
             node,
             keys: keys.clone(),
@@ -42,15 +42,15 @@ impl Position {
     /// Returns what a release to the queue node `home` must remove. Leaves immediately if the position is elsewhere.
     pub(super) fn leave_with_release(
         &self,
-        nodes: &Arc<Nodes>,
+        nodes: &Arc<NodeSet>,
         home: Option<usize>,
-    ) -> Option<Place> {
+    ) -> Option<QueuePosition> {
         if home != Some(self.node) || self.nodes.as_ptr() != Arc::as_ptr(nodes) {
             self.leave();
             return None;
         }
         let had_left = self.has_left.swap(true, Ordering::AcqRel);
-        (!had_left).then(|| Place::leaving(self.waiter.clone()))
+        (!had_left).then(|| QueuePosition::leaving(self.waiter.clone()))
     }
 
     /// Returns true until the request that removes the position has been sent.
@@ -67,19 +67,23 @@ impl Position {
                 keys: self.keys.clone(),
                 waiter: self.waiter.clone(),
             };
-            nodes.tell(self.node, &leave.into());
+            nodes.send_and_forget(self.node, &leave.into());
         }
     }
 }
 
 /// The positions that one client removes at the end of the current window; `None` if no window is open.
 #[derive(Default)]
-pub struct Departures(Mutex<Option<Vec<Arc<Position>>>>);
+pub struct QueueDepartures(Mutex<Option<Vec<Arc<HolderPosition>>>>);
 
-impl Departures {
+impl QueueDepartures {
     /// Removes `position` immediately, unless the client acquired another contended lock a moment ago. In that case
     /// it returns the position, which the caller must keep for the release.
-    pub fn depart(self: &Arc<Self>, nodes: &Nodes, position: Position) -> Option<Arc<Position>> {
+    pub fn depart(
+        self: &Arc<Self>,
+        nodes: &NodeSet,
+        position: HolderPosition,
+    ) -> Option<Arc<HolderPosition>> {
         let mut pending = self.pending();
         if let Some(pending) = &mut *pending {
             let position = Arc::new(position);
@@ -117,7 +121,7 @@ impl Departures {
         }
     }
 
-    fn pending(&self) -> MutexGuard<'_, Option<Vec<Arc<Position>>>> {
+    fn pending(&self) -> MutexGuard<'_, Option<Vec<Arc<HolderPosition>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

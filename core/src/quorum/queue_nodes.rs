@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Keys;
-use crate::node::Link;
+use crate::node::ConnectionState;
 use crate::protocol::{Command, Reply, Request};
-use crate::quorum::{Nodes, Round};
+use crate::quorum::{NodeSet, Round};
 
 /// A set of nodes, by their index in the list.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct NodeSet(u32);
+pub(super) struct NodeMask(u32);
 
-impl NodeSet {
+impl NodeMask {
     pub(super) fn insert(&mut self, node: usize) {
         self.0 |= 1 << node;
     }
@@ -36,24 +36,29 @@ impl NodeSet {
 
 /// Returns the node in whose queue to wait for `keys`. Unlike [`Nodes::home`] it accepts a node to which the first
 /// connection is still being made, because other clients already wait there.
-pub fn queue_node(nodes: &Nodes, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
-    nodes.homes.first(keys.hash(), |node| {
-        let is_connecting = || *nodes.all[node].link().borrow() == Link::Connecting;
+pub fn pick_queue_node(
+    nodes: &NodeSet,
+    keys: &Keys,
+    avoided: impl Fn(usize) -> bool,
+) -> Option<usize> {
+    nodes.ranking.first(keys.hash(), |node| {
+        let is_connecting =
+            || *nodes.all[node].connection_state().borrow() == ConnectionState::Connecting;
         !avoided(node) && (nodes.keeps_queues(node) || is_connecting())
     })
 }
 
 /// Returns the queue node of each name in `keys`. A node that is still connecting may be down, so the node that would
 /// replace it is included.
-pub(super) fn queue_nodes(nodes: &Nodes, keys: &Keys) -> NodeSet {
-    let mut set = NodeSet::default();
-    for keys in keys.queued() {
-        let Some(node) = queue_node(nodes, keys, |_| false) else {
+pub(super) fn queue_nodes(nodes: &NodeSet, keys: &Keys) -> NodeMask {
+    let mut set = NodeMask::default();
+    for keys in keys.queue_keys() {
+        let Some(node) = pick_queue_node(nodes, keys, |_| false) else {
             continue;
         };
         set.insert(node);
         if !nodes.all[node].votes()
-            && let Some(replacement) = nodes.home(keys, |_| false)
+            && let Some(replacement) = nodes.queue_node(keys, |_| false)
         {
             set.insert(replacement);
         }
@@ -62,10 +67,10 @@ pub(super) fn queue_nodes(nodes: &Nodes, keys: &Keys) -> NodeSet {
 }
 
 /// Returns the witnesses of each name in `keys`. They do not depend on which nodes a client can reach.
-pub(super) fn witnesses(nodes: &Nodes, keys: &Keys) -> NodeSet {
-    let mut set = NodeSet::default();
-    for keys in keys.queued() {
-        let ranked = nodes.homes.ranked(keys.hash());
+pub(super) fn witnesses(nodes: &NodeSet, keys: &Keys) -> NodeMask {
+    let mut set = NodeMask::default();
+    for keys in keys.queue_keys() {
+        let ranked = nodes.ranking.ranked(keys.hash());
         for node in ranked.take(nodes.size() - nodes.quorum() + 1) {
             set.insert(node);
         }
@@ -74,27 +79,27 @@ pub(super) fn witnesses(nodes: &Nodes, keys: &Keys) -> NodeSet {
 }
 
 /// Sets the waiting flag of `keys` for `duration` on every witness except the queue node `home`.
-pub fn announce_waiter(nodes: &Nodes, keys: &Keys, home: usize, duration: Duration) {
-    let announce = Arc::<Request>::from(Command::Announce {
+pub fn announce_waiter(nodes: &NodeSet, keys: &Keys, home: usize, duration: Duration) {
+    let announce = Arc::<Request>::from(Command::SetWaitingFlag {
         keys: keys.clone(),
         ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
     });
     for node in witnesses(nodes, keys).iter().filter(|node| *node != home) {
-        nodes.tell(node, &announce);
+        nodes.send_and_forget(node, &announce);
     }
 }
 
 /// Returns whether any client waits for `keys`, or `None` if a queue node does not respond.
-pub async fn others_wait(nodes: &Nodes, keys: &Keys) -> Option<bool> {
+pub async fn has_waiters(nodes: &NodeSet, keys: &Keys) -> Option<bool> {
     let mut round = Round::new(nodes, nodes.settings.stall_timeout(nodes.settings.ttl));
-    for keys in keys.queued() {
-        let home = nodes.home(keys, |_| false)?;
-        round.ask(home, &Command::Look { keys: keys.clone() }.into());
+    for keys in keys.queue_keys() {
+        let home = nodes.queue_node(keys, |_| false)?;
+        round.send(home, &Command::CheckQueue { keys: keys.clone() }.into());
     }
-    for _ in keys.queued() {
+    for _ in keys.queue_keys() {
         match round.next().await?.result {
-            Ok(Reply::Looked(false)) => {}
-            Ok(Reply::Looked(true)) => return Some(true),
+            Ok(Reply::HasWaiters(false)) => {}
+            Ok(Reply::HasWaiters(true)) => return Some(true),
             _ => return None,
         }
     }

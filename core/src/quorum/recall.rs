@@ -7,14 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Keys, OwnerToken, PlantedBug, RETENTION_MAX};
+use crate::config::{InjectedBug, Keys, OwnerToken, RETENTION_MAX};
 use crate::error::NodeOutcome;
 use crate::protocol::{Command, Reply, Request};
-use crate::quorum::{Defeat, Nodes, Round, Tally, Verdict, Vote};
+use crate::quorum::{NodeSet, Round, Tally, Verdict, Vote, VoteFailure};
 
 /// Why it could not be told whether a job is done.
 #[derive(Debug)]
-pub struct NotKnown {
+pub struct DoneCheckFailure {
     /// True where asking again cannot help.
     pub permanent: bool,
     /// What each node said.
@@ -26,24 +26,24 @@ pub struct NotKnown {
 ///
 /// Waits one node timeout for the majority, and briefly for the other nodes after that: the more nodes respond, the fewer
 /// must have kept their data.
-pub async fn recall(
-    nodes: &Arc<Nodes>,
+pub async fn is_job_done(
+    nodes: &Arc<NodeSet>,
     keys: &Keys,
     owner: Option<&OwnerToken>,
-) -> Result<bool, NotKnown> {
-    let _voting = nodes.voting.begin();
+) -> Result<bool, DoneCheckFailure> {
+    let _voting = nodes.voting.token();
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     let asked_at = nodes.clock.now();
     let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
     let mut round = Round::new(nodes, timeout);
-    let asks_any_majority = nodes.planted.has(PlantedBug::OnceAsksAnyMajority);
+    let asks_any_majority = nodes.bugs.has(InjectedBug::OnceAsksAnyMajority);
     let owner = owner.filter(|_| !asks_any_majority);
-    let command = Arc::<Request>::from(Command::Recall {
+    let command = Arc::<Request>::from(Command::CheckDone {
         keys: keys.clone(),
         owner: owner.cloned(),
     });
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
     let mut answers = Tally::new(nodes.size(), nodes.quorum());
     let mut knowing = Tally::new(nodes.size(), nodes.quorum());
@@ -51,7 +51,7 @@ pub async fn recall(
     while let Some(answered) = round.next().await {
         let node = answered.node;
         match answered.result {
-            Ok(Reply::Recalled(left)) => {
+            Ok(Reply::DoneFor(left)) => {
                 left_ms = left_ms.max(left);
                 answers.set(node, Vote::For);
                 let knows = if left.is_some() {
@@ -73,17 +73,17 @@ pub async fn recall(
         if asks_any_majority && answers.verdict() == Verdict::Won {
             break;
         }
-        if nodes.planted.has(PlantedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
+        if nodes.bugs.has(InjectedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
             return Ok(left_ms.is_some());
         }
-        if counted(&answers, left_ms) >= nodes.quorum() {
+        if usable_replies(&answers, left_ms) >= nodes.quorum() {
             round.shorten(grace);
         }
     }
     answers.close(|_| false);
-    if counted(&answers, left_ms) < nodes.quorum() {
-        return Err(NotKnown {
-            permanent: answers.defeat() == Defeat::Permanent,
+    if usable_replies(&answers, left_ms) < nodes.quorum() {
+        return Err(DoneCheckFailure {
+            permanent: answers.failure() == VoteFailure::Permanent,
             outcomes: round.outcomes(),
         });
     }
@@ -100,25 +100,25 @@ pub async fn recall(
     if ms == 0 {
         return Ok(true);
     }
-    let command = Arc::<Request>::from(Command::Remember {
+    let command = Arc::<Request>::from(Command::MarkDone {
         keys: keys.clone(),
         ms,
     });
-    round.prolong(timeout);
+    round.extend_timeout(timeout);
     for node in 0..nodes.size() {
         if knowing.vote(node) == Vote::Against {
-            knowing.set(node, Vote::Open);
-            round.ask(node, &command);
+            knowing.set(node, Vote::Pending);
+            round.send(node, &command);
         }
     }
     while knowing.verdict() != Verdict::Won {
         let Some(answered) = round.next().await else {
-            return Err(NotKnown {
+            return Err(DoneCheckFailure {
                 permanent: false,
                 outcomes: round.outcomes(),
             });
         };
-        if let Ok(Reply::Remembered) = answered.result {
+        if let Ok(Reply::Stored) = answered.result {
             knowing.set(answered.node, Vote::For);
         }
     }
@@ -126,7 +126,7 @@ pub async fn recall(
 }
 
 /// Returns how many responses count. A node without the owner's key counts only if another node has the mark.
-fn counted(answers: &Tally, left_ms: Option<u64>) -> usize {
+fn usable_replies(answers: &Tally, left_ms: Option<u64>) -> usize {
     match left_ms {
         Some(_) => answers.count(Vote::For) + answers.count(Vote::Against),
         None => answers.count(Vote::For),

@@ -1,17 +1,17 @@
 //! Derives the state of a ticket from the nodes that refused to adopt it.
 
 use crate::protocol::{Refusal, RefusalKind};
-use crate::quorum::{Nodes, Rejection};
+use crate::quorum::{AdoptFailReason, NodeSet};
 
 /// The latest refusal of each node in one round.
-pub(super) struct Refusals {
+pub(super) struct AdoptRefusals {
     by_node: Vec<Option<Refusal>>,
     quorum: usize,
 }
 
-impl Refusals {
-    pub(super) fn new(nodes: &Nodes) -> Self {
-        Refusals {
+impl AdoptRefusals {
+    pub(super) fn new(nodes: &NodeSet) -> Self {
+        AdoptRefusals {
             by_node: vec![None; nodes.size()],
             quorum: nodes.quorum(),
         }
@@ -23,43 +23,44 @@ impl Refusals {
 
     /// Removes the refusal of `node` if the node had no key, and returns true if it did so.
     pub(super) fn take_missing(&mut self, node: usize) -> bool {
-        let is_missing = |refusal: &mut Refusal| refusal.why == RefusalKind::Missing;
+        let is_missing = |refusal: &mut Refusal| refusal.kind == RefusalKind::Missing;
         self.by_node[node].take_if(is_missing).is_some()
     }
 
     /// Returns the smallest number of nodes that every majority overlaps.
-    pub(super) fn blocking(&self) -> usize {
+    pub(super) fn blocking_count(&self) -> usize {
         self.by_node.len() - self.quorum + 1
     }
 
     /// Returns the ticket's state, or `None` if the refusals do not determine it.
-    pub(super) fn rejection(&self) -> Option<Rejection> {
+    pub(super) fn reason(&self) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
         // A node that missed the adoption does not know the adopter, so one node that does is enough.
-        let is_adopter =
-            |one: &Refusal| all().any(|other| other.place.is_some() && other.owner == one.owner);
+        let is_adopter = |one: &Refusal| {
+            all().any(|other| other.waiters_ahead.is_some() && other.owner == one.owner)
+        };
         let has_majority = |one: &&Refusal| {
             let same = all().filter(|other| other.owner == one.owner);
             one.owner.is_some() && same.count() >= self.quorum
         };
         if let Some(holder) = all().find(has_majority) {
             return Some(match is_adopter(holder) {
-                true => Rejection::Adopted,
-                false => Rejection::Overtaken,
+                true => AdoptFailReason::Adopted,
+                false => AdoptFailReason::Overtaken,
             });
         }
         // Another adopter may still roll back. Any other owner has replaced the ticket's key permanently.
-        let is_gone = |one: &&Refusal| match one.why {
+        let is_gone = |one: &&Refusal| match one.kind {
             RefusalKind::Missing | RefusalKind::Newer => true,
             RefusalKind::Held | RefusalKind::Foreign => !is_adopter(one),
-            RefusalKind::Queued | RefusalKind::Buried | RefusalKind::Spent => false,
+            RefusalKind::Queued | RefusalKind::Tombstoned | RefusalKind::Spent => false,
         };
-        if all().filter(is_gone).count() < self.blocking() {
+        if all().filter(is_gone).count() < self.blocking_count() {
             return None;
         }
-        Some(match all().any(|one| one.why == RefusalKind::Newer) {
-            true => Rejection::Newer,
-            false => Rejection::Expired,
+        Some(match all().any(|one| one.kind == RefusalKind::Newer) {
+            true => AdoptFailReason::NewerFormat,
+            false => AdoptFailReason::Expired,
         })
     }
 }

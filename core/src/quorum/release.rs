@@ -6,12 +6,12 @@ use std::time::Duration;
 use smallvec::smallvec;
 use tokio::time::sleep;
 
-use crate::config::{FencingToken, Keys, Mode, Moment, OwnerToken, PlantedBug, Stance, Ttl};
+use crate::config::{BootTime, FencingToken, InjectedBug, Keys, Mode, OwnerToken, RwState, Ttl};
 use crate::error::{Fault, NodeOutcome, NodeStatus, words};
-use crate::node::Void;
-use crate::protocol::{Command, Place, Release, ReleaseWord, Spent, Wake};
+use crate::node::CancelFlag;
+use crate::protocol::{Command, QueuePosition, Release, ReleaseStatus, SpentTicket, Wake};
 use crate::quorum::tally::PerNode;
-use crate::quorum::{Nodes, Position, Sent, Sweep};
+use crate::quorum::{Cleanup, HolderPosition, NodeSet, Sent};
 
 /// What became of a release.
 ///
@@ -44,7 +44,7 @@ impl Released {
 
 /// What a release needs to know of a lease.
 #[derive(Debug, Clone)]
-pub struct Held {
+pub struct HeldLock {
     /// The resource.
     pub keys: Keys,
     /// The owner.
@@ -52,62 +52,62 @@ pub struct Held {
     /// How long a key of it can live.
     pub ttl: Ttl,
     /// How its owner stands in a read/write lock; `None` for every other lock.
-    pub stance: Option<Stance>,
+    pub rw_state: Option<RwState>,
     /// Its fencing token.
     pub fence: Option<FencingToken>,
     /// The ticket it was adopted by, to be marked as spent; or the mark of a job that runs once.
-    pub ticket: Option<Spent>,
+    pub ticket: Option<SpentTicket>,
     /// Where the claim went that won it.
     pub sent: Vec<Sent>,
     /// Stops what is left of that claim. A majority won without the last nodes; where one of them
     /// does not know the script any more, the claim is sent a second time, and must not be once the
     /// release is on its way.
-    pub void: Void,
+    pub cancel: CancelFlag,
     /// The holder's position in the queue, if the release may have to remove it.
-    pub position: Option<Arc<Position>>,
+    pub position: Option<Arc<HolderPosition>>,
 }
 
 /// Starts giving `held` back on every node; what is not waited for goes on by itself.
-pub fn start_release(nodes: &Arc<Nodes>, held: &Held) -> Sweep {
-    let forgotten = nodes.planted.has(PlantedBug::FenceFromGrantsOnly);
-    held.void.set();
-    let home = nodes.home(&held.keys, |_| false);
-    let first_only = nodes.planted.has(PlantedBug::ReleaseFirstOfMulti);
-    let wanted =
-        nodes.crowd.wants(&held.keys.subject()) || held.keys.is_multi() && held.keys.is_semaphore();
+pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
+    let forgotten = nodes.bugs.has(InjectedBug::FenceFromGrantsOnly);
+    held.cancel.set();
+    let home = nodes.queue_node(&held.keys, |_| false);
+    let first_only = nodes.bugs.has(InjectedBug::ReleaseFirstOfMulti);
+    let wanted = nodes.contention.contains(&held.keys.queue_key())
+        || held.keys.is_multi() && held.keys.is_semaphore();
     let position = held.position.as_ref();
     let release = Release {
-        put_back: position.and_then(|position| position.leave_with_release(nodes, home)),
-        keys: held.keys.first_if(first_only),
+        requeue: position.and_then(|position| position.leave_with_release(nodes, home)),
+        keys: held.keys.first_only_if(first_only),
         fence: held.fence.filter(|_| !forgotten),
         spent: held.ticket.clone(),
-        wake: match held.stance {
-            Some(stance) if stance.mode == Mode::Write => Wake::Turn,
-            _ if wanted => Wake::Next,
-            _ => Wake::Look,
+        wake: match held.rw_state {
+            Some(stance) if stance.mode == Mode::Write => Wake::ReadersTurn,
+            _ if wanted => Wake::Always,
+            _ => Wake::CheckQueue,
         },
         ..held.plain_release()
     };
-    let command = held.say(Command::Release(release));
+    let command = held.wrap_command(Command::Release(release));
     // A publisher's key may live as long as its job was to wait in the queue, and the mark of a job that is done
     // longer still. A node that was away is waited for, though not for hours.
     let matters = match held.ticket {
         Some(_) => held.ttl.max(Ttl::MINUTE),
         None => held.ttl,
     };
-    Sweep::start(nodes, &held.sent, matters, home, command)
+    Cleanup::start(nodes, &held.sent, matters, home, command)
 }
 
 /// What became of a release that was `started` just now, after one node timeout at most.
-pub async fn outcome(
-    nodes: &Arc<Nodes>,
-    held: &Held,
-    mut sweep: Sweep,
-    started: Moment,
+pub async fn release_outcome(
+    nodes: &Arc<NodeSet>,
+    held: &HeldLock,
+    mut sweep: Cleanup,
+    started: BootTime,
     timeout: Duration,
 ) -> Released {
     let mut late = std::pin::pin!(sleep(timeout));
-    let mut words: PerNode<Option<Result<ReleaseWord, Fault>>> = smallvec![None; nodes.size()];
+    let mut words: PerNode<Option<Result<ReleaseStatus, Fault>>> = smallvec![None; nodes.size()];
     loop {
         let (node, word) = tokio::select! {
             biased;
@@ -118,22 +118,24 @@ pub async fn outcome(
             () = &mut late => break,
         };
         words[node] = Some(word);
-        let count = |word: ReleaseWord| {
+        let count = |word: ReleaseStatus| {
             words
                 .iter()
                 .flatten()
                 .filter(|one| **one == Ok(word))
                 .count()
         };
-        if count(ReleaseWord::Done) >= nodes.quorum() {
+        if count(ReleaseStatus::Done) >= nodes.quorum() {
             return Released::Released;
         }
-        if count(ReleaseWord::Missing) + count(ReleaseWord::Other) > nodes.size() - nodes.quorum() {
+        if count(ReleaseStatus::Missing) + count(ReleaseStatus::OtherOwner)
+            > nodes.size() - nodes.quorum()
+        {
             return Released::AlreadyExpired;
         }
     }
     let elapsed = nodes.clock.now().since(started);
-    let kept = held.sent.iter().filter(|sent| sent.was_kept(nodes));
+    let kept = held.sent.iter().filter(|sent| sent.was_never_sent(nodes));
     let kept: Vec<usize> = kept.map(|sent| sent.node).collect();
     let open = words.into_iter().enumerate().filter_map(|(node, word)| {
         if word.is_none() && kept.contains(&node) {
@@ -151,38 +153,43 @@ pub async fn outcome(
 
 /// Undoes a claim on every node that may have received it. With `put_back`, the caller keeps that position in the queue
 /// of `home`, and no waiter is notified.
-pub fn undo_claim(nodes: &Arc<Nodes>, held: &Held, home: Option<usize>, put_back: Option<Place>) {
+pub fn undo_claim(
+    nodes: &Arc<NodeSet>,
+    held: &HeldLock,
+    home: Option<usize>,
+    put_back: Option<QueuePosition>,
+) {
     let release = Release {
-        put_back,
+        requeue: put_back,
         ..held.plain_release()
     };
-    let command = held.say(Command::Release(release));
-    drop(Sweep::start(nodes, &held.sent, held.ttl, home, command));
+    let command = held.wrap_command(Command::Release(release));
+    drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
 }
 
 /// Makes the owner of a place in a read/write lock weaker, on every node that may know it otherwise:
 /// at once, or to `undo` an upgrade.
-pub fn shift(nodes: &Arc<Nodes>, held: &Held, to: Stance, undo: bool) {
-    let home = nodes.home(&held.keys, |_| false);
-    let command = Command::Shift {
+pub fn downgrade(nodes: &Arc<NodeSet>, held: &HeldLock, to: RwState, undo: bool) {
+    let home = nodes.queue_node(&held.keys, |_| false);
+    let command = Command::Downgrade {
         keys: held.keys.clone(),
         token: held.token.clone(),
         to,
         undo,
-        wake: match held.stance {
-            Some(stance) if stance.mode == Mode::Write && !undo => Wake::Turn,
-            _ => Wake::First,
+        wake: match held.rw_state {
+            Some(stance) if stance.mode == Mode::Write && !undo => Wake::ReadersTurn,
+            _ => Wake::IfFree,
         },
     };
-    drop(Sweep::start(nodes, &held.sent, held.ttl, home, command));
+    drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
 }
 
-impl Held {
+impl HeldLock {
     /// A command about this lock, in the words of its kind.
-    pub(crate) fn say(&self, command: Command) -> Command {
-        match self.stance {
+    pub(crate) fn wrap_command(&self, command: Command) -> Command {
+        match self.rw_state {
             None => command,
-            Some(stance) => Command::Shared(stance, Box::new(command)),
+            Some(stance) => Command::RwLock(stance, Box::new(command)),
         }
     }
 
@@ -192,10 +199,10 @@ impl Held {
             keys: self.keys.clone(),
             token: self.token.clone(),
             fence: None,
-            tomb_ms: 0,
+            tombstone_ms: 0,
             spent: None,
-            wake: Wake::First,
-            put_back: None,
+            wake: Wake::IfFree,
+            requeue: None,
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::{Settings, Ttl};
 use crate::error::{FaultClass, NodeOutcome, NodeStatus};
-use crate::quorum::Nodes;
+use crate::quorum::NodeSet;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(40);
@@ -40,7 +40,7 @@ impl SlowNodeRetry {
     }
 
     /// Returns how long to sleep before retrying a round that found no majority, or `None` if the call must fail.
-    pub fn next_pause(&mut self, nodes: &Nodes, outcomes: &[NodeOutcome]) -> Option<Duration> {
+    pub fn next_pause(&mut self, nodes: &NodeSet, outcomes: &[NodeOutcome]) -> Option<Duration> {
         let count = |kind: Failure| {
             let failures = outcomes.iter().filter_map(|one| Failure::of(nodes, one));
             failures.filter(|failure| *failure == kind).count()
@@ -59,8 +59,8 @@ impl SlowNodeRetry {
 
 /// Runs `round`, and repeats it within the node timeout while only slow nodes prevent a majority. `unanswered` returns
 /// the outcomes of an error that means too few responses. A round must be safe to cancel.
-pub async fn outlast_slow_nodes<T, E, R: Future<Output = Result<T, E>>>(
-    nodes: &Nodes,
+pub async fn retry_on_slow_nodes<T, E, R: Future<Output = Result<T, E>>>(
+    nodes: &NodeSet,
     ttl: Ttl,
     mut round: impl FnMut() -> R,
     unanswered: impl Fn(&E) -> Option<&[NodeOutcome]>,
@@ -89,7 +89,7 @@ enum Failure {
 }
 
 impl Failure {
-    fn of(nodes: &Nodes, outcome: &NodeOutcome) -> Option<Failure> {
+    fn of(nodes: &NodeSet, outcome: &NodeOutcome) -> Option<Failure> {
         let NodeStatus::Faulted(fault) = &outcome.status else {
             return None;
         };

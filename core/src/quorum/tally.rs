@@ -9,7 +9,7 @@ pub(super) type PerNode<T> = SmallVec<[T; 5]>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vote {
     /// Not in yet.
-    Open,
+    Pending,
     /// The node did what was asked.
     For,
     /// It definitely did not.
@@ -24,7 +24,7 @@ pub enum Vote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// A majority can still come together.
-    Open,
+    Pending,
     /// A majority is for it.
     Won,
     /// A majority can no longer come together.
@@ -33,7 +33,7 @@ pub enum Verdict {
 
 /// Why a round was not won, once it is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Defeat {
+pub enum VoteFailure {
     /// Somebody else has it, or several contenders split the votes: a majority did answer.
     Contended,
     /// Too few nodes answered.
@@ -56,7 +56,7 @@ impl Tally {
     pub fn new(nodes: usize, quorum: usize) -> Self {
         Tally {
             quorum,
-            votes: smallvec![Vote::Open; nodes],
+            votes: smallvec![Vote::Pending; nodes],
             surplus: 0,
         }
     }
@@ -91,10 +91,10 @@ impl Tally {
         let granted = self.count(Vote::For);
         if granted >= self.quorum {
             Verdict::Won
-        } else if granted + self.count(Vote::Open) < self.quorum {
+        } else if granted + self.count(Vote::Pending) < self.quorum {
             Verdict::Lost
         } else {
-            Verdict::Open
+            Verdict::Pending
         }
     }
 
@@ -102,7 +102,7 @@ impl Tally {
     /// they answered before they were asked again.
     pub fn close(&mut self, refused: impl Fn(usize) -> bool) {
         for (node, vote) in self.votes.iter_mut().enumerate() {
-            if *vote == Vote::Open {
+            if *vote == Vote::Pending {
                 *vote = if refused(node) {
                     Vote::Against
                 } else {
@@ -113,15 +113,15 @@ impl Tally {
     }
 
     /// Why the round is lost. A vote still open, where the rest decided without it, is no fault.
-    pub fn defeat(&self) -> Defeat {
+    pub fn failure(&self) -> VoteFailure {
         if self.count(Vote::Permanent) > self.votes.len() - self.quorum.min(self.votes.len()) {
-            Defeat::Permanent
+            VoteFailure::Permanent
         } else if self.votes.len() - self.count(Vote::Faulted) - self.count(Vote::Permanent)
             >= self.quorum
         {
-            Defeat::Contended
+            VoteFailure::Contended
         } else {
-            Defeat::Unavailable
+            VoteFailure::Unavailable
         }
     }
 }
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn every_vote_table() {
         const KINDS: [Vote; 5] = [
-            Vote::Open,
+            Vote::Pending,
             Vote::For,
             Vote::Against,
             Vote::Faulted,
@@ -157,19 +157,19 @@ mod tests {
                 let possible = 2 * (granted + open) > nodes;
                 let expected = match (won, possible) {
                     (true, _) => Verdict::Won,
-                    (false, true) => Verdict::Open,
+                    (false, true) => Verdict::Pending,
                     (false, false) => Verdict::Lost,
                 };
                 assert_eq!(tally.verdict(), expected, "{nodes} nodes, votes {counts:?}");
                 if !won {
                     let defeat = if 2 * (nodes - permanent) <= nodes {
-                        Defeat::Permanent
+                        VoteFailure::Permanent
                     } else if 2 * (granted + against + open) > nodes {
-                        Defeat::Contended
+                        VoteFailure::Contended
                     } else {
-                        Defeat::Unavailable
+                        VoteFailure::Unavailable
                     };
-                    assert_eq!(tally.defeat(), defeat, "{nodes} nodes, votes {counts:?}");
+                    assert_eq!(tally.failure(), defeat, "{nodes} nodes, votes {counts:?}");
                 }
             }
         }
@@ -180,6 +180,6 @@ mod tests {
         let mut tally = Tally::new(3, 2);
         tally.set(0, Vote::For);
         tally.set(0, Vote::For);
-        assert_eq!(tally.verdict(), Verdict::Open);
+        assert_eq!(tally.verdict(), Verdict::Pending);
     }
 }

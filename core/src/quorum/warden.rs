@@ -12,41 +12,41 @@ use futures_util::future::select_all;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::config::PlantedBug;
+use crate::config::InjectedBug;
 use crate::error::FaultClass;
-use crate::node::{Link, Mailbox, MarkerTerms, Node};
-use crate::protocol::{Command, MarkWord, Marker, MarkerState, Reply};
-use crate::quorum::Nodes;
-use crate::quorum::admission::{MarkRequest, Plan, Rules, View, decide, view};
+use crate::node::{ConnectionState, Mailbox, MarkerConfig, Node};
+use crate::protocol::{Command, Marker, MarkerOp, MarkerState, Reply};
+use crate::quorum::NodeSet;
+use crate::quorum::admission::{Decision, MarkerRequest, NodeView, Policy, decide, view};
 
 /// How often a node that does not vote is looked at: others may have admitted it.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Between two tries at what did not change anything.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A node stops voting, or votes again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum VotingChange {
     /// Its answers do not count for so long.
     NotVoting(usize, Duration),
     /// They count again.
-    Votes(usize),
+    Voting(usize),
 }
 
 /// Watches over the nodes of the newest list until the client is closed; tells what changes.
-pub async fn watch(
-    newest: Receiver<Arc<Nodes>>,
-    terms: MarkerTerms,
-    tell: impl Fn(&Nodes, Change) + Send,
+pub async fn monitor_restarts(
+    newest: Receiver<Arc<NodeSet>>,
+    terms: MarkerConfig,
+    tell: impl Fn(&NodeSet, VotingChange) + Send,
 ) {
     let nodes = Arc::clone(&newest.borrow());
-    let mut warden = Warden {
-        told: vec![false; nodes.size()],
-        due: vec![None; nodes.size()],
-        asked_for: vec![None; nodes.size()],
+    let mut warden = RestartMonitor {
+        reported: vec![false; nodes.size()],
+        next_poll: vec![None; nodes.size()],
+        refreshed_for: vec![None; nodes.size()],
         in_use: false,
-        last: Plan::Rest,
+        last_decision: Decision::Idle,
         nodes,
         newest,
         terms,
@@ -54,61 +54,65 @@ pub async fn watch(
     while warden.step(&tell).await {}
 }
 
-struct Warden {
-    nodes: Arc<Nodes>,
-    newest: Receiver<Arc<Nodes>>,
-    terms: MarkerTerms,
+struct RestartMonitor {
+    nodes: Arc<NodeSet>,
+    newest: Receiver<Arc<NodeSet>>,
+    terms: MarkerConfig,
     /// The nodes of which it was told that they do not vote.
-    told: Vec<bool>,
+    reported: Vec<bool>,
     /// When a node that does not vote is to be looked at, and as what it was seen.
-    due: Vec<Option<(Instant, View)>>,
+    next_poll: Vec<Option<(Instant, NodeView)>>,
     /// As what each node that does not vote was seen when the others were asked.
-    asked_for: Vec<Option<String>>,
+    refreshed_for: Vec<Option<String>>,
     in_use: bool,
     /// What was done last: twice the same changes nothing.
-    last: Plan,
+    last_decision: Decision,
 }
 
-impl Warden {
+impl RestartMonitor {
     /// Looks at all nodes once and does what is to be done; false where the client is closed.
-    async fn step(&mut self, tell: &(impl Fn(&Nodes, Change) + Send)) -> bool {
+    async fn step(&mut self, tell: &(impl Fn(&NodeSet, VotingChange) + Send)) -> bool {
         let newest = Arc::clone(&self.newest.borrow());
         if !Arc::ptr_eq(&newest, &self.nodes) {
-            self.follow(newest);
+            self.switch_to(newest);
         }
-        let mut links: Vec<_> = self.nodes.all.iter().map(|node| node.link()).collect();
-        let seen: Vec<Link> = links
+        let mut links: Vec<_> = self
+            .nodes
+            .all
+            .iter()
+            .map(|node| node.connection_state())
+            .collect();
+        let seen: Vec<ConnectionState> = links
             .iter_mut()
             .map(|link| link.borrow_and_update().clone())
             .collect();
-        let is_closed =
-            |link: &Link| matches!(link, Link::Down(fault) if fault.class == FaultClass::Closed);
+        let is_closed = |link: &ConnectionState| matches!(link, ConnectionState::Down(fault) if fault.class == FaultClass::Closed);
         if seen.iter().all(is_closed) {
             return false;
         }
-        let views: Vec<View> = seen.iter().map(view).collect();
-        self.tell_changes(&seen, tell);
-        self.keep_time(&views);
-        if self.ask_others(&views).await {
+        let views: Vec<NodeView> = seen.iter().map(view).collect();
+        self.report_changes(&seen, tell);
+        self.schedule_polls(&views);
+        if self.refresh_markers(&views).await {
             return true;
         }
-        let plan = self.plan(&views);
-        let repeats = plan == self.last;
-        self.last = plan.clone();
+        let plan = self.decide(&views);
+        let repeats = plan == self.last_decision;
+        self.last_decision = plan.clone();
         let now = Instant::now();
         let again = match &plan {
-            Plan::Rest => None,
-            _ if repeats => Some(now + AGAIN),
-            Plan::Begin => {
-                self.begin(&views).await;
+            Decision::Idle => None,
+            _ if repeats => Some(now + RETRY_DELAY),
+            Decision::Bootstrap => {
+                self.bootstrap(&views).await;
                 return true;
             }
-            Plan::Do(requests) => {
-                self.carry_out(requests).await;
+            Decision::Send(requests) => {
+                self.send_all(requests).await;
                 return true;
             }
         };
-        let ends = self.due.iter().flatten().map(|(end, _)| *end);
+        let ends = self.next_poll.iter().flatten().map(|(end, _)| *end);
         let next = ends.chain(again).min();
         let changes = links.iter_mut().map(|link| Box::pin(link.changed()));
         tokio::select! {
@@ -116,34 +120,34 @@ impl Warden {
             (changed, _, _) = select_all(changes) => {
                 // The node is gone without a word: with all of them, nobody is left to watch.
                 if changed.is_err() {
-                    sleep(AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
             // What ends with the client is told by the nodes.
             Ok(()) = self.newest.changed() => {}
             () = sleep_until(next.unwrap_or(now)), if next.is_some() => {
-                self.last = Plan::Rest;
-                self.look_at_due().await;
+                self.last_decision = Decision::Idle;
+                self.poll_due().await;
             }
         }
         true
     }
 
     /// Goes on with another list of nodes, and with what was told of those that it has in common with the last.
-    fn follow(&mut self, next: Arc<Nodes>) {
-        let place_before = |node: &Arc<dyn Node>| self.nodes.place_of(&**node);
-        let was_told = |node| place_before(node).is_some_and(|place| self.told[place]);
-        self.told = next.all.iter().map(was_told).collect();
-        self.due = vec![None; next.size()];
-        self.asked_for = vec![None; next.size()];
-        self.last = Plan::Rest;
+    fn switch_to(&mut self, next: Arc<NodeSet>) {
+        let place_before = |node: &Arc<dyn Node>| self.nodes.index_of(&**node);
+        let was_told = |node| place_before(node).is_some_and(|place| self.reported[place]);
+        self.reported = next.all.iter().map(was_told).collect();
+        self.next_poll = vec![None; next.size()];
+        self.refreshed_for = vec![None; next.size()];
+        self.last_decision = Decision::Idle;
         self.nodes = next;
     }
 
     /// Asks all nodes that were ever in use, where one that does not vote has come; false where there is nothing to ask.
-    async fn ask_others(&mut self, views: &[View]) -> bool {
-        let marker = |view: &View| match view {
-            View::Marked(marker) => Some(Arc::clone(marker)),
+    async fn refresh_markers(&mut self, views: &[NodeView]) -> bool {
+        let marker = |view: &NodeView| match view {
+            NodeView::Marked(marker) => Some(Arc::clone(marker)),
             _ => None,
         };
         let markers: Vec<_> = views.iter().map(marker).collect();
@@ -152,44 +156,44 @@ impl Warden {
             (marker.state != MarkerState::Open).then(|| marker.id.clone())
         });
         let ids: Vec<Option<String>> = ids.collect();
-        let mut both = ids.iter().zip(&self.asked_for);
+        let mut both = ids.iter().zip(&self.refreshed_for);
         let has_come = both.any(|(id, asked)| id.is_some() && id != asked);
-        self.asked_for = ids;
+        self.refreshed_for = ids;
         let is_used = |marker: &Option<Arc<Marker>>| {
             marker
                 .as_ref()
                 .is_some_and(|marker| !marker.state.is_blank())
         };
         let used = (0..views.len()).filter(|&node| is_used(&markers[node]));
-        let looks: Vec<MarkRequest> = used.map(|node| self.look(node)).collect();
+        let looks: Vec<MarkerRequest> = used.map(|node| self.read_request(node)).collect();
         if !has_come || looks.is_empty() {
             return false;
         }
-        let silent = looks.len() - self.carry_out(&looks).await.len();
+        let silent = looks.len() - self.send_all(&looks).await.len();
         // The marker of a silent node is from before the restart was seen, so it may lack the longest ttl.
         let current = markers.iter().flatten().count() - silent;
         if silent > 0 && current < self.nodes.quorum() {
-            self.asked_for.fill(None);
-            sleep(AGAIN).await;
+            self.refreshed_for.fill(None);
+            sleep(RETRY_DELAY).await;
         }
         true
     }
 
-    fn look(&self, node: usize) -> MarkRequest {
-        MarkRequest {
+    fn read_request(&self, node: usize) -> MarkerRequest {
+        MarkerRequest {
             node,
-            word: MarkWord::Look,
+            op: MarkerOp::Refresh,
             ttl_max: self.terms.ttl_max(),
         }
     }
 
-    fn plan(&self, views: &[View]) -> Plan {
+    fn decide(&self, views: &[NodeView]) -> Decision {
         let size = self.nodes.size();
-        let planted = &self.nodes.planted;
-        let by_majority = planted.has(PlantedBug::BlankByMajority);
-        let rules = Rules {
+        let planted = &self.nodes.bugs;
+        let by_majority = planted.has(InjectedBug::BlankByMajority);
+        let rules = Policy {
             quorum: self.nodes.quorum(),
-            fresh: if by_majority {
+            blank_needed: if by_majority {
                 self.nodes.quorum()
             } else {
                 size
@@ -197,26 +201,30 @@ impl Warden {
             assume_fresh: self.nodes.settings.assume_fresh,
             in_use: self.in_use && !by_majority,
             ttl_max: self.terms.ttl_max(),
-            own_ttl_only: planted.has(PlantedBug::NotVotingForOwnTtl),
+            own_ttl_only: planted.has(InjectedBug::NotVotingForOwnTtl),
         };
         decide(views, rules)
     }
 
-    fn tell_changes(&mut self, seen: &[Link], tell: &impl Fn(&Nodes, Change)) {
+    fn report_changes(&mut self, seen: &[ConnectionState], tell: &impl Fn(&NodeSet, VotingChange)) {
         for (node, link) in seen.iter().enumerate() {
-            let Link::Up { standing, .. } = link else {
+            let ConnectionState::Up {
+                vote_status: standing,
+                ..
+            } = link
+            else {
                 continue;
             };
             let not_voting = standing
                 .marker()
                 .filter(|_| !standing.votes() && !standing.is_unsettled());
-            if let Some(marker) = not_voting.filter(|_| !self.told[node]) {
-                self.told[node] = true;
+            if let Some(marker) = not_voting.filter(|_| !self.reported[node]) {
+                self.reported[node] = true;
                 let left = Duration::from_millis(marker.left_ms);
-                tell(&self.nodes, Change::NotVoting(node, left));
-            } else if standing.votes() && self.told[node] {
-                self.told[node] = false;
-                tell(&self.nodes, Change::Votes(node));
+                tell(&self.nodes, VotingChange::NotVoting(node, left));
+            } else if standing.votes() && self.reported[node] {
+                self.reported[node] = false;
+                tell(&self.nodes, VotingChange::Voting(node));
             }
             self.in_use |= standing
                 .marker()
@@ -225,24 +233,24 @@ impl Warden {
     }
 
     /// Notes when nodes that do not vote are to be looked at. Each counts its time itself.
-    fn keep_time(&mut self, views: &[View]) {
+    fn schedule_polls(&mut self, views: &[NodeView]) {
         let now = Instant::now();
-        for (due, view) in self.due.iter_mut().zip(views) {
+        for (due, view) in self.next_poll.iter_mut().zip(views) {
             let left = match view {
-                View::Marked(marker) => match marker.state {
+                NodeView::Marked(marker) => match marker.state {
                     MarkerState::Blank | MarkerState::NotVoting => {
                         Some(Duration::from_millis(marker.left_ms + 1))
                     }
                     MarkerState::New | MarkerState::Lost | MarkerState::Open => None,
                 },
-                View::Unread => Some(LOOK_EVERY),
-                View::Awaited | View::Away | View::Free => None,
+                NodeView::Unreadable => Some(POLL_INTERVAL),
+                NodeView::Connecting | NodeView::Unreachable | NodeView::Unguarded => None,
             };
             let is_known = due.as_ref().is_some_and(|(_, known)| known == view);
             match left {
                 None => *due = None,
                 Some(left) if !is_known => {
-                    *due = Some((now + left.min(LOOK_EVERY), view.clone()));
+                    *due = Some((now + left.min(POLL_INTERVAL), view.clone()));
                 }
                 Some(_) => {}
             }
@@ -250,44 +258,47 @@ impl Warden {
     }
 
     /// Asks the nodes whose time should be over.
-    async fn look_at_due(&mut self) {
+    async fn poll_due(&mut self) {
         let now = Instant::now();
         let is_over =
-            |due: &Option<(Instant, View)>| due.as_ref().is_some_and(|(end, _)| *end <= now);
-        let over: Vec<usize> = (0..self.due.len())
-            .filter(|&node| is_over(&self.due[node]))
+            |due: &Option<(Instant, NodeView)>| due.as_ref().is_some_and(|(end, _)| *end <= now);
+        let over: Vec<usize> = (0..self.next_poll.len())
+            .filter(|&node| is_over(&self.next_poll[node]))
             .collect();
-        let requests: Vec<MarkRequest> = over.iter().map(|&node| self.look(node)).collect();
-        self.carry_out(&requests).await;
+        let requests: Vec<MarkerRequest> =
+            over.iter().map(|&node| self.read_request(node)).collect();
+        self.send_all(&requests).await;
         for node in over {
             // Where it was not over, or no answer came: again soon.
-            if let Some((end, _)) = &mut self.due[node] {
-                *end = Instant::now() + AGAIN;
+            if let Some((end, _)) = &mut self.next_poll[node] {
+                *end = Instant::now() + RETRY_DELAY;
             }
         }
     }
 
     /// Opens all nodes of a new cluster, once it was seen twice that all are blank: so there was a moment
     /// when all of them were, and not each at another.
-    async fn begin(&self, views: &[View]) {
+    async fn bootstrap(&self, views: &[NodeView]) {
         let ids: Vec<(usize, &str)> = views
             .iter()
             .enumerate()
             .filter_map(|(node, view)| match view {
-                View::Marked(marker) if marker.state.is_blank() => Some((node, marker.id.as_str())),
+                NodeView::Marked(marker) if marker.state.is_blank() => {
+                    Some((node, marker.id.as_str()))
+                }
                 _ => None,
             })
             .collect();
         let ttl_max = self.terms.ttl_max();
-        let requests = |word: &dyn Fn(&str) -> MarkWord| -> Vec<MarkRequest> {
-            let request = |&(node, id): &(usize, &str)| MarkRequest {
+        let requests = |word: &dyn Fn(&str) -> MarkerOp| -> Vec<MarkerRequest> {
+            let request = |&(node, id): &(usize, &str)| MarkerRequest {
                 node,
-                word: word(id),
+                op: word(id),
                 ttl_max,
             };
             ids.iter().map(request).collect()
         };
-        let again = self.carry_out(&requests(&|_| MarkWord::Look)).await;
+        let again = self.send_all(&requests(&|_| MarkerOp::Refresh)).await;
         let still = |&(node, id): &(usize, &str)| {
             let same = |marker: &Marker| {
                 marker.id == id && (marker.state.is_blank() || marker.state == MarkerState::Open)
@@ -300,22 +311,22 @@ impl Warden {
             return;
         }
         let with: Vec<String> = ids.iter().map(|(_, id)| (*id).to_owned()).collect();
-        let open = |id: &str| MarkWord::Open {
+        let open = |id: &str| MarkerOp::Open {
             id: id.to_owned(),
             with: with.clone(),
         };
-        self.carry_out(&requests(&open)).await;
+        self.send_all(&requests(&open)).await;
     }
 
     /// Sends what is wanted and waits for the answers, for as long as a connection may take.
-    async fn carry_out(&self, requests: &[MarkRequest]) -> Vec<(usize, Marker)> {
+    async fn send_all(&self, requests: &[MarkerRequest]) -> Vec<(usize, Marker)> {
         let nodes = &self.nodes;
         let by = Instant::now() + nodes.settings.connect_timeout;
         let mailbox = Mailbox::new();
         for request in requests {
-            let mut mark = self.terms.mark(request.word.clone(), &*nodes.entropy);
+            let mut mark = self.terms.mark(request.op.clone(), &*nodes.entropy);
             mark.ttl_max = mark.ttl_max.max(request.ttl_max);
-            let command = Command::Mark(mark).into();
+            let command = Command::Marker(mark).into();
             nodes.submit(request.node, &command, by, Arc::clone(&mailbox) as _);
         }
         let mut markers = Vec::new();

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{Keys, PlantedBug};
+use crate::config::{InjectedBug, Keys};
 use crate::protocol::{Claim, Command, RefusalKind, Renewal, Reply, Request};
-use crate::quorum::extend::Heard;
-use crate::quorum::refusals::Refusals;
+use crate::quorum::extend::RenewalReport;
+use crate::quorum::refusals::AdoptRefusals;
 use crate::quorum::{
-    Backing, Extension, Held, Nodes, NotAdopted, Rejection, Round, Tally, Verdict, Vote, Votes,
-    Why, undo_claim,
+    AdoptFailReason, AdoptFailure, Backing, FailReason, HeldLock, LeaseVotes, NodeSet,
+    RenewalRound, Round, Tally, Verdict, Vote, undo_claim,
 };
 
-impl Held {
+impl HeldLock {
     /// Returns the worker lock of this lease's ticket, if the lock type needs one.
     pub fn worker_lock(&self) -> Option<Keys> {
         let spent = self.ticket.as_ref()?;
@@ -33,15 +33,15 @@ impl Held {
             token: self.token.clone(),
             ttl: self.ttl,
             proposal: None,
-            heed_queue: false,
+            respects_queue: false,
             queued_since: None,
             checks_flag: false,
         };
-        Some(Arc::from(self.say(Command::Adopt {
+        Some(Arc::from(self.wrap_command(Command::Adopt {
             claim,
             from: self.token.clone(),
             ticket: spent.ticket.clone(),
-            seen_ms: spent.retention_ms,
+            retention_ms: spent.retention_ms,
             takes_free: false,
         })))
     }
@@ -51,29 +51,29 @@ impl Held {
 ///
 /// Succeeds if a majority reports, each in one step, that the owner has the lock there, that the ticket is not spent and
 /// that it has no other worker. After an error the caller must release the lock, which also undoes the registration.
-pub async fn register_worker(nodes: &Arc<Nodes>, held: &Held) -> Result<(), NotAdopted> {
+pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<(), AdoptFailure> {
     let Some(command) = held.registration() else {
         return Ok(());
     };
     let timeout = nodes.settings.node_timeout(held.ttl);
     let grace = nodes.settings.stall_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout)
-        .voided_by(&held.void)
+        .cancelled_by(&held.cancel)
         .with_grace(grace);
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
     let mut tally = Tally::new(nodes.size(), nodes.quorum());
-    let mut refusals = Refusals::new(nodes);
+    let mut refusals = AdoptRefusals::new(nodes);
     let mut spent = None;
     while let Some(answered) = round.next().await {
         let vote = match answered.result {
             Ok(Reply::Granted(_)) => Vote::For,
-            Ok(Reply::Refused(refusal)) if refusal.why == RefusalKind::Spent => {
-                spent = Some(Rejection::Spent);
+            Ok(Reply::Refused(refusal)) if refusal.kind == RefusalKind::Spent => {
+                spent = Some(AdoptFailReason::Spent);
                 break;
             }
-            Ok(Reply::Refused(_)) if nodes.planted.has(PlantedBug::RelockAsksAnyMajority) => {
+            Ok(Reply::Refused(_)) if nodes.bugs.has(InjectedBug::RelockAsksAnyMajority) => {
                 Vote::For
             }
             Ok(Reply::Refused(refusal)) => {
@@ -89,22 +89,27 @@ pub async fn register_worker(nodes: &Arc<Nodes>, held: &Held) -> Result<(), NotA
         }
     }
     tally.close(|_| false);
-    let why = match spent.or_else(|| refusals.rejection()) {
+    let why = match spent.or_else(|| refusals.reason()) {
         // These refer to the reacquired lock, not to the ticket: its keys are already gone.
-        Some(Rejection::Expired | Rejection::Overtaken) => Rejection::NotWon(Why::Late),
+        Some(AdoptFailReason::Expired | AdoptFailReason::Overtaken) => {
+            AdoptFailReason::NoQuorum(FailReason::ValidityExpired)
+        }
         Some(why) => why,
-        None => Rejection::NotWon(Why::Defeat(tally.defeat())),
+        None => AdoptFailReason::NoQuorum(FailReason::Vote(tally.failure())),
     };
     let outcomes = round.outcomes();
-    Err(NotAdopted { why, outcomes })
+    Err(AdoptFailure {
+        reason: why,
+        outcomes,
+    })
 }
 
 /// Releases only the worker lock of `held`, whose other keys now belong to a new ticket.
-pub fn release_worker_lock(nodes: &Arc<Nodes>, held: &Held) {
+pub fn release_worker_lock(nodes: &Arc<NodeSet>, held: &HeldLock) {
     if let Some(keys) = held.worker_lock() {
-        let worker = Held {
+        let worker = HeldLock {
             keys,
-            stance: None,
+            rw_state: None,
             ..held.clone()
         };
         undo_claim(nodes, &worker, None, None);
@@ -115,13 +120,13 @@ pub fn release_worker_lock(nodes: &Arc<Nodes>, held: &Held) {
 pub(super) struct WorkerRenewals<'a> {
     /// For each worker lock, the index of its lease in the batch.
     leases: Vec<usize>,
-    extension: Extension<'a>,
+    round: RenewalRound<'a>,
 }
 
 impl<'a> WorkerRenewals<'a> {
     /// Sends the renewals. Returns `None` if no lease has a worker lock.
     pub(super) fn start(
-        nodes: &'a Arc<Nodes>,
+        nodes: &'a Arc<NodeSet>,
         leases: &[Renewal],
         unsure: u32,
         timeout: Duration,
@@ -130,7 +135,7 @@ impl<'a> WorkerRenewals<'a> {
             let worker = Renewal {
                 keys: lease.worker_lock.clone()?,
                 fence: None,
-                stance: None,
+                rw_state: None,
                 worker_lock: None,
                 ..lease.clone()
             };
@@ -138,22 +143,25 @@ impl<'a> WorkerRenewals<'a> {
         };
         let (leases, renewals): (Vec<_>, Vec<_>) =
             leases.iter().enumerate().filter_map(renewal).unzip();
-        if leases.is_empty() || nodes.planted.has(PlantedBug::WorkerLockNotRenewed) {
+        if leases.is_empty() || nodes.bugs.has(InjectedBug::WorkerLockNotRenewed) {
             return None;
         }
-        let extension = Extension::start(nodes, renewals, unsure, None, timeout);
-        Some(Box::new(WorkerRenewals { leases, extension }))
+        let extension = RenewalRound::start(nodes, renewals, unsure, None, timeout);
+        Some(Box::new(WorkerRenewals {
+            leases,
+            round: extension,
+        }))
     }
 
     /// Gives each worker lock the backing of its lease. `backings` has one entry per lease of the batch.
     pub(super) fn set_backings(&mut self, backings: &[Backing]) {
         let own = self.leases.iter().map(|&lease| backings[lease]);
-        self.extension.set_backings(own.collect());
+        self.round.set_backings(own.collect());
     }
 
     /// Lowers the votes of each lease to those of its worker lock.
-    pub(super) async fn limit(&mut self, votes: &mut [Votes]) {
-        let extended = self.extension.finish().await;
+    pub(super) async fn limit_votes(&mut self, votes: &mut [LeaseVotes]) {
+        let extended = self.round.finish().await;
         for (&lease, worker) in self.leases.iter().zip(extended.votes) {
             votes[lease].renewed = votes[lease].renewed.min(worker.renewed);
             votes[lease].renewed_by &= worker.renewed_by;
@@ -162,9 +170,9 @@ impl<'a> WorkerRenewals<'a> {
     }
 
     /// Waits for the remaining nodes until `by`. Treats a node without the worker lock as a node without the lease.
-    pub(super) async fn add_to(self, heard: &mut Heard, by: Instant) {
+    pub(super) async fn add_to(self, heard: &mut RenewalReport, by: Instant) {
         let left = by.saturating_duration_since(Instant::now());
-        let workers = self.extension.rest(left).await;
+        let workers = self.round.collect_remaining(left).await;
         for (worker, &lease) in self.leases.iter().enumerate() {
             heard.confirmed[lease] &= workers.confirmed[worker];
             heard.renewed_by[lease] &= workers.renewed_by[worker];

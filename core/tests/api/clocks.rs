@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{Clock, Entropy, Moment, Planted, Settings};
+use quorlock::testing::config::{BootTime, Clock, Entropy, InjectedBugs, Settings};
 use quorlock::testing::node::{MemoryServer, Node};
 use quorlock::testing::quorum::{Spawn, Task};
 use quorlock::{AcquireOptions, Client, Loss};
@@ -21,9 +21,9 @@ struct Clocks {
 }
 
 impl Clock for Clocks {
-    fn now(&self) -> Moment {
+    fn now(&self) -> BootTime {
         let slept = Duration::from_nanos(self.slept_ns.load(Ordering::SeqCst));
-        Moment::default() + HOUR + self.began.elapsed() + slept
+        BootTime::default() + HOUR + self.began.elapsed() + slept
     }
 
     fn wall_micros(&self) -> u64 {
@@ -34,7 +34,7 @@ impl Clock for Clocks {
         u64::try_from(micros + self.wall_off_us.load(Ordering::SeqCst)).unwrap_or(0)
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::from_millis(50)
     }
 }
@@ -93,7 +93,7 @@ fn machine_with(hold_up: fn()) -> (Arc<Clocks>, Client) {
         clock: own.clone(),
         entropy: Arc::new(Counting(AtomicU64::new(1), hold_up)),
         spawner: Arc::new(OnTokio),
-        planted: Planted::default(),
+        planted: InjectedBugs::default(),
     });
     (own, client)
 }

@@ -6,15 +6,15 @@
 
 use quorlock::Ticket;
 use quorlock::testing::config::{
-    Entropy, Keys, Mode, NodeAddress, OwnerLabel, OwnerToken, Stance, TicketId, Ttl, marker_key,
+    Entropy, Keys, Mode, NodeAddress, OwnerLabel, OwnerToken, RwState, TicketId, Ttl, marker_key,
     trial_key, wake_channel,
 };
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Abilities, Claim, ClientId, Command, Mark, MarkWord, Place, Release, Reply, Spent, WaiterId,
-    Wake,
+    Capabilities, Claim, ClientId, Command, MarkerOp, MarkerUpdate, QueuePosition, Release, Reply,
+    SpentTicket, WaiterId, Wake,
 };
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use serde_json::{Value, json};
 
 use crate::vectors::{Row, hold, rows, text, with};
@@ -24,19 +24,19 @@ const FILE: &str = "formats.json";
 /// What the clock of the server shows, in microseconds.
 const NOW: u64 = 1_795_000_000_000_000;
 
-const ABLE: Abilities = Abilities {
+const ABLE: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
     queue: true,
     publish: true,
     wake: true,
-    apart: false,
+    dedicated_subscriber: false,
     plain: false,
-    tells_owner: true,
-    together: false,
-    reads_many: false,
-    lengthens: false,
+    set_nx_get: true,
+    msetex: false,
+    mget_in_scripts: false,
+    pexpire_gt: false,
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
@@ -73,7 +73,7 @@ impl Entropy for Same {
 }
 
 fn owner(number: u8) -> OwnerToken {
-    OwnerToken::fresh(&Same(number), &OwnerLabel::new("host", 7, "rust", "me"))
+    OwnerToken::random(&Same(number), &OwnerLabel::new("host", 7, "rust", "me"))
 }
 
 fn ttl() -> Ttl {
@@ -83,7 +83,7 @@ fn ttl() -> Ttl {
 /// One server, and what is said to it.
 struct Server {
     store: MemoryStore,
-    can: Abilities,
+    can: Capabilities,
 }
 
 impl Server {
@@ -105,19 +105,19 @@ impl Server {
         self.run(Command::Adopt {
             claim: claim(keys, to),
             from: owner(from),
-            ticket: TicketId::fresh(&Same(9)),
-            seen_ms: 10_000,
+            ticket: TicketId::random(&Same(9)),
+            retention_ms: 10_000,
             takes_free: false,
         });
     }
 
-    fn release(&mut self, keys: &Keys, by: u8, tomb_ms: u64, spent: Option<Spent>) {
+    fn release(&mut self, keys: &Keys, by: u8, tomb_ms: u64, spent: Option<SpentTicket>) {
         self.run(Command::Release(release(keys, by, tomb_ms, spent)));
     }
 
     /// The same about a read/write lock, by an owner that claims it in this mode.
     fn shared(&mut self, mode: Mode, command: Command) {
-        self.run(Command::Shared(Stance::first(mode), Box::new(command)));
+        self.run(Command::RwLock(RwState::initial(mode), Box::new(command)));
     }
 }
 
@@ -127,33 +127,33 @@ fn claim(keys: &Keys, by: u8) -> Claim {
         token: owner(by),
         ttl: ttl(),
         proposal: Some(1),
-        heed_queue: true,
+        respects_queue: true,
         queued_since: None,
         checks_flag: false,
     }
 }
 
-fn place(number: u8) -> Place {
-    Place {
+fn place(number: u8) -> QueuePosition {
+    QueuePosition {
         waiter: WaiterId {
             client: ClientId("client".into()),
             number: number.into(),
         },
-        beat_ms: 600,
+        heartbeat_ms: 600,
         score: None,
-        at: 0,
+        index: 0,
     }
 }
 
-fn release(keys: &Keys, by: u8, tomb_ms: u64, spent: Option<Spent>) -> Release {
+fn release(keys: &Keys, by: u8, tomb_ms: u64, spent: Option<SpentTicket>) -> Release {
     Release {
         keys: keys.clone(),
         token: owner(by),
         fence: None,
-        tomb_ms,
+        tombstone_ms: tomb_ms,
         spent,
-        wake: Wake::Nobody,
-        put_back: None,
+        wake: Wake::Skip,
+        requeue: None,
     }
 }
 
@@ -161,7 +161,7 @@ fn release(keys: &Keys, by: u8, tomb_ms: u64, spent: Option<Spent>) -> Release {
 fn stored(row: &Row) -> Value {
     let mut server = Server {
         store: MemoryStore::default(),
-        can: Abilities {
+        can: Capabilities {
             sharded: row["cluster"] == true,
             ..ABLE
         },
@@ -171,9 +171,9 @@ fn stored(row: &Row) -> Value {
         let keys = Keys::semaphore("app:", name, 3, wanted).expect("valid");
         keys.with_slots(slots)
     };
-    let shared = |name| Keys::shared("app:", name).expect("valid");
-    let work = Spent {
-        ticket: TicketId::fresh(&Same(9)),
+    let shared = |name| Keys::rwlock("app:", name).expect("valid");
+    let work = SpentTicket {
+        ticket: TicketId::random(&Same(9)),
         from: owner(1),
         retention_ms: 10_000,
     };
@@ -213,7 +213,7 @@ fn stored(row: &Row) -> Value {
         }
         "a job done once" => {
             server.acquire(&door, 1);
-            let done = Spent::once(owner(1), 10_000);
+            let done = SpentTicket::once(owner(1), 10_000);
             server.release(&door, 1, 0, Some(done));
         }
         "several names" => {
@@ -235,7 +235,7 @@ fn stored(row: &Row) -> Value {
         }
         "the waiting flags of a mutex and a semaphore" => {
             for keys in [door, slots("pool", 1, &[])] {
-                server.run(Command::Announce { keys, ms: 750 });
+                server.run(Command::SetWaitingFlag { keys, ms: 750 });
             }
         }
         "a semaphore whose name has a tag" => {
@@ -248,7 +248,7 @@ fn stored(row: &Row) -> Value {
             server.shared(Mode::Read, Command::Poll(claim(&lock, 2), place(2)));
             server.shared(Mode::Write, Command::Poll(claim(&lock, 3), place(3)));
             server.shared(Mode::Upgradeable, Command::Poll(claim(&lock, 4), place(4)));
-            server.run(Command::Intend {
+            server.run(Command::WriteIntent {
                 keys: lock,
                 waiter: place(5).waiter,
                 upgrades: true,
@@ -291,7 +291,7 @@ fn homes(row: &Row) -> Value {
             node.expect("an address").to_string()
         })
         .collect();
-    let homes = Homes::new(called.iter().map(String::as_str));
+    let homes = NodeRanking::new(called.iter().map(String::as_str));
     let home = |name: &str| {
         let keys = Keys::new("app:", name).expect("valid");
         homes.first(keys.hash(), |_| true).expect("somebody")
@@ -309,24 +309,24 @@ fn marker(row: &Row) -> Value {
     };
     let (key, text) = (marker_key(""), text(row, "text"));
     server.store.set_foreign(NOW, &key, text.as_bytes(), None);
-    let look = Mark {
+    let look = MarkerUpdate {
         key: key.into(),
-        word: MarkWord::Look,
+        op: MarkerOp::Refresh,
         ttl: ttl(),
         ttl_max: ttl(),
         fresh_id: "fresh".to_owned(),
         run: Some("run".into()),
-        compares: true,
-        keeps: Some(false),
+        compares_run: true,
+        is_durable: Some(false),
     };
-    match server.run(Command::Mark(look)) {
+    match server.run(Command::Marker(look)) {
         Reply::Marker(marker) => json!({
             "state": marker.state.letter(),
             "id": marker.id,
             "run": marker.run,
             "left_ms": marker.left_ms,
             "ttl_max_ms": marker.ttl_max_ms,
-            "with": marker.with,
+            "with": marker.opened_with,
         }),
         other => panic!("{other:?}"),
     }

@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{Clock, Entropy, Keys, Moment, Planted, Settings};
-use quorlock::testing::node::{Answer, Link, Mailbox, MemoryNode, MemoryServer, Node, Submission};
-use quorlock::testing::protocol::{Abilities, Command};
+use quorlock::testing::config::{BootTime, Clock, Entropy, InjectedBugs, Keys, Settings};
+use quorlock::testing::node::{
+    ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission,
+};
+use quorlock::testing::protocol::{Capabilities, Command};
 use quorlock::testing::quorum::{Spawn, Task};
 use quorlock::{AcquireOptions, Client, ErrorKind, Fault, FaultClass, Guard, Mode};
 use tokio::sync::watch;
@@ -28,8 +30,8 @@ const LATE: Duration = Duration::from_millis(600);
 struct Clocks(Instant);
 
 impl Clock for Clocks {
-    fn now(&self) -> Moment {
-        Moment::default() + self.0.elapsed()
+    fn now(&self) -> BootTime {
+        BootTime::default() + self.0.elapsed()
     }
 
     fn wall_micros(&self) -> u64 {
@@ -37,7 +39,7 @@ impl Clock for Clocks {
         u64::try_from(since.expect("after 1970").as_micros()).expect("soon")
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::from_millis(50)
     }
 }
@@ -79,8 +81,8 @@ type Hook = Box<dyn FnOnce() + Send>;
 /// The way of one client to one server.
 struct Road {
     state: AtomicU8,
-    link: watch::Sender<Link>,
-    up: Link,
+    link: watch::Sender<ConnectionState>,
+    up: ConnectionState,
     /// How many commands were handed in.
     said: AtomicU64,
     /// Called ahead of the next renewal.
@@ -90,7 +92,7 @@ struct Road {
 impl Road {
     fn set(&self, state: u8) {
         self.state.store(state, Ordering::SeqCst);
-        let away = || Link::Down(Fault::refused(FaultClass::Unreachable, "away"));
+        let away = || ConnectionState::Down(Fault::refused(FaultClass::Unreachable, "away"));
         let link = if state == AWAY {
             away()
         } else {
@@ -125,47 +127,47 @@ impl Node for OnRoad {
         match self.road.state.load(Ordering::SeqCst) {
             AWAY => {
                 let fault = Fault::refused(FaultClass::Unreachable, "away");
-                submission.answer.give(Err(fault));
+                submission.responder.respond(Err(fault));
             }
             LAST_WORD if renews => {
-                let lost = Answer::new(0, Mailbox::new());
+                let lost = Responder::new(0, Mailbox::new());
                 let Submission {
                     command,
                     connect_by,
-                    void,
-                    answer,
+                    cancelled: void,
+                    responder: answer,
                 } = submission;
                 self.node.submit(Submission {
                     command,
                     connect_by,
-                    void,
-                    answer: lost,
+                    cancelled: void,
+                    responder: lost,
                 });
                 self.road.set(AWAY);
                 let fault = Fault::unresolved(FaultClass::Disconnected, "the answer was lost");
-                answer.give(Err(fault));
+                answer.respond(Err(fault));
             }
             SLOW => {
                 let mailbox = Mailbox::new();
-                let answer = Answer::new(0, Arc::clone(&mailbox) as _);
-                let late = std::mem::replace(&mut submission.answer, answer);
+                let answer = Responder::new(0, Arc::clone(&mailbox) as _);
+                let late = std::mem::replace(&mut submission.responder, answer);
                 self.node.submit(submission);
                 drop(tokio::spawn(async move {
                     let answered = mailbox.next().await;
                     sleep(LATE).await;
-                    late.give(answered.result);
+                    late.respond(answered.result);
                 }));
             }
             _ => self.node.submit(submission),
         }
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
         self.road.link.subscribe()
     }
 
-    fn abilities(&self) -> Option<Abilities> {
-        self.link().borrow().abilities()
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.connection_state().borrow().capabilities()
     }
 
     fn close(&self) {
@@ -192,7 +194,7 @@ fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
         nodes: Box::new(move |id, wake| {
             let node = |(number, server): (usize, &Arc<MemoryServer>)| -> Arc<dyn Node> {
                 let node = server.connect(format!("memory://{number}"), id.clone(), wake.clone());
-                let up = node.link().borrow().clone();
+                let up = node.connection_state().borrow().clone();
                 let road = Arc::new(Road {
                     state: AtomicU8::new(OPEN),
                     link: watch::Sender::new(up.clone()),
@@ -209,7 +211,7 @@ fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
         clock: Arc::new(Clocks(Instant::now())),
         entropy: Arc::new(Counting),
         spawner: Arc::new(OnTokio),
-        planted: Planted::default(),
+        planted: InjectedBugs::default(),
     });
     let roads = roads.lock().expect("no panic").clone();
     (client, roads)

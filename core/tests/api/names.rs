@@ -16,10 +16,10 @@ impl Entropy for Ones {
 
 /// Every key that stands for the resource, the lock first.
 fn keys_of(keys: &Keys) -> Vec<String> {
-    let token = OwnerToken::fresh(&Ones, &OwnerLabel::new("h", 1, "rust", ""));
-    let spent = keys.spent(&TicketId::fresh(&Ones));
+    let token = OwnerToken::random(&Ones, &OwnerLabel::new("h", 1, "rust", ""));
+    let spent = keys.ticket_mark(&TicketId::random(&Ones));
     let own = [keys.lock().to_string(), keys.queue().to_string()];
-    let beside = [keys.beats().to_string(), keys.tombstone(&token), spent];
+    let beside = [keys.heartbeats().to_string(), keys.tombstone(&token), spent];
     own.into_iter().chain(beside).collect()
 }
 

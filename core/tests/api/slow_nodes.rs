@@ -4,10 +4,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{Clock, Keys, Moment, Planted, Settings};
-use quorlock::testing::node::{Answer, Link, Mailbox, MemoryNode, MemoryServer, Node, Submission};
-use quorlock::testing::protocol::{Abilities, Command};
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::config::{BootTime, Clock, InjectedBugs, Keys, Settings};
+use quorlock::testing::node::{
+    ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission,
+};
+use quorlock::testing::protocol::{Capabilities, Command};
+use quorlock::testing::quorum::NodeRanking;
 use quorlock::{
     AcquireOptions, Client, ErrorKind, Fault, FaultClass, NodeStatus, Released, TicketState,
 };
@@ -24,8 +26,8 @@ const HEARTBEAT: Duration = Duration::from_millis(600);
 struct VirtualClock(Instant);
 
 impl Clock for VirtualClock {
-    fn now(&self) -> Moment {
-        Moment::default() + self.0.elapsed()
+    fn now(&self) -> BootTime {
+        BootTime::default() + self.0.elapsed()
     }
 
     fn wall_micros(&self) -> u64 {
@@ -33,7 +35,7 @@ impl Clock for VirtualClock {
         u64::try_from((start + self.0.elapsed()).as_micros()).expect("fits")
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::from_millis(50)
     }
 }
@@ -66,35 +68,35 @@ impl Node for FaultyNode {
     fn submit(&self, mut submission: Submission) {
         let delivery = (self.network)(self.index, &submission.command);
         let mailbox = Mailbox::new();
-        let intercepted = Answer::new(0, Arc::clone(&mailbox) as _);
+        let intercepted = Responder::new(0, Arc::clone(&mailbox) as _);
         match delivery {
             Delivery::Normal => self.node.submit(submission),
             Delivery::LateReply(delay) => {
-                let answer = std::mem::replace(&mut submission.answer, intercepted);
+                let answer = std::mem::replace(&mut submission.responder, intercepted);
                 self.node.submit(submission);
                 drop(tokio::spawn(async move {
                     sleep(delay).await;
-                    answer.give(mailbox.next().await.result);
+                    answer.respond(mailbox.next().await.result);
                 }));
             }
             Delivery::LostReply => {
-                let answer = std::mem::replace(&mut submission.answer, intercepted);
+                let answer = std::mem::replace(&mut submission.responder, intercepted);
                 self.node.submit(submission);
-                answer.give(Err(Fault::unresolved(FaultClass::Disconnected, "replaced")));
+                answer.respond(Err(Fault::unresolved(FaultClass::Disconnected, "replaced")));
             }
             Delivery::Stalled => {
                 let fault = Fault::refused(FaultClass::Stalled, "stalled");
-                submission.answer.give(Err(fault));
+                submission.responder.respond(Err(fault));
             }
         }
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
-        self.node.link()
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
+        self.node.connection_state()
     }
 
-    fn abilities(&self) -> Option<Abilities> {
-        self.node.abilities()
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.node.capabilities()
     }
 
     fn close(&self) {
@@ -148,13 +150,13 @@ impl Servers {
             clock: self.clock.clone(),
             entropy: Arc::new(Counting),
             spawner: Arc::new(OnTokio),
-            planted: Planted::default(),
+            planted: InjectedBugs::default(),
         })
     }
 }
 
 fn queue_node(keys: &Keys) -> usize {
-    let first = Homes::new(NODES).first(keys.hash(), |_| true);
+    let first = NodeRanking::new(NODES).first(keys.hash(), |_| true);
     first.expect("three nodes")
 }
 
@@ -248,7 +250,7 @@ async fn a_semaphore_waiter_keeps_polling_a_queue_node_that_had_a_stale_key() {
 /// Returns true for the request with which a relock registers the new holder as the ticket's worker.
 fn registers_worker(command: &Command) -> bool {
     match command {
-        Command::Shared(_, command) => registers_worker(command),
+        Command::RwLock(_, command) => registers_worker(command),
         Command::Adopt { claim, from, .. } => claim.token == *from,
         _ => false,
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorlock::blocking::Client;
-use quorlock::testing::config::{Keys, Moment, Settings, Ttl, deadline, quorum};
+use quorlock::testing::config::{BootTime, Keys, Settings, Ttl, deadline, quorum};
 use quorlock::{
     AcquireOptions, ClientBuilder, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode,
     NodeStatus, Released, RestartGuard, Ticket, Warning,
@@ -212,7 +212,7 @@ fn options() {
         ),
         client("waiters_max", "count", json!(defaults.waiters_max))
             .row(1, Some(10_000), |v| built(&|b| b.waiters_max(v as usize))),
-        client("owner", "text", json!(defaults.owner)).unbounded(Value::Null, Value::Null),
+        client("owner", "text", json!(defaults.label)).unbounded(Value::Null, Value::Null),
         client("tls_ca_pem", "pem", json!(defaults.tls.ca_pem)).unbounded(Value::Null, Value::Null),
         client("tls_cert_pem", "pem", json!(defaults.tls.cert_pem))
             .unbounded(Value::Null, Value::Null),
@@ -234,7 +234,8 @@ fn options() {
         .unbounded(Value::Null, Value::Null),
         client("assume_fresh", "bool", json!(defaults.assume_fresh))
             .unbounded(Value::Null, Value::Null),
-        client("cohort", "bool", json!(defaults.cohort)).unbounded(Value::Null, Value::Null),
+        client("cohort", "bool", json!(defaults.local_handover))
+            .unbounded(Value::Null, Value::Null),
     ]);
     assert_eq!(defaults.fencing, Fencing::Auto);
     let pulse = quorlock::Pulse::new(|| {});
@@ -350,7 +351,7 @@ fn names() {
 #[test]
 fn validity() {
     let rows = rows("validity.json", "rows").into_iter().map(|row| {
-        let at = |field| Moment::from_nanos(number(&row, field) * 1_000_000);
+        let at = |field| BootTime::from_nanos(number(&row, field) * 1_000_000);
         let ttl = Ttl::from_millis(number(&row, "ttl_ms")).expect("in bounds");
         let (sent, answered) = (at("sent_ms"), at("answered_ms"));
         let end = deadline(sent, ttl);

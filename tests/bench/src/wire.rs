@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::config::{Keys, OwnerToken, Ttl};
 use quorlock::testing::protocol::{
-    Abilities, Claim, Command, CompareDelete, Release, Wake, encode,
+    Capabilities, Claim, Command, CompareDelete, Release, Wake, encode,
 };
 use quorlock_test_support::ServerKind;
 use redis::{Cmd, Pipeline, Value};
@@ -71,7 +71,7 @@ impl Words {
             token: self.token.clone(),
             ttl: Ttl::from_millis(TTL_MS).expect("within bounds"),
             proposal: u64::try_from(since_epoch.as_micros()).ok(),
-            heed_queue: false,
+            respects_queue: false,
             queued_since: None,
             checks_flag: false,
         }))
@@ -89,10 +89,10 @@ impl Words {
             keys: self.keys.clone(),
             token: self.token.clone(),
             fence: None,
-            tomb_ms: 0,
+            tombstone_ms: 0,
             spent: None,
-            wake: Wake::Nobody,
-            put_back: None,
+            wake: Wake::Skip,
+            requeue: None,
         }))
     }
 
@@ -120,13 +120,13 @@ pub(crate) fn scripts(dialect: Dialect) -> Vec<String> {
         keys: Keys::new("", "any").expect("short and not empty"),
         token: Words::new(dialect, "any", 0, "").token,
         fence: None,
-        tomb_ms: 0,
+        tombstone_ms: 0,
         spent: None,
-        wake: Wake::Nobody,
-        put_back: None,
+        wake: Wake::Skip,
+        requeue: None,
     });
     let speech = encode(&release, &abilities()).expect("the servers of the rig serve it");
-    let scripts = speech.lines().filter_map(|line| line.script);
+    let scripts = speech.frames().filter_map(|line| line.script);
     scripts.map(|script| script.body().to_owned()).collect()
 }
 
@@ -134,24 +134,24 @@ pub(crate) fn scripts(dialect: Dialect) -> Vec<String> {
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What the servers of the rig can do; none of it is probed here.
-fn abilities() -> Abilities {
+fn abilities() -> Capabilities {
     // Finding the server searches folders, which takes longer than a cycle.
     static IS_VALKEY: LazyLock<bool> =
         LazyLock::new(|| rig::kind().is_ok_and(|kind| kind == ServerKind::Valkey));
     let valkey = *IS_VALKEY;
-    Abilities {
+    Capabilities {
         scripts: true,
         time: true,
         fencing: true,
         queue: true,
         publish: true,
         wake: true,
-        apart: false,
+        dedicated_subscriber: false,
         plain: true,
-        tells_owner: true,
-        together: valkey,
-        lengthens: true,
-        reads_many: true,
+        set_nx_get: true,
+        msetex: valkey,
+        pexpire_gt: true,
+        mget_in_scripts: true,
         compare_delete: valkey.then_some(CompareDelete::DelIfEq),
         sharded: false,
         hides_failovers: false,
@@ -161,12 +161,12 @@ fn abilities() -> Abilities {
 fn said(command: &Command) -> Ask {
     let speech = encode(command, &abilities()).expect("the servers of the rig serve it");
     let mut pipeline = Pipeline::new();
-    for line in speech.lines() {
+    for line in speech.frames() {
         let mut command = Cmd::new();
         if let Some(script) = line.script {
             command.arg("EVALSHA").arg(script.digest());
         }
-        for word in speech.words_of(line) {
+        for word in speech.args_of(line) {
             command.arg(word);
         }
         pipeline.add_command(command);

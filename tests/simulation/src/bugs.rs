@@ -1,28 +1,28 @@
 //! Every planted bug with the scenario that shows it.
 
-use quorlock::testing::config::PlantedBug;
+use quorlock::testing::config::InjectedBug;
 
 use crate::scenario::Scenario;
 
 /// The seed to begin at with `bug`. If only one run in hundreds shows it, the search starts shortly before such a run.
-pub fn first_seed(bug: PlantedBug) -> u64 {
+pub fn first_seed(bug: InjectedBug) -> u64 {
     match bug {
-        PlantedBug::ChangedBeforeFollowed => 940,
-        PlantedBug::ExtendBySet | PlantedBug::TicketTakenTwice => 500,
-        PlantedBug::ExtendFromReply => 550,
-        PlantedBug::LateRenewalShortens => 1300,
-        PlantedBug::MarkerForgetsTooEarly => 930,
-        PlantedBug::MultiWithoutRollBack
-        | PlantedBug::NotVotingForOwnTtl
-        | PlantedBug::RenewalShortens => 310,
-        PlantedBug::TtlNotTold => 4240,
+        InjectedBug::ChangedBeforeMigration => 940,
+        InjectedBug::ExtendBySet | InjectedBug::TicketAdoptedTwice => 500,
+        InjectedBug::ExtendFromReply => 550,
+        InjectedBug::LateRenewalShortens => 1300,
+        InjectedBug::MarkerForgetsTooEarly => 930,
+        InjectedBug::MultiWithoutRollBack
+        | InjectedBug::NotVotingForOwnTtl
+        | InjectedBug::RenewalShortens => 310,
+        InjectedBug::TtlNotRecorded => 4240,
         _ => 0,
     }
 }
 
 /// The scenario in which a bug shows soonest.
-pub fn scenario_of(bug: PlantedBug) -> Scenario {
-    use PlantedBug::*;
+pub fn scenario_of(bug: InjectedBug) -> Scenario {
+    use InjectedBug::*;
     match bug {
         StartAfterSend | ExtendFromReply => Scenario::slow(),
         HalfQuorum | OneTokenPerClient | PlainDelete => Scenario::crowd(),
@@ -30,13 +30,13 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         FenceWithoutWriteBack | UnchangedCounterCounts | RaiseWithoutCounting => {
             Scenario::disagreeing()
         }
-        TokenSharedInCohort | TokensNotReserved => Scenario::cohorts(),
+        TokenSharedInHandover | TokensNotReserved => Scenario::cohorts(),
         ReleasedTooEarly => Scenario::returning(),
         WaitingFlagIgnored | PositionLeftEarly => Scenario::queueing_alone(),
         WaitersOfHeldLockHidden | OtherQueuesIgnored => Scenario::queueing_multi(),
-        HomeIsBelieved => Scenario::left_behind(),
+        QueueNodeTrustedAlone => Scenario::left_behind(),
         // Without tokens, whose order would show it before two holders do.
-        NodesChangedTogether | ChangedBeforeFollowed => Scenario {
+        NodesChangedTogether | ChangedBeforeMigration => Scenario {
             unfenced: 1000,
             ..Scenario::relisting()
         },
@@ -55,7 +55,7 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         NoValidityCheck | ExtendAfterExpiry | ExtendBySet | LossNeverSignalled | ExtendByOne => {
             Scenario::frozen()
         }
-        OwnerNotAsked => Scenario::frozen(),
+        RenewalIgnoresOwner => Scenario::frozen(),
         // Whoever comes late has the shorter lease.
         RenewalShortens => Scenario {
             short_ttl: 500,
@@ -85,19 +85,19 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
         ClientClockForExpiry
         | OneTtlForAllReaders
         | UpgradeUndoneByRelease
-        | UpgradeBesideReaders => Scenario::sharing(),
+        | UpgradeIgnoresReaders => Scenario::sharing(),
         OperationNumberIgnored => Scenario::hostile_sharing(),
         WriterIntentIgnored => Scenario::fair_sharing(),
         AdoptWithoutCompare => Scenario::hand_over(),
         AdoptWithoutRollBack => Scenario::calm_hand_over(),
         LeaderByFlag | ResignLeavesGuards => Scenario::leaders(),
-        OnceLooksTooEarly => Scenario::jobs(),
-        RelockLooksTooEarly => Scenario::relocking(),
+        OnceChecksTooEarly => Scenario::jobs(),
+        RelockChecksTooEarly => Scenario::relocking(),
         WorkerLockIgnored | WorkerLockNotRenewed => Scenario::relocking_shared(),
         RelockAsksAnyMajority => Scenario::relocking_permits(),
         OnceAsksAnyMajority => Scenario::stalled_jobs(),
         OnceAsksOneNode => Scenario::halved_jobs(),
-        TicketTakenTwice => Scenario::late_hand_over(),
+        TicketAdoptedTwice => Scenario::late_hand_over(),
         AdoptWithOneToken => Scenario::hostile_hand_over(),
         // Without tokens, whose order would show it before one holder more does.
         SlotsPickedPerNode => Scenario {
@@ -130,7 +130,7 @@ pub fn scenario_of(bug: PlantedBug) -> Scenario {
             twin_losses: 700,
             ..Scenario::restarting()
         },
-        MarkerForgetsTooEarly | TtlNotTold | MarkerNeverForgets => Scenario::remembering(),
+        MarkerForgetsTooEarly | TtlNotRecorded | MarkerNeverForgets => Scenario::remembering(),
         // Whoever has long leases is away when somebody with short ones finds the node.
         NotVotingForOwnTtl => Scenario {
             nodes: (3, 3),

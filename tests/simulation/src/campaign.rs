@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use quorlock::testing::config::PlantedBug;
+use quorlock::testing::config::InjectedBug;
 
 use crate::counts::Counts;
 use crate::plan::Order;
@@ -22,7 +22,7 @@ pub struct Campaign {
     /// What all seeds draw from; `None` lets the seed choose a preset.
     pub scenario: Option<Scenario>,
     /// A bug planted in every client.
-    pub bug: Option<PlantedBug>,
+    pub bug: Option<InjectedBug>,
 }
 
 /// What came of a campaign.

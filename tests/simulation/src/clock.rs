@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use quorlock::testing::config::{Clock, Moment};
+use quorlock::testing::config::{BootTime, Clock};
 use tokio::time::Instant;
 
 /// Unix time at the beginning of every run, in microseconds.
@@ -82,9 +82,9 @@ impl ClientClock {
 }
 
 impl Clock for ClientClock {
-    fn now(&self) -> Moment {
+    fn now(&self) -> BootTime {
         let nanos = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        Moment::from_nanos(self.pace.elapsed_nanos(nanos))
+        BootTime::from_nanos(self.pace.elapsed_nanos(nanos))
     }
 
     fn wall_micros(&self) -> u64 {
@@ -92,7 +92,7 @@ impl Clock for ClientClock {
         self.pace.wall(micros)
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::from_millis(50)
     }
 }

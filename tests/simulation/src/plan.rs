@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorlock::testing::config::{PlantedBug, Settings, Ttl, marker_key};
-use quorlock::testing::node::MarkerTerms;
+use quorlock::testing::config::{InjectedBug, Settings, Ttl, marker_key};
+use quorlock::testing::node::MarkerConfig;
 use quorlock::{Fencing, RestartGuard};
 
 use crate::judge::Oracle;
@@ -119,7 +119,7 @@ pub struct Order {
     /// What it draws from.
     pub scenario: Scenario,
     /// The bug planted in every client.
-    pub bug: Option<PlantedBug>,
+    pub bug: Option<InjectedBug>,
     /// True where every event is written out.
     pub verbose: bool,
 }
@@ -287,7 +287,7 @@ impl Plan {
     }
 
     /// What a client's connections begin with, where nodes are guarded.
-    pub fn guard(&self, client: usize) -> Option<MarkerTerms> {
+    pub fn guard(&self, client: usize) -> Option<MarkerConfig> {
         let is_on = self.restart_guard.is_on(self.nodes);
         // A ticket may be good for twice the ttl.
         let most = if self.scenario.hand_over > 0 {
@@ -295,7 +295,7 @@ impl Plan {
         } else {
             self.ttls[client]
         };
-        is_on.then(|| MarkerTerms::new(marker_key(""), ttl_of(most)))
+        is_on.then(|| MarkerConfig::new(marker_key(""), ttl_of(most)))
     }
 
     /// The settings of a client.

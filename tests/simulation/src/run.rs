@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{OwnerLabel, OwnerToken, Planted};
+use quorlock::testing::config::{InjectedBugs, OwnerLabel, OwnerToken};
 use quorlock::testing::node::Node;
-use quorlock::testing::protocol::Abilities;
+use quorlock::testing::protocol::Capabilities;
 use quorlock::{AcquireOptions, Client};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -124,7 +124,9 @@ async fn play(order: &Order) -> Outcome {
 
 /// One client of the real engine over simulated parts.
 fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
-    let planted = order.bug.map_or_else(Planted::default, Planted::one);
+    let planted = order
+        .bug
+        .map_or_else(InjectedBugs::default, InjectedBugs::one);
     let (pace, process) = {
         let net = world.net();
         (
@@ -146,20 +148,20 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
                 let queue = world.plan.calm || !net.rng.chance(15) || world.plan.shared;
                 // Others may not end what an earlier connection holds, and use scripts alone.
                 let (plain, together) = (net.rng.chance(700), net.rng.chance(700));
-                let abilities = Abilities {
+                let abilities = Capabilities {
                     scripts: true,
                     time: true,
                     fencing: true,
                     queue,
                     publish: true,
                     plain,
-                    lengthens: plain,
-                    reads_many: plain || together,
+                    pexpire_gt: plain,
+                    mget_in_scripts: plain || together,
                     // Newer servers can do both.
-                    tells_owner: together,
-                    together,
+                    set_nx_get: together,
+                    msetex: together,
                     wake: queue && (world.plan.calm || !net.rng.chance(15)),
-                    apart: false,
+                    dedicated_subscriber: false,
                     compare_delete: None,
                     sharded: false,
                     hides_failovers: false,
@@ -357,7 +359,7 @@ fn leftover(stage: &Arc<Stage>, when: &str, all: bool) {
     };
     let mut judge = world.judge();
     for (node, lock) in found {
-        let owner = OwnerLabel::of_value(&lock.value).map_or_else(String::new, |label| {
+        let owner = OwnerLabel::from_lock_value(&lock.value).map_or_else(String::new, |label| {
             label
                 .as_str()
                 .rsplit('/')

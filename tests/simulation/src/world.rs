@@ -101,7 +101,7 @@ impl World {
         let told = std::mem::take(&mut net.told);
         drop(net);
         for (answer, result) in told {
-            answer.give(result);
+            answer.respond(result);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Every planted bug is caught, by an oracle that the clean engine does not call up on the same
 //! seeds.
 
-use quorlock::testing::config::PlantedBug;
+use quorlock::testing::config::InjectedBug;
 use quorlock_simulation::bugs::{first_seed, scenario_of};
 use quorlock_simulation::campaign::{Campaign, cores};
 
@@ -11,7 +11,7 @@ const SEEDS_MAX: u64 = 3000;
 #[test]
 fn every_planted_bug_is_caught() {
     let mut missed = Vec::new();
-    for bug in PlantedBug::ALL.iter().copied() {
+    for bug in InjectedBug::ALL.iter().copied() {
         let planted = Campaign {
             from: first_seed(bug),
             seeds: SEEDS_MAX,

@@ -12,7 +12,7 @@ mod once;
 use std::fmt;
 use std::time::Duration;
 
-use crate::client::runtime::thread::may_block;
+use crate::client::runtime::thread::check_may_block;
 use crate::client::{ClientBuilder, FullInspection, Health, Inspection, Pending, Stats};
 use crate::config::{AcquireOptions, Ticket};
 use crate::error::Result;
@@ -176,7 +176,7 @@ impl Client {
 
 /// Begins a call and waits for its result, where this thread may block.
 fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T> {
-    may_block()?;
+    check_may_block()?;
     begin().wait()
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::engine::Engine;
-use crate::client::engine::renaming::{Step, identified};
-use crate::config::{NodeAddress, PlantedBug};
+use crate::client::engine::renaming::{ListChange, resolve_identities};
+use crate::config::{InjectedBug, NodeAddress};
 use crate::error::{Error, ErrorKind, NodeStatus, Result};
-use crate::node::{Link, Node};
-use crate::quorum::Nodes;
+use crate::node::{ConnectionState, Node};
+use crate::quorum::NodeSet;
 
 impl Engine {
     /// Goes on to the `wanted` list, within `wait`; `keep` is told once it is in use. Ends once every lock of this client
@@ -27,57 +27,64 @@ impl Engine {
         let limit = Instant::now() + wait;
         tokio::select! {
             biased;
-            done = self.change_by(limit, wanted, keep) => done,
+            done = self.change_nodes_until(limit, wanted, keep) => done,
             closed = self.calls.closed() => Err(closed),
         }
     }
 
-    async fn change_by(
+    async fn change_nodes_until(
         &self,
         limit: Instant,
         wanted: Vec<NodeAddress>,
         keep: impl FnOnce(&[NodeAddress]),
     ) -> Result<()> {
-        let Ok(_turn) = timeout_at(limit, self.changing.lock()).await else {
+        let Ok(_turn) = timeout_at(limit, self.change_lock.lock()).await else {
             return Err(Error::new(
                 ErrorKind::Timeout,
                 "another call is still changing the list",
             ));
         };
-        let step = self.step_to(&wanted)?;
+        let step = self.validate_change(&wanted)?;
         if step.changes {
-            let next = self.join(&self.nodes.list(), &step, limit).await?;
+            let next = self
+                .prepare_list(&self.membership.current(), &step, limit)
+                .await?;
             keep(&next.addresses);
-            self.nodes.go_on_to(next);
+            self.membership.switch_to(next);
         }
-        let Some(before) = self.nodes.before() else {
+        let Some(before) = self.membership.before() else {
             return Ok(());
         };
-        if timeout_at(limit, self.settle(&before)).await.is_err() {
+        if timeout_at(limit, self.wait_for_migration(&before))
+            .await
+            .is_err()
+        {
             let message = "the new list is in use, but not every lock of this client stands on it yet. Wait for that with \
                            another call with the same list, before any process changes it again";
             return Err(Error::new(ErrorKind::Timeout, message));
         }
-        self.nodes.has_settled();
-        self.retire(before);
+        self.membership.clear_previous();
+        self.close_removed_nodes(before);
         Ok(())
     }
 
     /// Validates the change to the `wanted` list without I/O. Returns an error if this client cannot make it now.
-    pub(crate) fn step_to(&self, wanted: &[NodeAddress]) -> Result<Step> {
-        let newest = Arc::clone(&self.nodes.newest().borrow());
-        let most = match self.nodes.planted.has(PlantedBug::NodesChangedTogether) {
+    pub(crate) fn validate_change(&self, wanted: &[NodeAddress]) -> Result<ListChange> {
+        let newest = Arc::clone(&self.membership.newest().borrow());
+        let most = match self.membership.bugs.has(InjectedBug::NodesChangedTogether) {
             true => usize::MAX,
             false => 1,
         };
-        let mut step = Step::new(&newest, wanted, most)?;
-        if step.changes && (!self.nodes.is_present(&newest) || self.nodes.before().is_some()) {
+        let mut step = ListChange::new(&newest, wanted, most)?;
+        if step.changes
+            && (!self.membership.is_current(&newest) || self.membership.before().is_some())
+        {
             let message = "another change is under way: not every lock of this client stands on the list before this one yet";
             return Err(Error::config("nodes", message));
         }
         // What `auto` means was decided when the nodes were first connected.
         let size = step.wanted.len();
-        if self.nodes.markers.is_none() && self.nodes.settings.restart_guard.is_on(size) {
+        if self.membership.markers.is_none() && self.membership.settings.restart_guard.is_on(size) {
             let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
                            off, and make a new client once";
             step.require_rename(Error::config("restart_guard", message))?;
@@ -87,15 +94,20 @@ impl Engine {
 
     /// The next list, once its nodes can serve; those that it has in common with the present one are the same. Until then
     /// everything goes on with the present one, and where it takes too long nothing has changed.
-    async fn join(&self, present: &Arc<Nodes>, step: &Step, limit: Instant) -> Result<Arc<Nodes>> {
-        let mut joining = Joining {
+    async fn prepare_list(
+        &self,
+        present: &Arc<NodeSet>,
+        step: &ListChange,
+        limit: Instant,
+    ) -> Result<Arc<NodeSet>> {
+        let mut joining = PendingList {
             engine: self,
-            present,
+            current: present,
             added: Vec::new(),
-            has_joined: false,
+            is_ready: false,
         };
         let mut all: Vec<Arc<dyn Node>> = Vec::with_capacity(step.wanted.len());
-        for (address, place) in step.wanted.iter().zip(&step.places) {
+        for (address, place) in step.wanted.iter().zip(&step.indices) {
             let node = match place {
                 Some(place) => Arc::clone(&present.all[*place]),
                 None => self.connector.connect(address)?,
@@ -105,69 +117,73 @@ impl Engine {
                 .extend(place.is_none().then(|| Arc::clone(&node)));
             all.push(node);
         }
-        let added_to = |list: &Nodes| -> Vec<usize> {
+        let added_to = |list: &NodeSet| -> Vec<usize> {
             let added = joining.added.iter();
-            added.filter_map(|node| list.place_of(&**node)).collect()
+            added.filter_map(|node| list.index_of(&**node)).collect()
         };
         let added_vote = || joining.added.iter().all(|node| node.votes());
         if let Some(added) = step.added_server() {
             // The new address can be compared with the others only after it is connected.
-            let listed = Arc::new(present.changed(all.clone(), step.wanted.clone()));
+            let listed = Arc::new(present.successor(all.clone(), step.wanted.clone()));
             if step.unless_renamed.is_some() {
-                let has_tried = || *all[added].link().borrow() != Link::Connecting;
-                let _ = timeout_at(limit, listed.until(has_tried)).await;
+                let has_tried =
+                    || *all[added].connection_state().borrow() != ConnectionState::Connecting;
+                let _ = timeout_at(limit, listed.wait_until(has_tried)).await;
             } else {
-                self.nodes.look_after(Arc::clone(&listed));
-                if timeout_at(limit, listed.until(added_vote)).await.is_err() {
-                    return Err(not_ready(&listed, &[added]));
+                self.membership.monitor(Arc::clone(&listed));
+                if timeout_at(limit, listed.wait_until(added_vote))
+                    .await
+                    .is_err()
+                {
+                    return Err(not_ready_error(&listed, &[added]));
                 }
             }
         }
-        let next = Arc::new(identified(present, step, all, limit).await?);
+        let next = Arc::new(resolve_identities(present, step, all, limit).await?);
         let added = added_to(&next);
-        self.nodes.look_after(Arc::clone(&next));
+        self.membership.monitor(Arc::clone(&next));
         for node in &added {
-            self.introduce(&next, *node);
+            self.report_node_warnings(&next, *node);
         }
         let can_serve = || next.can_vote() && added_vote();
-        if timeout_at(limit, next.until(can_serve)).await.is_err() {
-            return Err(not_ready(&next, &added));
+        if timeout_at(limit, next.wait_until(can_serve)).await.is_err() {
+            return Err(not_ready_error(&next, &added));
         }
-        joining.has_joined = true;
+        joining.is_ready = true;
         Ok(next)
     }
 
     /// Ends once nothing stands on the list `before` any more.
-    async fn settle(&self, before: &Nodes) {
-        let planted = &self.nodes.planted;
+    async fn wait_for_migration(&self, before: &NodeSet) {
+        let planted = &self.membership.bugs;
         let leases = || self.context.leases.all();
         for lease in leases() {
-            lease.follow_soon();
+            lease.schedule_migration();
         }
-        before.voting.until(|| before.voting.is_idle()).await;
-        if planted.has(PlantedBug::ChangedBeforeFollowed) {
+        before.voting.wait_until(|| before.voting.is_idle()).await;
+        if planted.has(InjectedBug::ChangedBeforeMigration) {
             return;
         }
         // Also those that were being won, on another thread even between the change and the look above.
         for lease in leases() {
-            lease.follow_soon();
+            lease.schedule_migration();
         }
         for lease in leases() {
-            lease.followed().await;
+            lease.migrated().await;
         }
     }
 
     /// Ends the connections to nodes that are on the list no more, once they have heard what was still to be said.
-    fn retire(&self, before: Arc<Nodes>) {
-        let present = self.nodes.list();
-        let is_left = |node: &usize| present.place_of(&*before.all[*node]).is_none();
+    fn close_removed_nodes(&self, before: Arc<NodeSet>) {
+        let present = self.membership.current();
+        let is_left = |node: &usize| present.index_of(&*before.all[*node]).is_none();
         let left: Vec<usize> = (0..before.size()).filter(is_left).collect();
         if left.is_empty() {
             return;
         }
-        self.nodes.spawner.spawn(Box::pin(async move {
+        self.membership.spawner.spawn(Box::pin(async move {
             let is_clean = || before.unclean().iter().all(|node| !left.contains(node));
-            let cleaning = before.busy.until(is_clean);
+            let cleaning = before.tasks.wait_until(is_clean);
             // What is left there after that ends with its ttl, and is in nobody's way.
             let _ = timeout(before.settings.connect_timeout, cleaning).await;
             for node in &left {
@@ -178,19 +194,19 @@ impl Engine {
 }
 
 /// The next list while its nodes are being connected. Dropped before they have joined, it comes to nothing.
-struct Joining<'a> {
+struct PendingList<'a> {
     engine: &'a Engine,
-    present: &'a Arc<Nodes>,
+    current: &'a Arc<NodeSet>,
     added: Vec<Arc<dyn Node>>,
-    has_joined: bool,
+    is_ready: bool,
 }
 
-impl Drop for Joining<'_> {
+impl Drop for PendingList<'_> {
     fn drop(&mut self) {
-        if self.has_joined {
+        if self.is_ready {
             return;
         }
-        self.engine.nodes.look_after(Arc::clone(self.present));
+        self.engine.membership.monitor(Arc::clone(self.current));
         for node in &self.added {
             node.close();
         }
@@ -198,10 +214,10 @@ impl Drop for Joining<'_> {
 }
 
 /// The next list cannot be used yet, and the present one stays.
-fn not_ready(next: &Nodes, added: &[usize]) -> Error {
+fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let outcome = |node: usize| {
         let status = next
-            .obstacle(node)
+            .voting_fault(node)
             .map_or(NodeStatus::NotAsked, NodeStatus::Faulted);
         next.outcome(node, status, Duration::ZERO)
     };

@@ -8,16 +8,16 @@ use tokio::sync::mpsc;
 use crate::client::runtime::locked;
 use crate::client::runtime::process::ProcessLocal;
 use crate::client::runtime::system::SystemClock;
-use crate::config::{NodeAddress, Target, tag_of, wake_channel};
+use crate::config::{NodeAddress, Target, tag_for_slot, wake_channel};
 use crate::error::Result;
 use crate::node::{ClusterNode, MemoryServer, Node, RedisNode, RedisSettings};
-use crate::protocol::{ClientId, make_digests};
+use crate::protocol::{ClientId, init_digests};
 use crate::quorum::Environment;
 
 type MemoryServers = Arc<Mutex<BTreeMap<String, Arc<MemoryServer>>>>;
 
 /// The embedded nodes of this process, by name.
-static MEMORY: ProcessLocal<MemoryServers> = ProcessLocal::empty();
+static MEMORY_SERVERS: ProcessLocal<MemoryServers> = ProcessLocal::empty();
 
 /// Makes the nodes of one client.
 pub(crate) struct Connector {
@@ -27,7 +27,7 @@ pub(crate) struct Connector {
     pub(crate) wake: mpsc::UnboundedSender<u64>,
     /// Makes them in a test.
     #[cfg(feature = "testing")]
-    pub(crate) made_by: Option<Box<MakeNode>>,
+    pub(crate) node_factory: Option<Box<MakeNode>>,
 }
 
 /// Makes the node at an address.
@@ -38,7 +38,7 @@ impl Connector {
     /// The node at `address`. It is connected in the background.
     pub(crate) fn connect(&self, address: &NodeAddress) -> Result<Arc<dyn Node>> {
         #[cfg(feature = "testing")]
-        if let Some(make) = &self.made_by {
+        if let Some(make) = &self.node_factory {
             return Ok(make(&address.to_string()));
         }
         let Environment {
@@ -49,7 +49,7 @@ impl Connector {
             ..
         } = &*self.environment;
         if let Target::Memory { name } = &address.target {
-            let servers = MEMORY.get_or_make(|| Ok(MemoryServers::default()))?;
+            let servers = MEMORY_SERVERS.get_or_try_init(|| Ok(MemoryServers::default()))?;
             let make = || MemoryServer::new(Arc::new(SystemClock));
             let server = Arc::clone(locked(&servers).entry(name.clone()).or_insert_with(make));
             let node = server.connect(address.to_string(), self.id.clone(), self.wake.clone());
@@ -57,10 +57,10 @@ impl Connector {
         }
         // Here and not on the engine's thread: what is made there while this one forks stays half made in
         // the child.
-        make_digests();
+        init_digests();
         let is_cluster = matches!(address.target, Target::Cluster { .. });
         if is_cluster {
-            tag_of(0);
+            tag_for_slot(0);
         }
         let redis = RedisSettings {
             connect_timeout: settings.connect_timeout,
@@ -70,7 +70,7 @@ impl Connector {
             wake_channel: wake_channel(&settings.key_prefix, &self.id.0),
             key_prefix: settings.key_prefix.clone(),
             plain_claims: true,
-            guard: markers.clone(),
+            restart_guard: markers.clone(),
             shard: None,
             entropy: Arc::clone(entropy),
         };
@@ -94,7 +94,10 @@ pub(super) fn is_unshared(
     is_beside_servers: bool,
     is_one_of_several: bool,
 ) -> bool {
-    let (is_first, is_forked) = (MEMORY.get().is_none(), MEMORY.is_there());
+    let (is_first, is_forked) = (
+        MEMORY_SERVERS.get().is_none(),
+        MEMORY_SERVERS.was_initialized(),
+    );
     // Beside real servers an embedded node looks like one vote of all processes, and votes in each for itself.
     let is_several = is_beside_servers || is_first && (is_one_of_several || is_forked);
     !is_server(address) && is_several

@@ -18,38 +18,40 @@ use crate::client::engine::connector::{Connector, is_server};
 use crate::client::engine::wakeups::WakeUps;
 use crate::client::lease::context::LeaseContext;
 use crate::client::lease::local_queue::LocalQueues;
-use crate::client::report::events::{Events, Observer};
-use crate::client::report::known::Known;
-use crate::client::report::weakness::tell_once;
+use crate::client::report::events::{EventEmitter, Observer};
+use crate::client::report::known::InfoCache;
+use crate::client::report::weakness::warn_on_first_connect;
 use crate::client::runtime::calls::Calls;
 use crate::client::runtime::watchdog::Pulse;
 use crate::protocol::ClientId;
-use crate::quorum::{Crowd, Departures, Loss, Nodes, Roster, watch};
+use crate::quorum::{
+    ContentionCache, Loss, Membership, NodeSet, QueueDepartures, monitor_restarts,
+};
 
 /// A client's engine.
 pub(crate) struct Engine {
-    pub(crate) nodes: Arc<Roster>,
+    pub(crate) membership: Arc<Membership>,
     connector: Connector,
     /// Whoever changes the list of nodes has it meanwhile.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     pub(crate) calls: Arc<Calls>,
-    pub(crate) events: Arc<Events>,
+    pub(crate) events: Arc<EventEmitter>,
     /// What its leases know of it.
     pub(crate) context: Arc<LeaseContext>,
     pub(crate) local_queues: Arc<LocalQueues>,
     pub(crate) wakeups: Arc<WakeUps>,
     /// What was won lately though the node that keeps its queue has another one's key.
-    pub(crate) past_home: Crowd,
+    pub(crate) bypassed_queue_nodes: ContentionCache,
     /// The locks whose waiting flag this client has set recently.
-    pub(crate) announced: Crowd,
-    pub(crate) departures: Arc<Departures>,
+    pub(crate) announced: ContentionCache,
+    pub(crate) departures: Arc<QueueDepartures>,
     /// What the nodes told of themselves.
-    pub(crate) known: Arc<Known>,
+    pub(crate) info_cache: Arc<InfoCache>,
 }
 
 /// What the caller's side hangs on a client: who is told of its events, and the watchdog of its loop.
 #[derive(Clone, Default)]
-pub(crate) struct Host {
+pub(crate) struct HostHooks {
     pub(crate) observer: Option<Observer>,
     /// The watchdog, and how long it may be silent.
     pub(crate) watchdog: Option<(Pulse, Duration)>,
@@ -57,7 +59,7 @@ pub(crate) struct Host {
     pub(crate) pool_worker: bool,
 }
 
-impl fmt::Debug for Host {
+impl fmt::Debug for HostHooks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Host")
             .field("is_observed", &self.observer.is_some())
@@ -70,40 +72,40 @@ impl fmt::Debug for Host {
 impl Engine {
     /// An engine over `nodes`, which publish wake-ups as numbers on `numbers`.
     pub(crate) fn start(
-        nodes: Nodes,
+        nodes: NodeSet,
         connector: Connector,
         numbers: mpsc::UnboundedReceiver<u64>,
-        host: Host,
+        host: HostHooks,
         closed: Arc<AtomicBool>,
     ) -> Arc<Self> {
-        let nodes = Arc::new(Roster::new(Arc::clone(&connector.environment), nodes));
+        let nodes = Arc::new(Membership::new(Arc::clone(&connector.environment), nodes));
         let wakeups = Arc::new(WakeUps::default());
         nodes
             .spawner
             .spawn(Box::pin(Arc::clone(&wakeups).run(numbers)));
-        let events = Arc::new(Events::new(host.observer));
+        let events = Arc::new(EventEmitter::new(host.observer));
         if let Some(terms) = nodes.markers.clone() {
             let told = Arc::clone(&events);
-            let tell = move |of: &Nodes, change| told.node_changed(of, change);
+            let tell = move |of: &NodeSet, change| told.node_voting_changed(of, change);
             nodes
                 .spawner
-                .spawn(Box::pin(watch(nodes.newest(), terms, tell)));
+                .spawn(Box::pin(monitor_restarts(nodes.newest(), terms, tell)));
         }
         let calls = Arc::new(Calls::new(Arc::clone(&nodes), closed));
         let context = LeaseContext::start(&nodes, &events, &calls, host.watchdog, &connector.id);
         Arc::new(Engine {
-            nodes,
+            membership: nodes,
             connector,
-            changing: Mutex::default(),
+            change_lock: Mutex::default(),
             calls,
             events,
             context,
             local_queues: Arc::default(),
             wakeups,
-            past_home: Crowd::default(),
-            announced: Crowd::default(),
+            bypassed_queue_nodes: ContentionCache::default(),
+            announced: ContentionCache::default(),
             departures: Arc::default(),
-            known: Arc::default(),
+            info_cache: Arc::default(),
         })
     }
 
@@ -113,13 +115,13 @@ impl Engine {
     }
 
     /// Tells of the node at `index` what weakens its locks: now where that is known, and once when it is connected.
-    fn introduce(&self, nodes: &Arc<Nodes>, index: usize) {
+    fn report_node_warnings(&self, nodes: &Arc<NodeSet>, index: usize) {
         let address = &nodes.addresses[index];
         if address.target.is_tls() && !nodes.settings.tls.verify {
             self.events.unverified(address.to_string());
         }
         if is_server(address) {
-            let telling = tell_once(Arc::clone(nodes), Arc::clone(&self.events), index);
+            let telling = warn_on_first_connect(Arc::clone(nodes), Arc::clone(&self.events), index);
             nodes.spawner.spawn(Box::pin(telling));
         }
     }
@@ -135,11 +137,11 @@ impl Engine {
             for lease in self.context.leases.all() {
                 // Whoever still works under it must hear of that.
                 lease.lose_now(Loss::Closed);
-                lease.give_up_in_background();
+                lease.abandon_in_background();
             }
         }
-        let is_over = timeout(limit, self.wind_up()).await.is_ok();
-        let nodes = self.nodes.list();
+        let is_over = timeout(limit, self.drain()).await.is_ok();
+        let nodes = self.membership.current();
         let unclean = nodes.unclean();
         for node in &unclean {
             self.events.left_behind(&nodes, *node);
@@ -150,8 +152,8 @@ impl Engine {
             return drained;
         }
         let engine = Arc::clone(self);
-        self.nodes.spawner.spawn(Box::pin(async move {
-            let cleaned = nodes.idle_but_for(0);
+        self.membership.spawner.spawn(Box::pin(async move {
+            let cleaned = nodes.wait_idle_except(0);
             match by {
                 Some(by) => drop(timeout_at(by, cleaned).await),
                 None => cleaned.await,
@@ -163,14 +165,14 @@ impl Engine {
 
     /// Ends once nothing is under way, or nothing but clean-up on a minority of the nodes that has had time to
     /// answer.
-    async fn wind_up(&self) {
-        let nodes = self.nodes.list();
+    async fn drain(&self) {
+        let nodes = self.membership.current();
         let minority = nodes.size() - nodes.quorum();
         loop {
-            nodes.idle_but_for(minority).await;
+            nodes.wait_idle_except(minority).await;
             let patience = nodes.settings.minority_timeout(nodes.settings.ttl);
-            let is_clean = timeout(patience, nodes.idle_but_for(0)).await.is_ok();
-            if is_clean || nodes.busy.is_idle() && nodes.unclean().len() <= minority {
+            let is_clean = timeout(patience, nodes.wait_idle_except(0)).await.is_ok();
+            if is_clean || nodes.tasks.is_idle() && nodes.unclean().len() <= minority {
                 return;
             }
         }

@@ -6,31 +6,35 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::engine::connector::is_server;
-use crate::config::{NodeAddress, next_nodes};
+use crate::config::{NodeAddress, map_node_change};
 use crate::error::{Error, Result};
 use crate::node::Node;
-use crate::quorum::{Alias, Identity, Naming, Nodes, UnverifiedPair, compare};
+use crate::quorum::{Alias, Aliases, Identity, NodeSet, UnverifiedPair, compare_servers};
 
 /// A validated change of the node list.
-pub(crate) struct Step {
+pub(crate) struct ListChange {
     /// The addresses that get a connection.
     pub(super) wanted: Vec<NodeAddress>,
     /// The index of each wanted address in the present list, or `None` for a new address.
-    pub(super) places: Vec<Option<usize>>,
+    pub(super) indices: Vec<Option<usize>>,
     /// False if the client already uses this list.
     pub(super) changes: bool,
     /// If set, the change is valid only as a rename. Otherwise it fails with this error.
     pub(super) unless_renamed: Option<Error>,
 }
 
-impl Step {
+impl ListChange {
     /// Validates the change from `present` to `wanted`, which may differ by `most` nodes. Does no I/O.
-    pub(super) fn new(present: &Nodes, wanted: &[NodeAddress], most: usize) -> Result<Step> {
-        let alias = present.naming.alias.as_ref();
+    pub(super) fn new(
+        present: &NodeSet,
+        wanted: &[NodeAddress],
+        most: usize,
+    ) -> Result<ListChange> {
+        let alias = present.aliases.alias.as_ref();
         if let Some(Alias { old, new }) = alias {
             let mut listed = present.addresses.clone();
             listed.push(old.clone());
-            let places = next_nodes(&listed, wanted, most)?;
+            let places = map_node_change(&listed, wanted, most)?;
             if wanted.contains(old) && wanted.contains(new) {
                 if places.len() != listed.len() {
                     let message = format!(
@@ -38,25 +42,25 @@ impl Step {
                     );
                     return Err(Error::config("nodes", message));
                 }
-                return Ok(Step {
+                return Ok(ListChange {
                     wanted: present.addresses.clone(),
-                    places: (0..present.size()).map(Some).collect(),
+                    indices: (0..present.size()).map(Some).collect(),
                     changes: false,
                     unless_renamed: None,
                 });
             }
         }
-        let (places, unless_renamed) = match next_nodes(&present.addresses, wanted, most) {
+        let (places, unless_renamed) = match map_node_change(&present.addresses, wanted, most) {
             Ok(places) => (places, None),
-            Err(error) => match next_nodes(&present.addresses, wanted, 2) {
+            Err(error) => match map_node_change(&present.addresses, wanted, 2) {
                 Ok(places) if places.len() == present.size() => (places, Some(error)),
                 _ => return Err(error),
             },
         };
-        let mut step = Step {
+        let mut step = ListChange {
             wanted: wanted.to_vec(),
             changes: alias.is_some() || places.len() != present.size() || places.contains(&None),
-            places,
+            indices: places,
             unless_renamed: None,
         };
         if let Some(error) = unless_renamed {
@@ -76,31 +80,31 @@ impl Step {
 
     /// Returns the index of the new address. An embedded node is identified by its name, so it is never compared.
     pub(super) fn added_server(&self) -> Option<usize> {
-        let added = self.places.iter().position(Option::is_none);
+        let added = self.indices.iter().position(Option::is_none);
         added.filter(|added| is_server(&self.wanted[*added]))
     }
 
     /// Returns the index in `present` of the address that is removed.
-    fn removed(&self, present: &Nodes) -> Option<usize> {
-        (0..present.size()).find(|place| !self.places.contains(&Some(*place)))
+    fn removed(&self, present: &NodeSet) -> Option<usize> {
+        (0..present.size()).find(|place| !self.indices.contains(&Some(*place)))
     }
 }
 
 /// Compares the added or removed server with the other nodes, and returns the list to use. `all` has a node for each
 /// wanted address.
-pub(super) async fn identified(
-    present: &Nodes,
-    step: &Step,
+pub(super) async fn resolve_identities(
+    present: &NodeSet,
+    step: &ListChange,
     mut all: Vec<Arc<dyn Node>>,
     limit: Instant,
-) -> Result<Nodes> {
+) -> Result<NodeSet> {
     // Leave half of the time for the leases to move to the new list.
     let now = Instant::now();
     let limit = now + limit.saturating_duration_since(now) / 2;
     let (mut wanted, removed) = (step.wanted.clone(), step.removed(present));
-    let mut naming = Naming {
+    let mut naming = Aliases {
         added: step.added_server(),
-        ..Naming::default()
+        ..Aliases::default()
     };
     if let Some(added) = naming.added {
         let (node, address) = (Arc::clone(&all[added]), &step.wanted[added]);
@@ -116,7 +120,7 @@ pub(super) async fn identified(
             }
             (Some(same), _) => {
                 naming.keeps_removed_keys = true;
-                if let Some(old) = step.places.iter().position(|place| *place == Some(same)) {
+                if let Some(old) = step.indices.iter().position(|place| *place == Some(same)) {
                     all.remove(old);
                     naming.added = Some(added - usize::from(old < added));
                     naming.alias = Some(Alias {
@@ -135,26 +139,26 @@ pub(super) async fn identified(
         let verifying = Arc::clone(pair).verify(present.environment());
         present.spawner.spawn(Box::pin(verifying));
     }
-    let inherited = present.naming.unverified_among(&all);
+    let inherited = present.aliases.unverified_among(&all);
     naming.unverified.extend(inherited);
-    let mut next = present.changed(all, wanted);
-    next.naming = naming;
+    let mut next = present.successor(all, wanted);
+    next.aliases = naming;
     Ok(next)
 }
 
 /// Compares `node` with each node of `list`, concurrently. A node counts as distinct from itself.
 async fn compare_with_list(
-    list: &Nodes,
+    list: &NodeSet,
     node: &dyn Node,
     address: &NodeAddress,
     limit: Instant,
 ) -> Vec<Identity> {
-    let own = list.place_of(node);
+    let own = list.index_of(node);
     let with = |other: usize| async move {
         if own == Some(other) || !is_server(address) || !is_server(&list.addresses[other]) {
             return Identity::Distinct;
         }
-        compare(list, &*list.all[other], node, limit).await
+        compare_servers(list, &*list.all[other], node, limit).await
     };
     join_all((0..list.size()).map(with)).await
 }
@@ -162,17 +166,17 @@ async fn compare_with_list(
 /// Returns the index of the entry of `present` that is the same server as the added `node`. If the change also removes
 /// an entry, only that entry is considered.
 fn same_server(
-    present: &Nodes,
+    present: &NodeSet,
     node: &dyn Node,
     address: &NodeAddress,
     found: &[Identity],
     removed: Option<usize>,
 ) -> Result<Option<usize>> {
-    let run = node.last_run();
+    let run = node.last_server_id();
     let mut same = None;
     for (place, old) in present.addresses.iter().enumerate() {
         // An unreachable node is identified by the run id of its last connection.
-        let is_same_run = run.is_some() && run == present.all[place].last_run();
+        let is_same_run = run.is_some() && run == present.all[place].last_server_id();
         let is_same = match found[place] {
             Identity::Same => true,
             _ if is_same_run && old.db != address.db => {

@@ -7,31 +7,33 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::client::engine::connector::{Connector, is_server, is_unshared};
-use crate::client::engine::{Engine, Host};
+use crate::client::engine::{Engine, HostHooks};
 use crate::client::lease::neighbours;
 use crate::client::report::presence;
 use crate::client::runtime::system::SystemClock;
 use crate::client::runtime::system::SystemEntropy;
-use crate::client::runtime::thread::{Executor, tell_of_loss};
-use crate::config::{Entropy, NodeAddress, OwnerLabel, Planted, Settings, marker_key, random_hex};
+use crate::client::runtime::thread::{Executor, notify_on_runtime_lost};
+use crate::config::{
+    Entropy, InjectedBugs, NodeAddress, OwnerLabel, Settings, marker_key, random_hex,
+};
 use crate::error::Result;
-use crate::node::MarkerTerms;
+use crate::node::MarkerConfig;
 use crate::platform::{machine_name, process_number};
 use crate::protocol::ClientId;
-use crate::quorum::{Crowd, Environment, Nodes, Proposals, Spawn};
+use crate::quorum::{ContentionCache, Environment, NodeSet, Spawn, TokenProposer};
 #[cfg(feature = "testing")]
 use crate::{client::engine::connector::MakeNode, config::parse_nodes, node::Node};
 
 /// An engine over real or embedded nodes, on the process's own runtime or the caller's.
-pub(crate) fn engine(
+pub(crate) fn start_engine(
     addresses: &[NodeAddress],
     settings: &Settings,
     runtime: Option<&Handle>,
-    host: Host,
+    host: HostHooks,
     closed: Arc<AtomicBool>,
 ) -> Result<Arc<Engine>> {
     let executor = match runtime {
-        Some(handle) => Executor::Foreign(handle.clone()),
+        Some(handle) => Executor::External(handle.clone()),
         None => Executor::own()?,
     };
     let spawner: Arc<dyn Spawn> = Arc::new(executor);
@@ -42,19 +44,19 @@ pub(crate) fn engine(
         &machine,
         process_number(),
         &settings.language,
-        &settings.owner,
+        &settings.label,
     );
     let environment = Arc::new(Environment {
         clock: Arc::new(SystemClock),
         entropy,
         spawner,
-        busy: Arc::default(),
-        crowd: Crowd::default(),
-        proposals: Proposals::default(),
-        markers: markers(settings, addresses.len()),
+        tasks: Arc::default(),
+        contention: ContentionCache::default(),
+        proposals: TokenProposer::default(),
+        markers: marker_config(settings, addresses.len()),
         settings: settings.clone(),
         label,
-        planted: Planted::default(),
+        bugs: InjectedBugs::default(),
     });
     let (wake, numbers) = mpsc::unbounded_channel();
     let connector = Connector {
@@ -62,7 +64,7 @@ pub(crate) fn engine(
         id,
         wake,
         #[cfg(feature = "testing")]
-        made_by: None,
+        node_factory: None,
     };
     let is_beside_servers = addresses.iter().any(is_server);
     let (mut all, mut unshared) = (Vec::with_capacity(addresses.len()), None);
@@ -72,19 +74,23 @@ pub(crate) fn engine(
         }
         all.push(connector.connect(address)?);
     }
-    let nodes = Nodes::new(environment, all, addresses.to_vec());
+    let nodes = NodeSet::new(environment, all, addresses.to_vec());
     let engine = Engine::start(nodes, connector, numbers, host, Arc::clone(&closed));
     if runtime.is_none() {
         let context = Arc::downgrade(&engine.context);
-        tell_of_loss(context);
+        notify_on_runtime_lost(context);
     }
-    let nodes = engine.nodes.list();
+    let nodes = engine.membership.current();
     for index in 0..nodes.size() {
-        engine.introduce(&nodes, index);
+        engine.report_node_warnings(&nodes, index);
     }
-    let watching = presence::watch(engine.nodes.newest(), Arc::clone(&engine.events), closed);
-    engine.nodes.spawner.spawn(Box::pin(watching));
-    neighbours::join(&engine.context);
+    let watching = presence::watch_nodes(
+        engine.membership.newest(),
+        Arc::clone(&engine.events),
+        closed,
+    );
+    engine.membership.spawner.spawn(Box::pin(watching));
+    neighbours::register_client(&engine.context);
     if let Some(node) = unshared {
         engine.events.unshared(node);
     }
@@ -92,10 +98,10 @@ pub(crate) fn engine(
 }
 
 /// How nodes that lost data are kept from voting, where they are.
-fn markers(settings: &Settings, nodes: usize) -> Option<MarkerTerms> {
+fn marker_config(settings: &Settings, nodes: usize) -> Option<MarkerConfig> {
     let key = marker_key(&settings.key_prefix);
     let is_on = settings.restart_guard.is_on(nodes);
-    is_on.then(|| MarkerTerms::new(key, settings.ttl))
+    is_on.then(|| MarkerConfig::new(key, settings.ttl))
 }
 
 fn client_id(entropy: &dyn Entropy) -> ClientId {
@@ -122,7 +128,7 @@ pub struct Parts {
     /// Runs its tasks: a test can stop them all for a while, as if the process were paused.
     pub spawner: Arc<dyn Spawn>,
     /// The planted bug, if any.
-    pub planted: Planted,
+    pub planted: InjectedBugs,
 }
 
 #[cfg(feature = "testing")]
@@ -133,26 +139,26 @@ impl Engine {
         let (wake, numbers) = mpsc::unbounded_channel();
         let all = (parts.nodes)(id.clone(), wake.clone());
         let environment = Arc::new(Environment {
-            markers: markers(&parts.settings, all.len()),
+            markers: marker_config(&parts.settings, all.len()),
             clock: parts.clock,
             entropy: parts.entropy,
             spawner: parts.spawner,
-            busy: Arc::default(),
-            crowd: Crowd::default(),
-            proposals: Proposals::default(),
+            tasks: Arc::default(),
+            contention: ContentionCache::default(),
+            proposals: TokenProposer::default(),
             label: OwnerLabel::new("test", 0, &parts.settings.language, &id.0),
             settings: parts.settings,
-            planted: parts.planted,
+            bugs: parts.planted,
         });
         let addresses = parse_nodes((0..all.len()).map(|node| format!("memory://node-{node}")));
         let addresses = addresses.expect("as many as there may be");
-        let nodes = Nodes::new(Arc::clone(&environment), all, addresses);
+        let nodes = NodeSet::new(Arc::clone(&environment), all, addresses);
         let connector = Connector {
             environment,
             id,
             wake,
-            made_by: parts.more,
+            node_factory: parts.more,
         };
-        Engine::start(nodes, connector, numbers, Host::default(), closed)
+        Engine::start(nodes, connector, numbers, HostHooks::default(), closed)
     }
 }

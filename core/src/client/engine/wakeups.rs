@@ -12,26 +12,26 @@ use crate::client::runtime::locked;
 #[derive(Default)]
 pub(crate) struct WakeUps {
     waiters: Mutex<HashMap<u64, Arc<Notify>>>,
-    last: AtomicU64,
+    last_number: AtomicU64,
 }
 
 /// One waiter's ear. Dropping it stops listening.
 pub(crate) struct WakeListener {
     wakeups: Arc<WakeUps>,
     number: u64,
-    called: Arc<Notify>,
+    notified: Arc<Notify>,
 }
 
 impl WakeUps {
     /// A new waiter with a number of its own.
     pub(crate) fn listen(self: &Arc<Self>) -> WakeListener {
-        let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let called = Arc::new(Notify::new());
         locked(&self.waiters).insert(number, Arc::clone(&called));
         WakeListener {
             wakeups: Arc::clone(self),
             number,
-            called,
+            notified: called,
         }
     }
 
@@ -53,8 +53,8 @@ impl WakeListener {
     }
 
     /// Ends once the waiter was called since it last listened.
-    pub(crate) async fn called(&self) {
-        self.called.notified().await;
+    pub(crate) async fn notified(&self) {
+        self.notified.notified().await;
     }
 }
 

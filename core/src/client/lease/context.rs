@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::client::lease::hints::Hints;
+use crate::client::lease::hints::SlotHints;
 use crate::client::lease::{Lease, renewal};
-use crate::client::report::events::Events;
+use crate::client::report::events::EventEmitter;
 use crate::client::runtime::calls::Calls;
 use crate::client::runtime::locked;
-use crate::client::runtime::thread::Stranded;
+use crate::client::runtime::thread::OnRuntimeLost;
 use crate::client::runtime::watchdog::Pulse;
-use crate::config::Moment;
+use crate::config::BootTime;
 use crate::protocol::ClientId;
-use crate::quorum::Roster;
+use crate::quorum::Membership;
 
 /// What all leases of one client share.
 pub(crate) struct LeaseContext {
-    pub(crate) nodes: Arc<Roster>,
-    pub(crate) events: Arc<Events>,
+    pub(crate) nodes: Arc<Membership>,
+    pub(crate) events: Arc<EventEmitter>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) hints: Hints,
+    pub(crate) slot_hints: SlotHints,
     /// Held while renewals are submitted and while a lease ends, so that no renewal of a lease is
     /// sent after its release.
     pub(crate) renewal_gate: Mutex<()>,
@@ -36,8 +36,8 @@ pub(crate) struct LeaseContext {
 impl LeaseContext {
     /// No leases yet; the task that renews them begins, and ends with this.
     pub(crate) fn start(
-        nodes: &Arc<Roster>,
-        events: &Arc<Events>,
+        nodes: &Arc<Membership>,
+        events: &Arc<EventEmitter>,
         calls: &Arc<Calls>,
         watchdog: Option<(Pulse, Duration)>,
         client: &ClientId,
@@ -55,7 +55,7 @@ impl LeaseContext {
             events: Arc::clone(events),
             calls: Arc::clone(calls),
             leases,
-            hints: Hints::new(client),
+            slot_hints: SlotHints::new(client),
             renewal_gate: Mutex::new(()),
             renewals,
             watchdog,
@@ -63,28 +63,28 @@ impl LeaseContext {
     }
 
     /// Watches a new lease, which needs nothing before `due`: renews it, and notices its loss.
-    pub(super) fn watch(&self, lease: &Arc<Lease>, due: Moment) {
-        if self.leases.add(lease.number, lease, due) {
-            self.look_at(lease);
+    pub(super) fn register(&self, lease: &Arc<Lease>, due: BootTime) {
+        if self.leases.add(lease.id, lease, due) {
+            self.reschedule(lease);
         }
     }
 
     /// Has the renewal look at a watched lease now.
-    pub(super) fn look_at(&self, lease: &Lease) {
+    pub(super) fn reschedule(&self, lease: &Lease) {
         // The task ends only with this.
-        let _ = self.renewals.send(lease.number);
+        let _ = self.renewals.send(lease.id);
     }
 
     /// Asks the caller's loop whether it runs.
     pub(crate) fn run_watchdog(&self) {
         if let Some((watchdog, _)) = &self.watchdog {
-            watchdog.ask(self.nodes.now());
+            watchdog.ping(self.nodes.now());
         }
     }
 
     /// True where the caller's loop has been silent for too long since `held_since`: a loop that takes a lock
     /// right after a long stop has not answered for the stop yet.
-    pub(crate) fn host_is_silent(&self, held_since: Moment, now: Moment) -> bool {
+    pub(crate) fn host_is_silent(&self, held_since: BootTime, now: BootTime) -> bool {
         let silent = |(watchdog, most): &(Pulse, Duration)| {
             watchdog.silence(now).min(now.since(held_since)) > *most
         };
@@ -92,10 +92,10 @@ impl LeaseContext {
     }
 }
 
-impl Stranded for LeaseContext {
-    fn strand(&self) {
+impl OnRuntimeLost for LeaseContext {
+    fn on_runtime_lost(&self) {
         for lease in self.leases.all() {
-            lease.strand();
+            lease.on_runtime_lost();
             // The last reference must not be dropped: it would give the lock back.
             std::mem::forget(lease);
         }
@@ -105,65 +105,65 @@ impl Stranded for LeaseContext {
 /// The leases of one client that are held, by number: an ended one is forgotten at once.
 #[derive(Default)]
 pub(crate) struct Leases {
-    last: AtomicU64,
-    book: Mutex<Book>,
+    last_id: AtomicU64,
+    table: Mutex<LeaseTable>,
 }
 
 #[derive(Default)]
-struct Book {
+struct LeaseTable {
     held: HashMap<u64, Weak<Lease>>,
     /// Those that the renewal has not seen yet. Most locks are given back before it has to.
-    unseen: Vec<u64>,
+    unscheduled: Vec<u64>,
     /// When the renewal looks here next; `None` while nothing makes it.
-    next_look: Option<Moment>,
+    next_wakeup: Option<BootTime>,
 }
 
 impl Leases {
     /// A number for a new lease.
-    pub(crate) fn number(&self) -> u64 {
-        self.last.fetch_add(1, Ordering::Relaxed) + 1
+    pub(crate) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// `lease` is held under `number`. True where the renewal must be told of it, because it would look
     /// here later than `due`.
-    pub(crate) fn add(&self, number: u64, lease: &Arc<Lease>, due: Moment) -> bool {
-        let mut book = locked(&self.book);
+    pub(crate) fn add(&self, number: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
+        let mut book = locked(&self.table);
         book.held.insert(number, Arc::downgrade(lease));
-        let is_seen_in_time = book.next_look.is_some_and(|look| look <= due);
+        let is_seen_in_time = book.next_wakeup.is_some_and(|look| look <= due);
         if is_seen_in_time {
-            book.unseen.push(number);
+            book.unscheduled.push(number);
         }
         !is_seen_in_time
     }
 
     /// Those that the renewal has not seen yet. Where there are none, it looks here again at
     /// `next_look` at the latest.
-    pub(crate) fn unseen(&self, next_look: Option<Moment>) -> Vec<u64> {
-        let mut book = locked(&self.book);
-        book.next_look = next_look;
-        let mut unseen = std::mem::take(&mut book.unseen);
+    pub(crate) fn take_unscheduled(&self, next_look: Option<BootTime>) -> Vec<u64> {
+        let mut book = locked(&self.table);
+        book.next_wakeup = next_look;
+        let mut unseen = std::mem::take(&mut book.unscheduled);
         unseen.retain(|number| book.held.contains_key(number));
         unseen
     }
 
     /// The lease of this number, while it is held.
     pub(crate) fn get(&self, number: u64) -> Option<Arc<Lease>> {
-        locked(&self.book).held.get(&number)?.upgrade()
+        locked(&self.table).held.get(&number)?.upgrade()
     }
 
     /// True while the lease of this number is held.
-    pub(crate) fn has(&self, number: u64) -> bool {
-        locked(&self.book).held.contains_key(&number)
+    pub(crate) fn contains(&self, number: u64) -> bool {
+        locked(&self.table).held.contains_key(&number)
     }
 
     /// The lease of this number has ended.
-    pub(crate) fn forget(&self, number: u64) {
-        locked(&self.book).held.remove(&number);
+    pub(crate) fn remove(&self, number: u64) {
+        locked(&self.table).held.remove(&number);
     }
 
     /// Every lease that is held.
     pub(crate) fn all(&self) -> Vec<Arc<Lease>> {
-        locked(&self.book)
+        locked(&self.table)
             .held
             .values()
             .filter_map(Weak::upgrade)

@@ -10,9 +10,9 @@ use crate::client::lease::handing::confirm;
 use crate::client::lease::local_queue::LocalWaiter;
 use crate::client::runtime::lending::return_to_engine;
 use crate::client::runtime::locked;
-use crate::config::{Moment, PlantedBug};
+use crate::config::{BootTime, InjectedBug};
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::{Loss, Released, Standing, Sweep, outcome, start_release};
+use crate::quorum::{Cleanup, LeaseStatus, Loss, Released, release_outcome, start_release};
 
 /// How a holder ended its lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,22 +20,22 @@ pub(super) enum End {
     /// Its work is done.
     Released,
     /// Nobody said that its work is done: it may have failed, or never have begun.
-    GivenUp,
+    Abandoned,
     /// By the holder of this number; see [`Lease::holder`].
-    HandedOver(u32),
+    Detached(u32),
 }
 
 /// A release that is on its way to the nodes.
 pub(crate) struct PendingRelease {
-    sweep: Sweep,
-    started: Moment,
+    cleanup: Cleanup,
+    started: BootTime,
 }
 
 impl Lease {
     /// Ends the lease as lost where it is held.
     pub(crate) fn lose_now(&self, loss: Loss) {
         let mut state = locked(&self.state);
-        if state.lease.standing() == Standing::Held {
+        if state.lease.status() == LeaseStatus::Held {
             self.lose(&mut state, loss);
         }
     }
@@ -46,8 +46,8 @@ impl Lease {
         let gate = locked(&self.context.renewal_gate);
         let mut state = locked(&self.state);
         let others = match end {
-            End::HandedOver(by) => state.guards > 1 || state.cohort.holders != by,
-            End::Released | End::GivenUp => false,
+            End::Detached(by) => state.guards > 1 || state.handover.holder_id != by,
+            End::Released | End::Abandoned => false,
         };
         if state.end.is_some() || others {
             return None;
@@ -55,27 +55,25 @@ impl Lease {
         state.end = Some(end);
         let held = state.lease.end(self.context.nodes.now());
         let callbacks = std::mem::take(&mut state.on_lost);
-        self.until.store(0, Ordering::Release);
+        self.deadline_nanos.store(0, Ordering::Release);
         let mut local_waiter = state.local_waiter.take();
-        let others_wait = state.cohort.others_wait;
+        let others_wait = state.handover.others_wait;
         drop(state);
-        if !self
-            .context
-            .nodes
-            .planted
-            .has(PlantedBug::RenewAfterRelease)
-        {
-            self.context.leases.forget(self.number);
+        if !self.context.nodes.bugs.has(InjectedBug::RenewAfterRelease) {
+            self.context.leases.remove(self.id);
         }
         drop(gate);
         // What the caller put into them may be a guard, which ends its own lease.
         drop(callbacks);
         if others_wait {
-            self.context.nodes.crowd.note(&self.held.keys.subject());
+            self.context
+                .nodes
+                .contention
+                .insert(&self.held.keys.queue_key());
         }
-        self.context.hints.give_back(&self.held.keys);
+        self.context.slot_hints.record_release(&self.held.keys);
         if let Some(local_waiter) = &mut local_waiter {
-            local_waiter.let_go();
+            local_waiter.stop_holding();
         }
         self.changed.notify_waiters();
         Some((held, local_waiter))
@@ -83,8 +81,8 @@ impl Lease {
 
     /// Ends the lease for a hand-over by the holder of this number; true where it was held until this
     /// moment, and by nobody else.
-    pub(crate) fn hand_over(&self, by: u32) -> bool {
-        self.end(End::HandedOver(by)).is_some_and(|(held, _)| held)
+    pub(crate) fn end_as_detached(&self, by: u32) -> bool {
+        self.end(End::Detached(by)).is_some_and(|(held, _)| held)
     }
 
     /// Gives the lock back; the second time it says what became of it the first time. Where it `asks_first`, and its
@@ -96,12 +94,12 @@ impl Lease {
             && let Err(lost) = confirm(self).await
             && lost.kind() == ErrorKind::LeaseLost
         {
-            self.finish_release(self.give_up()).await;
+            self.finish_release(self.abandon()).await;
             return Err(lost);
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
         // Closing the client may have been first, which says of no work that it is done.
-        let was_given_up = locked(&self.state).end == Some(End::GivenUp);
+        let was_given_up = locked(&self.state).end == Some(End::Abandoned);
         match released {
             Some(Released::Released) if was_given_up && self.held.ticket.is_some() => {
                 Ok(Released::AlreadyExpired)
@@ -109,19 +107,19 @@ impl Lease {
             Some(released) => Ok(released),
             None => {
                 let error = Error::new(ErrorKind::NotHeld, "it was handed over");
-                Err(self.sign("release", error))
+                Err(self.annotate("release", error))
             }
         }
     }
 
     /// Gives the lock back without saying that its work is done. Not for a forked child.
-    pub(crate) fn give_up(&self) -> Option<PendingRelease> {
-        self.begin_release(End::GivenUp)
+    pub(crate) fn abandon(&self) -> Option<PendingRelease> {
+        self.begin_release(End::Abandoned)
     }
 
     /// As [`Lease::give_up`], and nobody waits for what becomes of it.
-    pub(crate) fn give_up_in_background(self: &Arc<Self>) {
-        if let Some(pending_release) = self.give_up() {
+    pub(crate) fn abandon_in_background(self: &Arc<Self>) {
+        if let Some(pending_release) = self.abandon() {
             let lease = Arc::clone(self);
             let telling = async move { drop(lease.finish_release(Some(pending_release)).await) };
             self.context.nodes.spawn(telling);
@@ -131,29 +129,32 @@ impl Lease {
     /// Ends the lease and starts telling the nodes; `None` where it was ended before.
     fn begin_release(&self, end: End) -> Option<PendingRelease> {
         let (_, local_waiter) = self.end(end)?;
-        let (nodes, mut held) = self.holding();
+        let (nodes, mut held) = self.snapshot();
         let started = nodes.clock.now();
-        if end == End::GivenUp && held.ticket.is_some() {
+        if end == End::Abandoned && held.ticket.is_some() {
             // The ticket this came by is not spent, so that a redelivery may lock afresh; its publisher's
             // key goes all the same.
             let ticket = held.to_mut().ticket.as_mut();
             ticket.expect("looked").retention_ms = 0;
         }
         let done_ms = locked(&self.state).done_ms;
-        if let (End::Released, Some(_), Some(ms)) = (end, self.terms.done_ms, done_ms)
+        if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
             && let Some(mark) = &mut held.to_mut().ticket
         {
             mark.retention_ms = ms;
         }
         let sweep = start_release(&nodes, &held);
         if let Some(local_waiter) = local_waiter {
-            if local_waiter.has_company() {
+            if local_waiter.has_other_members() {
                 return_to_engine();
             }
             // The release is on its way, so what the next local caller sends comes behind it.
-            local_waiter.call_next();
+            local_waiter.notify_released();
         }
-        Some(PendingRelease { sweep, started })
+        Some(PendingRelease {
+            cleanup: sweep,
+            started,
+        })
     }
 
     /// What became of the release, within one node timeout: of this one, or of the one before. `None`
@@ -162,14 +163,18 @@ impl Lease {
         &self,
         pending_release: Option<PendingRelease>,
     ) -> Option<Released> {
-        let (nodes, held) = self.holding();
-        let limit = nodes.settings.node_timeout(self.terms.ttl);
-        let Some(PendingRelease { sweep, started }) = pending_release else {
-            return timeout(limit, self.told())
+        let (nodes, held) = self.snapshot();
+        let limit = nodes.settings.node_timeout(self.options.ttl);
+        let Some(PendingRelease {
+            cleanup: sweep,
+            started,
+        }) = pending_release
+        else {
+            return timeout(limit, self.release_result())
                 .await
                 .unwrap_or_else(|_| Some(Released::Unknown(Vec::new())));
         };
-        let released = outcome(&nodes, &held, sweep, started, limit).await;
+        let released = release_outcome(&nodes, &held, sweep, started, limit).await;
         let took = nodes.clock.now().since(started);
         let mut state = locked(&self.state);
         let held_for = started.since(state.held_since);
@@ -182,12 +187,12 @@ impl Lease {
     }
 
     /// What became of a release that somebody else began.
-    async fn told(&self) -> Option<Released> {
+    async fn release_result(&self) -> Option<Released> {
         loop {
             let changed = self.changed.notified();
             {
                 let state = locked(&self.state);
-                if matches!(state.end, Some(End::HandedOver(_))) {
+                if matches!(state.end, Some(End::Detached(_))) {
                     return None;
                 }
                 if let Some(released) = &state.released {

@@ -2,59 +2,59 @@
 
 use std::sync::Arc;
 
-use crate::quorum::{Nodes, Sent, add_refilled};
+use crate::quorum::{NodeSet, Sent, record_restored};
 
 /// A lease stands on one list of nodes, the one that it was won on. Where its client goes on to another list, the lease
 /// follows with a renewal that a majority of that one confirms, and counts on the first until then.
-pub(super) struct Footing {
-    nodes: Arc<Nodes>,
+pub(super) struct LeaseNodes {
+    nodes: Arc<NodeSet>,
     /// Every node that may have a key of it: of the list that it stands on, and of the one that it is to follow to.
-    reached: Arc<Nodes>,
+    reached: Arc<NodeSet>,
     /// Where its keys may be, among those; `None` while that is where its claim went.
     sent: Option<Vec<Sent>>,
     /// Where its keys were set again since.
     refilled: Vec<Sent>,
     /// The last try to follow came to nothing, so the next renewal is of the list that it stands on.
-    stays: bool,
+    last_migration_failed: bool,
 }
 
-impl Footing {
+impl LeaseNodes {
     /// That of a lease just won.
-    pub(super) fn new(nodes: Arc<Nodes>) -> Self {
-        Footing {
+    pub(super) fn new(nodes: Arc<NodeSet>) -> Self {
+        LeaseNodes {
             reached: Arc::clone(&nodes),
             nodes,
             sent: None,
             refilled: Vec::new(),
-            stays: false,
+            last_migration_failed: false,
         }
     }
 
     /// The list that it stands on.
-    pub(super) fn nodes(&self) -> &Arc<Nodes> {
+    pub(super) fn nodes(&self) -> &Arc<NodeSet> {
         &self.nodes
     }
 
     /// The nodes that are to be told what becomes of its keys.
-    pub(super) fn reached(&self) -> &Arc<Nodes> {
+    pub(super) fn reached(&self) -> &Arc<NodeSet> {
         &self.reached
     }
 
-    pub(super) fn is_on(&self, nodes: &Arc<Nodes>) -> bool {
+    pub(super) fn is_on(&self, nodes: &Arc<NodeSet>) -> bool {
         Arc::ptr_eq(&self.nodes, nodes)
     }
 
     /// The list to renew it on, where its client uses `present`.
-    pub(super) fn next<'a>(&'a self, present: &'a Arc<Nodes>) -> &'a Arc<Nodes> {
-        match self.stays {
+    pub(super) fn next<'a>(&'a self, present: &'a Arc<NodeSet>) -> &'a Arc<NodeSet> {
+        match self.last_migration_failed {
             true => &self.nodes,
             false => present,
         }
     }
 
     /// A renewal on `nodes` was confirmed, or was not.
-    pub(super) fn was_renewed(&mut self, nodes: &Arc<Nodes>, is_confirmed: bool) {
-        self.stays = !is_confirmed && !self.is_on(nodes);
+    pub(super) fn record_renewal(&mut self, nodes: &Arc<NodeSet>, is_confirmed: bool) {
+        self.last_migration_failed = !is_confirmed && !self.is_on(nodes);
     }
 
     /// Where its keys may be, if not where its claim went.
@@ -63,20 +63,25 @@ impl Footing {
             return self.sent.clone();
         }
         let mut sent = self.sent.clone().unwrap_or_else(|| claimed.to_vec());
-        add_refilled(&mut sent, &self.reached, &self.refilled);
+        record_restored(&mut sent, &self.reached, &self.refilled);
         Some(sent)
     }
 
     /// Its keys were set again on some of `nodes`.
-    pub(super) fn was_refilled(&mut self, claimed: &[Sent], nodes: &Arc<Nodes>, refilled: &[Sent]) {
-        let is_new = |sent: &Sent| sent.carried(nodes, &self.reached).is_none();
+    pub(super) fn record_refill(
+        &mut self,
+        claimed: &[Sent],
+        nodes: &Arc<NodeSet>,
+        refilled: &[Sent],
+    ) {
+        let is_new = |sent: &Sent| sent.reindexed(nodes, &self.reached).is_none();
         if refilled.iter().any(is_new) {
             // The one node more of the list that it is to follow to.
-            self.reach(claimed, nodes);
+            self.reindex(claimed, nodes);
         }
         let refilled = refilled.iter();
         let refilled: Vec<Sent> = refilled
-            .filter_map(|sent| sent.carried(nodes, &self.reached))
+            .filter_map(|sent| sent.reindexed(nodes, &self.reached))
             .collect();
         let is_old = |old: &Sent| refilled.iter().all(|new| new.node != old.node);
         self.refilled.retain(is_old);
@@ -84,14 +89,14 @@ impl Footing {
     }
 
     /// From now on it stands on `nodes`. Gives where its keys may be that are none of these.
-    pub(super) fn follow(
+    pub(super) fn migrate(
         &mut self,
         claimed: &[Sent],
-        nodes: &Arc<Nodes>,
-    ) -> (Arc<Nodes>, Vec<Sent>) {
+        nodes: &Arc<NodeSet>,
+    ) -> (Arc<NodeSet>, Vec<Sent>) {
         let before = Arc::clone(&self.reached);
-        let mut left = self.reach(claimed, nodes);
-        if nodes.naming.keeps_removed_keys {
+        let mut left = self.reindex(claimed, nodes);
+        if nodes.aliases.keeps_removed_keys {
             left.clear();
         }
         self.nodes = Arc::clone(nodes);
@@ -99,17 +104,17 @@ impl Footing {
     }
 
     /// Says from now on by the places of `nodes` where its keys may be; gives what is not there.
-    fn reach(&mut self, claimed: &[Sent], nodes: &Arc<Nodes>) -> Vec<Sent> {
+    fn reindex(&mut self, claimed: &[Sent], nodes: &Arc<NodeSet>) -> Vec<Sent> {
         let sent = self.sent(claimed).unwrap_or_else(|| claimed.to_vec());
         let (mut carried, mut left) = (Vec::with_capacity(sent.len()), Vec::new());
         for sent in sent {
-            match sent.carried(&self.reached, nodes) {
+            match sent.reindexed(&self.reached, nodes) {
                 Some(sent) => carried.push(sent),
                 None => left.push(sent),
             }
         }
         let is_new = |added: &usize| carried.iter().all(|sent| sent.node != *added);
-        let inherited = nodes.naming.added.filter(is_new).map(Sent::inherited);
+        let inherited = nodes.aliases.added.filter(is_new).map(Sent::inherited);
         carried.extend(inherited);
         self.reached = Arc::clone(nodes);
         self.sent = Some(carried);

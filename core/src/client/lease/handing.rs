@@ -11,11 +11,12 @@ use crate::config::{Ticket, TicketId, Ttl};
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::Renewal;
 use crate::quorum::{
-    Extension, Held, Renewed, SlowNodeRetry, Standing, release_worker_lock, start_release,
+    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, release_worker_lock,
+    start_release,
 };
 
 /// What other guards of a lease would lose it to, without a word.
-const CHANGE: &str = "it is handed over";
+const DETACH_ACTION: &str = "it is handed over";
 
 /// Renews `lease` now: for `ttl` from now on, where one is given.
 pub(crate) async fn extend(lease: &Arc<Lease>, ttl: Option<Ttl>) -> Result<()> {
@@ -39,27 +40,27 @@ pub(crate) async fn detach(
     let asked = ttl;
     // A shorter one would end the keys before the deadline the guard counts on if this fails.
     let ttl = ttl.max(lease.ttl());
-    let sign = |error| lease.sign("detach", error);
-    lease.check_alone(CHANGE).map_err(sign)?;
-    if lease.terms.done_ms.is_some() {
+    let sign = |error| lease.annotate("detach", error);
+    lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
+    if lease.options.once_retention_ms.is_some() {
         let error = Error::invalid("guard", "a job that runs once cannot be handed over");
         return Err(sign(error));
     }
     let nodes = &lease.context.nodes;
-    let id = TicketId::fresh(&*nodes.entropy);
-    let offer = Offer::new(lease, ttl);
+    let id = TicketId::random(&*nodes.entropy);
+    let offer = PendingDetach::new(lease, ttl);
     renew(lease, Some(ttl), Some(id.clone()), "detach").await?;
-    if !lease.hand_over(by) {
-        lease.check_alone(CHANGE).map_err(sign)?;
+    if !lease.end_as_detached(by) {
+        lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
         return Err(sign(lease.ended_error()));
     }
-    offer.accept();
-    lease.held.void.set();
+    offer.commit();
+    lease.held.cancel.set();
     if lease.held.ticket.is_some() {
         // The ticket this lease came by is used up as well, and no release of this lease will say so.
         // An owner that owns nothing gives nothing back and leaves the mark.
-        let (reached, held) = lease.holding();
-        let mut nobody = Held {
+        let (reached, held) = lease.snapshot();
+        let mut nobody = HeldLock {
             token: nodes.fresh_token(),
             ..held.clone().into_owned()
         };
@@ -72,7 +73,7 @@ pub(crate) async fn detach(
         release_worker_lock(&reached, &held);
     }
     lease.context.events.detached(&lease.held.keys, id.as_str());
-    let fence = lease.holding().1.fence;
+    let fence = lease.snapshot().1.fence;
     let ttl = if is_exact { asked } else { ttl };
     if ttl < lease.ttl() {
         // The guard counts on nothing any more. Where this comes behind an adoption, it says nothing there.
@@ -82,7 +83,7 @@ pub(crate) async fn detach(
             ..lease.renewal(&mut locked(&lease.state), ttl)
         };
         let timeout = nodes.settings.node_timeout(lease.ttl());
-        drop(Extension::start(
+        drop(RenewalRound::start(
             &lease.nodes(),
             vec![renewal],
             u32::MAX,
@@ -90,33 +91,36 @@ pub(crate) async fn detach(
             timeout,
         ));
     }
-    Ok(Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence).in_mode(lease.mode()))
+    Ok(
+        Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence)
+            .with_rwlock_mode(lease.mode()),
+    )
 }
 
 /// A hand-over under way. Dropped, it has come to nothing: the keys are to live as long as the lease's again, for
 /// should this process die they would be nobody's until the ticket's time is over.
-struct Offer<'a>(&'a Arc<Lease>);
+struct PendingDetach<'a>(&'a Arc<Lease>);
 
-impl<'a> Offer<'a> {
+impl<'a> PendingDetach<'a> {
     fn new(lease: &'a Arc<Lease>, ttl: Ttl) -> Self {
         let mut state = locked(&lease.state);
-        state.offered = state.offered.max(Some(ttl));
+        state.offered_ttl = state.offered_ttl.max(Some(ttl));
         drop(state);
-        Offer(lease)
+        PendingDetach(lease)
     }
 
     /// The keys are the ticket's now.
-    fn accept(self) {
-        locked(&self.0.state).offered = None;
+    fn commit(self) {
+        locked(&self.0.state).offered_ttl = None;
     }
 }
 
-impl Drop for Offer<'_> {
+impl Drop for PendingDetach<'_> {
     fn drop(&mut self) {
         let lease = self.0;
         let nodes = &lease.nodes();
         let _gate = locked(&lease.context.renewal_gate);
-        if lease.standing() != Standing::Held {
+        if lease.status() != LeaseStatus::Held {
             return;
         }
         // Else the renewal under way says the same.
@@ -124,7 +128,7 @@ impl Drop for Offer<'_> {
         if let Some((turn, renewal)) = lease.begin_renewal(nodes, ttl) {
             let timeout = nodes.settings.node_timeout(ttl);
             let unsure = turn.unsure;
-            drop(Extension::start(
+            drop(RenewalRound::start(
                 nodes,
                 vec![renewal],
                 unsure,
@@ -173,53 +177,54 @@ async fn renew_once(
     let (turn, mut extension) = loop {
         // The background renewal is more patient than a caller.
         if timeout_at(by, lease.renewal_over()).await.is_err() {
-            return Err(lease.sign(operation, unconfirmed()));
+            return Err(lease.annotate(operation, unconfirmed_error()));
         }
         // As in the background renewal: nothing of this lease is sent after its end.
         let _gate = locked(&lease.context.renewal_gate);
         lease
             .check()
-            .map_err(|error| lease.sign(operation, error))?;
+            .map_err(|error| lease.annotate(operation, error))?;
         let asked = ttl.unwrap_or_else(|| lease.ttl());
         nodes = lease.nodes();
         if let Some((turn, renewal)) = lease.begin_renewal(&nodes, asked) {
             if ttl.is_some() && !sets_again {
-                lease.live_for(asked);
+                lease.set_ttl(asked);
             }
             let timeout = match nodes.settings.node_timeout {
                 Some(_) => nodes.settings.node_timeout(lease.ttl()),
                 None => by.saturating_duration_since(Instant::now()),
             };
             let (leases, unsure) = (vec![renewal], turn.unsure);
-            let mut extension = Extension::start(&nodes, leases, unsure, fill_in.clone(), timeout);
+            let mut extension =
+                RenewalRound::start(&nodes, leases, unsure, fill_in.clone(), timeout);
             extension.set_backings(vec![turn.backing]);
-            break (turn.by_hand(), extension);
+            break (turn.into_manual(), extension);
         }
     };
     let extended = extension.finish().await;
     let Some(votes) = extended.votes.first() else {
         return Ok(());
     };
-    let renewed = turn.end(extended.sent, *votes, &extended.outcomes);
+    let renewed = turn.end(extended.sent_at, *votes, &extended.outcomes);
     if !sets_again {
         // Who extends often leaves nothing to the background renewal, which does this else.
-        let missing = extension.rest(Duration::ZERO).await.missing;
+        let missing = extension.collect_remaining(Duration::ZERO).await.missing;
         lease.refill(
             &nodes,
             missing.into_iter().map(|(_, node, word)| (node, word)),
         );
     }
     let error = match renewed {
-        Renewed::Yes => return Ok(()),
-        Renewed::Lost(_) | Renewed::Ended => lease.ended_error(),
-        Renewed::Unknown => unconfirmed(),
+        RenewOutcome::Extended => return Ok(()),
+        RenewOutcome::Lost(_) | RenewOutcome::Ended => lease.ended_error(),
+        RenewOutcome::Unknown => unconfirmed_error(),
     };
     Err(lease
-        .sign(operation, error)
+        .annotate(operation, error)
         .with_outcomes(extended.outcomes))
 }
 
-fn unconfirmed() -> Error {
+fn unconfirmed_error() -> Error {
     let message = "too few nodes confirmed in time; the lock is still held until its old deadline";
     Error::new(ErrorKind::QuorumUnavailable, message)
 }

@@ -1,10 +1,10 @@
 //! The mode in which a lease holds a read/write lock, and the operations that change it.
 
-use crate::config::{Mode, Stance};
+use crate::config::{Mode, RwState};
 
 /// How a lease stands in a read/write lock.
 pub(super) struct HeldMode {
-    stance: Stance,
+    stance: RwState,
     /// The last operation that any node may have heard of.
     last_op: u64,
     /// A try to upgrade is under way.
@@ -13,7 +13,7 @@ pub(super) struct HeldMode {
 
 impl HeldMode {
     /// That of a lease just won.
-    pub(super) fn new(stance: Stance) -> Self {
+    pub(super) fn new(stance: RwState) -> Self {
         HeldMode {
             stance,
             last_op: stance.op,
@@ -22,18 +22,18 @@ impl HeldMode {
     }
 
     /// The mode now, with the number of the operation that set it.
-    pub(super) fn stance(&self) -> Stance {
+    pub(super) fn stance(&self) -> RwState {
         self.stance
     }
 
-    fn next(&mut self, mode: Mode) -> Stance {
+    fn next(&mut self, mode: Mode) -> RwState {
         self.last_op += 1;
         let op = self.last_op;
-        Stance { mode, op }
+        RwState { mode, op }
     }
 
     /// Begins a try to become a writer: what to claim, and what to go back to, which is what it is until it has won.
-    pub(super) fn begin_upgrade(&mut self) -> (Stance, Stance) {
+    pub(super) fn begin_upgrade(&mut self) -> (RwState, RwState) {
         let to = self.next(Mode::Write);
         self.stance = self.next(self.stance.mode);
         self.is_upgrading = true;
@@ -41,7 +41,7 @@ impl HeldMode {
     }
 
     /// The try has won.
-    pub(super) fn has_upgraded(&mut self, to: Stance) {
+    pub(super) fn commit_upgrade(&mut self, to: RwState) {
         self.stance = to;
     }
 
@@ -51,7 +51,7 @@ impl HeldMode {
     }
 
     /// Becomes a reader; what to tell the nodes. `None` while a try to upgrade is under way.
-    pub(super) fn downgrade(&mut self) -> Option<Stance> {
+    pub(super) fn downgrade(&mut self) -> Option<RwState> {
         if self.is_upgrading {
             return None;
         }
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn every_step_is_newer_than_what_any_node_heard() {
-        let mut held_mode = HeldMode::new(Stance::first(Mode::Upgradeable));
+        let mut held_mode = HeldMode::new(RwState::initial(Mode::Upgradeable));
         let (to, back) = held_mode.begin_upgrade();
         assert_eq!((to.mode, to.op), (Mode::Write, 2));
         assert_eq!((back.mode, back.op), (Mode::Upgradeable, 3));

@@ -9,46 +9,46 @@ use crate::config::Keys;
 use crate::protocol::ClientId;
 
 /// Above so many semaphores all is forgotten: a hint saves a round, no more.
-const FULL: usize = 1024;
+const SEMAPHORES_MAX: usize = 1024;
 
 /// What one client knows of its slots.
-pub(crate) struct Hints {
+pub(crate) struct SlotHints {
     /// A number of the client's own.
-    own: u64,
+    offset: u64,
     semaphores: Mutex<HashMap<Keys, FreeSlots>>,
 }
 
 #[derive(Default)]
 struct FreeSlots {
     /// Given back, the last one last.
-    given_back: Vec<u32>,
+    released: Vec<u32>,
     /// How many others were looked at.
-    looked_at: u32,
+    probes: u32,
 }
 
-impl Hints {
+impl SlotHints {
     /// Nothing known yet, for this client.
     pub(crate) fn new(client: &ClientId) -> Self {
         let mix = |own: u64, byte| own.wrapping_mul(31).wrapping_add(u64::from(byte));
-        Hints {
-            own: client.0.bytes().fold(0, mix),
+        SlotHints {
+            offset: client.0.bytes().fold(0, mix),
             semaphores: Mutex::default(),
         }
     }
 
     /// The slots to ask for first, as many as `keys` want.
     pub(crate) fn take(&self, keys: &Keys) -> Vec<u32> {
-        let (limit, wanted) = (keys.limit(), keys.wanted());
+        let (limit, wanted) = (keys.total_permits(), keys.requested_permits());
         let mut semaphores = locked(&self.semaphores);
         let free = free_slots_of(&mut semaphores, keys);
         let mut slots = Vec::new();
         while (slots.len() as u64) < u64::from(wanted) {
-            let slot = match free.given_back.pop() {
+            let slot = match free.released.pop() {
                 Some(slot) => slot,
                 None => {
-                    let step = u64::from(free.looked_at);
-                    free.looked_at = free.looked_at.wrapping_add(1);
-                    slot_at(self.own.wrapping_add(step), limit)
+                    let step = u64::from(free.probes);
+                    free.probes = free.probes.wrapping_add(1);
+                    slot_at(self.offset.wrapping_add(step), limit)
                 }
             };
             if slot < limit && !slots.contains(&slot) {
@@ -64,20 +64,20 @@ impl Hints {
             return 0;
         }
         let semaphores = locked(&self.semaphores);
-        let last = semaphores.get(&keys.subject());
-        let last = last.and_then(|free| free.given_back.last().copied());
-        last.unwrap_or_else(|| slot_at(self.own, keys.limit())) as usize
+        let last = semaphores.get(&keys.queue_key());
+        let last = last.and_then(|free| free.released.last().copied());
+        last.unwrap_or_else(|| slot_at(self.offset, keys.total_permits())) as usize
     }
 
     /// The slots of `keys` are given back.
-    pub(crate) fn give_back(&self, keys: &Keys) {
+    pub(crate) fn record_release(&self, keys: &Keys) {
         if !keys.is_semaphore() {
             return;
         }
         let mut semaphores = locked(&self.semaphores);
         let free = free_slots_of(&mut semaphores, keys);
-        free.given_back.retain(|slot| !keys.slots().contains(slot));
-        free.given_back.extend(keys.slots());
+        free.released.retain(|slot| !keys.slots().contains(slot));
+        free.released.extend(keys.slots());
     }
 }
 
@@ -86,8 +86,8 @@ fn free_slots_of<'a>(
     semaphores: &'a mut HashMap<Keys, FreeSlots>,
     keys: &Keys,
 ) -> &'a mut FreeSlots {
-    let subject = keys.subject();
-    if semaphores.len() >= FULL && !semaphores.contains_key(&subject) {
+    let subject = keys.queue_key();
+    if semaphores.len() >= SEMAPHORES_MAX && !semaphores.contains_key(&subject) {
         semaphores.clear();
     }
     semaphores.entry(subject).or_default()
@@ -103,18 +103,18 @@ mod tests {
 
     #[test]
     fn what_was_given_back_last_is_asked_for_first() {
-        let hints = Hints::new(&ClientId("\u{7}".into()));
+        let hints = SlotHints::new(&ClientId("\u{7}".into()));
         let slots_of = |wanted| Keys::semaphore("", "s", 5, wanted).expect("valid");
         assert_eq!(hints.first(&slots_of(1)), 2);
         assert_eq!(hints.take(&slots_of(2)), [2, 3]);
         assert_eq!(hints.take(&slots_of(3)), [4, 0, 1]);
-        hints.give_back(&slots_of(1).with_slots(&[3]));
-        hints.give_back(&slots_of(1).with_slots(&[0]));
+        hints.record_release(&slots_of(1).with_slots(&[3]));
+        hints.record_release(&slots_of(1).with_slots(&[0]));
         assert_eq!(hints.first(&slots_of(1)), 0);
         assert_eq!(hints.take(&slots_of(3)), [0, 3, 2]);
         assert_eq!(hints.take(&slots_of(5)).len(), 5);
         // The limit shrank.
-        hints.give_back(&slots_of(1).with_slots(&[4]));
+        hints.record_release(&slots_of(1).with_slots(&[4]));
         let small = Keys::semaphore("", "s", 2, 2).expect("valid");
         assert!(hints.take(&small).iter().all(|slot| *slot < 2));
     }
@@ -122,10 +122,10 @@ mod tests {
     /// Who was refused everywhere gave nothing back, and so forgot nothing.
     #[test]
     fn semaphores_that_were_asked_for_in_vain_do_not_stay() {
-        let hints = Hints::new(&ClientId("\u{7}".into()));
-        for name in 0..2 * FULL {
+        let hints = SlotHints::new(&ClientId("\u{7}".into()));
+        for name in 0..2 * SEMAPHORES_MAX {
             hints.take(&Keys::semaphore("", &name.to_string(), 5, 1).expect("valid"));
         }
-        assert!(locked(&hints.semaphores).len() <= FULL);
+        assert!(locked(&hints.semaphores).len() <= SEMAPHORES_MAX);
     }
 }

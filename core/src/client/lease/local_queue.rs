@@ -10,7 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::client::lease::cohort::HandedLock;
 use crate::client::runtime::locked;
-use crate::config::{Keys, Terms};
+use crate::config::{Keys, LeaseOptions};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The local queues of one client, one for each resource in use.
@@ -29,7 +29,7 @@ struct LocalQueue {
     /// Callers that wait here and may be given the lock by its holder.
     expecting: AtomicUsize,
     /// The next caller, where the lock may be passed on to it, and its terms.
-    next_caller: Mutex<Option<(Terms, oneshot::Sender<HandedLock>)>>,
+    next_caller: Mutex<Option<(LeaseOptions, oneshot::Sender<HandedLock>)>>,
     /// Counts releases by this client, and wakes who waits for the next.
     releases: AtomicU64,
     released: Notify,
@@ -88,12 +88,12 @@ impl LocalWaiter {
     }
 
     /// The turn, if nobody has it or waits for it.
-    pub(crate) fn turn_now(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.queue.turn).try_acquire_owned().ok()
     }
 
     /// True where a guard of this client holds the resource, so that asking for it is idle.
-    pub(crate) fn is_held_here(&self) -> bool {
+    pub(crate) fn is_held_locally(&self) -> bool {
         self.queue.holders.load(Ordering::Relaxed) > 0
     }
 
@@ -105,27 +105,28 @@ impl LocalWaiter {
     }
 
     /// Waits for the lock as the next whom this client's holder may pass it on to.
-    pub(crate) fn expect(&self, terms: Terms) -> oneshot::Receiver<HandedLock> {
+    pub(crate) fn register_as_next(&self, terms: LeaseOptions) -> oneshot::Receiver<HandedLock> {
         let (to, handed) = oneshot::channel();
         *locked(&self.queue.next_caller) = Some((terms, to));
         handed
     }
 
     /// Where the lock reaches the next caller, if that still waits for one on these very terms.
-    pub(super) fn next_caller(&self, terms: &Terms) -> Option<oneshot::Sender<HandedLock>> {
+    pub(super) fn next_caller(&self, terms: &LeaseOptions) -> Option<oneshot::Sender<HandedLock>> {
         let mut next_caller = locked(&self.queue.next_caller);
-        let next = next_caller.take_if(|(asked, to)| !to.is_closed() && asked.ask_the_same(terms));
+        let next =
+            next_caller.take_if(|(asked, to)| !to.is_closed() && asked.equals_ignoring_wait(terms));
         next.map(|(_, to)| to)
     }
 
     /// True where callers of this client wait here whom the lock may be passed on to. Who has a lock, or had one
     /// and lost it, stays in the queue and does not count.
-    pub(crate) fn is_wanted_here(&self) -> bool {
+    pub(crate) fn has_handover_candidates(&self) -> bool {
         self.queue.expecting.load(Ordering::Relaxed) > 0
     }
 
     /// True where anybody else is in this queue.
-    pub(super) fn has_company(&self) -> bool {
+    pub(super) fn has_other_members(&self) -> bool {
         self.queue.members.load(Ordering::Relaxed) > 1
     }
 
@@ -147,13 +148,13 @@ impl LocalWaiter {
     }
 
     /// The release is on its way: whoever is next here need not wait to hear of it from a server.
-    pub(crate) fn call_next(&self) {
+    pub(crate) fn notify_released(&self) {
         self.queue.releases.fetch_add(1, Ordering::AcqRel);
         self.queue.released.notify_waiters();
     }
 
     /// The caller has the lock now and no longer counts as waiting.
-    pub(crate) fn hold(&mut self) {
+    pub(crate) fn start_holding(&mut self) {
         self.stop_waiting();
         if !replace(&mut self.holding, true) {
             self.queue.holders.fetch_add(1, Ordering::Relaxed);
@@ -161,7 +162,7 @@ impl LocalWaiter {
     }
 
     /// The caller's lock has ended.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn stop_holding(&mut self) {
         if take(&mut self.holding) {
             self.queue.holders.fetch_sub(1, Ordering::Relaxed);
         }
@@ -180,7 +181,7 @@ impl LocalWaiter {
 impl Drop for LocalWaiter {
     fn drop(&mut self) {
         self.stop_waiting();
-        self.let_go();
+        self.stop_holding();
         let mut queues = locked(&self.queues.queues);
         if self.queue.members.fetch_sub(1, Ordering::Relaxed) == 1 {
             queues.remove(&self.keys);
@@ -200,9 +201,9 @@ mod tests {
         let second = queues.join(&keys, 2).expect("room");
         assert!(queues.join(&keys, 2).is_err());
         let turn = first.turn().await;
-        assert!(second.turn_now().is_none());
+        assert!(second.try_turn().is_none());
         drop(turn);
-        assert!(second.turn_now().is_some());
+        assert!(second.try_turn().is_some());
         drop((first, second));
         assert!(locked(&queues.queues).is_empty());
         assert_eq!(queues.waiting.load(Ordering::Relaxed), 0);
@@ -215,17 +216,20 @@ mod tests {
         let join = || queues.join(&keys, 9).expect("room");
         let mut lost = join();
         lost.expect_hand_over();
-        assert!(lost.is_wanted_here());
-        lost.hold();
-        lost.let_go();
+        assert!(lost.has_handover_candidates());
+        lost.start_holding();
+        lost.stop_holding();
         // Its guard lives on, which keeps it in the queue.
         let (mut holder, tries) = (join(), join());
-        holder.hold();
-        assert!(!holder.is_wanted_here(), "who only tries is not waiting");
+        holder.start_holding();
+        assert!(
+            !holder.has_handover_candidates(),
+            "who only tries is not waiting"
+        );
         let mut waits = join();
         waits.expect_hand_over();
-        assert!(holder.is_wanted_here());
+        assert!(holder.has_handover_candidates());
         drop((waits, tries));
-        assert!(!holder.is_wanted_here(), "it gave up");
+        assert!(!holder.has_handover_candidates(), "it gave up");
     }
 }

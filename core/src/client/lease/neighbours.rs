@@ -13,9 +13,9 @@ type Clients = Arc<Mutex<Vec<Weak<LeaseContext>>>>;
 static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
 
 /// `client` is one of this process.
-pub(crate) fn join(client: &Arc<LeaseContext>) {
+pub(crate) fn register_client(client: &Arc<LeaseContext>) {
     // Without it errors say less, and nothing else.
-    if let Ok(clients) = CLIENTS.get_or_make(|| Ok(Clients::default())) {
+    if let Ok(clients) = CLIENTS.get_or_try_init(|| Ok(Clients::default())) {
         let mut clients = locked(&clients);
         clients.retain(|client| client.strong_count() > 0);
         clients.push(Arc::downgrade(client));
@@ -24,12 +24,12 @@ pub(crate) fn join(client: &Arc<LeaseContext>) {
 
 /// Who of this process is in the way of a caller of `client` that wants `keys`, in words; `None` where nobody is.
 /// The caller's `own` lease, if it has one, is not.
-pub(crate) fn holder_of(
+pub(crate) fn describe_local_holder(
     client: &Arc<LeaseContext>,
     keys: &Keys,
     own: Option<u64>,
 ) -> Option<&'static str> {
-    if has(client, keys, own) {
+    if holds(client, keys, own) {
         return Some(
             "this very client has it, in another call: work that has it already gets it again by its guard's reenter(); \
              work with several locks takes them in the same order everywhere",
@@ -41,27 +41,27 @@ pub(crate) fn holder_of(
         clients.iter().filter_map(Weak::upgrade).collect()
     };
     let is_in_the_way =
-        |other: &Arc<LeaseContext>| shares_nodes(client, other) && has(other, keys, None);
+        |other: &Arc<LeaseContext>| shares_nodes(client, other) && holds(other, keys, None);
     others
         .iter()
         .any(is_in_the_way)
         .then_some("another client of this very process has it")
 }
 
-fn has(client: &LeaseContext, keys: &Keys, but: Option<u64>) -> bool {
+fn holds(client: &LeaseContext, keys: &Keys, but: Option<u64>) -> bool {
     let meets = |held: &Keys| {
-        held.subject() == keys.subject()
+        held.queue_key() == keys.queue_key()
             || held.parts().iter().any(|part| keys.parts().contains(part))
     };
     let leases = client.leases.all();
     leases
         .iter()
-        .any(|lease| Some(lease.number) != but && lease.is_held() && meets(&lease.held.keys))
+        .any(|lease| Some(lease.id) != but && lease.is_held() && meets(&lease.held.keys))
 }
 
 fn shares_nodes(one: &LeaseContext, other: &LeaseContext) -> bool {
-    let others = other.nodes.list();
+    let others = other.nodes.current();
     let is_node_of_other = |address: &str| others.all.iter().any(|node| node.address() == address);
-    let ours = one.nodes.list();
+    let ours = one.nodes.current();
     ours.all.iter().any(|node| is_node_of_other(node.address()))
 }

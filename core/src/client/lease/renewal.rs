@@ -14,32 +14,33 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::client::lease::context::Leases;
-use crate::client::lease::following::following;
+use crate::client::lease::following::migration_votes;
 use crate::client::lease::held_mode::HeldMode;
 use crate::client::lease::{Lease, State};
 use crate::client::runtime::locked;
-use crate::config::{FencingToken, Moment, PlantedBug, Stance, TicketId, Ttl, deadline};
+use crate::config::{BootTime, FencingToken, InjectedBug, RwState, TicketId, Ttl, deadline};
 use crate::error::NodeOutcome;
-use crate::protocol::{LeaseWord, Renewal};
+use crate::protocol::{RenewStatus, Renewal};
 use crate::quorum::{
-    Backing, Confirmed, Extension, Held, Loss, Nodes, Renewed, Roster, Standing, Votes, Won, refill,
+    Acquired, Backing, HeldLock, LastRenewal, LeaseStatus, LeaseVotes, Loss, Membership, NodeSet,
+    RenewOutcome, RenewalRound, restore_keys,
 };
 
 /// Keys in one command; more would hold the server's one thread for too long at a time.
-const BATCH: usize = 64;
+const BATCH_KEYS_MAX: usize = 64;
 
 /// Renewals due within this of each other travel together.
-const TOGETHER: Duration = Duration::from_millis(10);
+const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
 /// So many appointments are not worth clearing out.
-const FULL: usize = 1024;
+const COMPACT_THRESHOLD_MIN: usize = 1024;
 
 /// What a lease wants from the renewal when its time comes.
 pub(crate) enum Due {
     /// Nothing any more.
     Nothing,
     /// To be looked at again then.
-    Later(Moment),
+    Later(BootTime),
     /// To be renewed.
     Renew,
 }
@@ -47,53 +48,54 @@ pub(crate) enum Due {
 /// When to look at each lease.
 struct Schedule {
     leases: Arc<Leases>,
-    appointed: HashMap<u64, Moment>,
-    times: BinaryHeap<Reverse<(Moment, u64)>>,
+    due_at: HashMap<u64, BootTime>,
+    heap: BinaryHeap<Reverse<(BootTime, u64)>>,
     /// How many entries of `times` are too many to keep void ones among them.
-    full: usize,
+    compact_threshold: usize,
 }
 
 impl Schedule {
     /// Sets when to look at a lease next; an earlier appointment is void.
-    fn set(&mut self, number: u64, when: Moment) {
-        self.appointed.insert(number, when);
-        self.times.push(Reverse((when, number)));
-        if self.times.len() > self.full {
-            self.clear_out();
+    fn set(&mut self, number: u64, when: BootTime) {
+        self.due_at.insert(number, when);
+        self.heap.push(Reverse((when, number)));
+        if self.heap.len() > self.compact_threshold {
+            self.compact();
         }
     }
 
     /// Forgets ended leases and void appointments: left alone, those of a lease with a ttl of a day
     /// would stay for hours.
-    fn clear_out(&mut self) {
-        self.appointed.retain(|number, _| self.leases.has(*number));
-        let kept = self.appointed.iter();
-        self.times = kept
+    fn compact(&mut self) {
+        self.due_at
+            .retain(|number, _| self.leases.contains(*number));
+        let kept = self.due_at.iter();
+        self.heap = kept
             .map(|(number, when)| Reverse((*when, *number)))
             .collect();
-        self.full = FULL.max(2 * self.times.len());
+        self.compact_threshold = COMPACT_THRESHOLD_MIN.max(2 * self.heap.len());
     }
 
-    fn next(&self) -> Option<Moment> {
-        self.times.peek().map(|Reverse((when, _))| *when)
+    fn next(&self) -> Option<BootTime> {
+        self.heap.peek().map(|Reverse((when, _))| *when)
     }
 
     /// Leases to renew now. Those of the next moments come along where that saves them a command of their own.
-    fn due(&mut self, now: Moment) -> Vec<(u64, Arc<Lease>)> {
+    fn due(&mut self, now: BootTime) -> Vec<(u64, Arc<Lease>)> {
         let (mut batch, mut later) = (Vec::new(), Vec::new());
-        while let Some(&Reverse((when, number))) = self.times.peek() {
-            if when > now && (batch.is_empty() || when > now + TOGETHER) {
+        while let Some(&Reverse((when, number))) = self.heap.peek() {
+            if when > now && (batch.is_empty() || when > now + BATCH_WINDOW) {
                 break;
             }
-            self.times.pop();
-            if self.appointed.get(&number) != Some(&when) {
+            self.heap.pop();
+            if self.due_at.get(&number) != Some(&when) {
                 continue;
             }
-            self.appointed.remove(&number);
+            self.due_at.remove(&number);
             let Some(lease) = self.leases.get(number) else {
                 continue;
             };
-            let slack = (lease.ttl().as_duration() / 30).min(TOGETHER);
+            let slack = (lease.ttl().as_duration() / 30).min(BATCH_WINDOW);
             match lease.due(now, slack) {
                 Due::Nothing => {}
                 Due::Later(when) => later.push((number, when)),
@@ -109,21 +111,21 @@ impl Schedule {
 
 /// Renews what `inbox` brings until the engine is gone.
 pub(crate) async fn run(
-    nodes: Arc<Roster>,
+    nodes: Arc<Membership>,
     leases: Arc<Leases>,
     mut inbox: mpsc::UnboundedReceiver<u64>,
 ) {
     let mut schedule = Schedule {
         leases,
-        appointed: HashMap::new(),
-        times: BinaryHeap::new(),
-        full: FULL,
+        due_at: HashMap::new(),
+        heap: BinaryHeap::new(),
+        compact_threshold: COMPACT_THRESHOLD_MIN,
     };
     let mut under_way = FuturesUnordered::new();
     loop {
         let now = nodes.now();
         let due = schedule.due(now);
-        for (list, batch) in batches(due, &nodes.list()) {
+        for (list, batch) in batches(due, &nodes.current()) {
             for (id, lease) in &batch {
                 // Whatever the servers do, the end of the validity is noticed.
                 schedule.set(*id, now + lease.remaining());
@@ -133,8 +135,10 @@ pub(crate) async fn run(
         let now = nodes.now();
         let pause = schedule
             .next()
-            .map(|when| when.since(now).min(nodes.clock.longest_sleep()));
-        let unseen = schedule.leases.unseen(pause.map(|pause| now + pause));
+            .map(|when| when.since(now).min(nodes.clock.max_sleep()));
+        let unseen = schedule
+            .leases
+            .take_unscheduled(pause.map(|pause| now + pause));
         if !unseen.is_empty() {
             for number in unseen {
                 schedule.set(number, now);
@@ -161,15 +165,17 @@ pub(crate) async fn run(
 type Batch = Vec<(u64, Arc<Lease>)>;
 
 /// Leases that go in one command each, and the nodes that it goes to. One that holds more keys than that goes alone.
-fn batches(due: Batch, present: &Arc<Nodes>) -> Vec<(Arc<Nodes>, Batch)> {
-    let mut batches: Vec<(Arc<Nodes>, Batch)> = Vec::new();
+fn batches(due: Batch, present: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
+    let mut batches: Vec<(Arc<NodeSet>, Batch)> = Vec::new();
     let mut keys = 0;
     for (id, lease) in due {
         keys += lease.held.keys.parts().len();
         let list = lease.next_nodes(present);
         match batches.last_mut() {
             Some((last, batch))
-                if keys <= BATCH && Arc::ptr_eq(last, &list) && is_alike(batch, &lease) =>
+                if keys <= BATCH_KEYS_MAX
+                    && Arc::ptr_eq(last, &list)
+                    && is_same_kind(batch, &lease) =>
             {
                 batch.push((id, lease));
             }
@@ -184,27 +190,27 @@ fn batches(due: Batch, present: &Arc<Nodes>) -> Vec<(Arc<Nodes>, Batch)> {
 
 /// True where the leases of a batch are read/write locks' as `lease` is, or are not as it is not: a
 /// command speaks of one kind.
-fn is_alike(batch: &[(u64, Arc<Lease>)], lease: &Arc<Lease>) -> bool {
-    let is_shared = |lease: &Lease| lease.held.stance.is_some();
+fn is_same_kind(batch: &[(u64, Arc<Lease>)], lease: &Arc<Lease>) -> bool {
+    let is_shared = |lease: &Lease| lease.held.rw_state.is_some();
     let mut batch = batch.iter();
     batch.all(|(_, other)| is_shared(other) == is_shared(lease))
 }
 
 /// Renews one batch; tells when to look at each lease again.
-async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
+async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
     let Some(context) = batch.first().map(|(_, lease)| Arc::clone(&lease.context)) else {
         return Vec::new();
     };
     context.run_watchdog();
-    let sets_again = nodes.planted.has(PlantedBug::RenewAfterRelease);
-    let fill_in = sets_again.then(|| TicketId::fresh(&*nodes.entropy));
+    let sets_again = nodes.bugs.has(InjectedBug::RenewAfterRelease);
+    let fill_in = sets_again.then(|| TicketId::random(&*nodes.entropy));
     let (turns, mut extension) = {
         // No lease of the batch can end between being found held and being on its way.
         let _gate = locked(&context.renewal_gate);
         let (mut turns, mut renewals, mut unsure) = (Vec::new(), Vec::new(), 0);
         let mut timeout = Duration::MAX;
         for (id, lease) in batch {
-            timeout = timeout.min(lease.patience());
+            timeout = timeout.min(lease.renewal_timeout());
             if let Some((turn, renewal)) = lease.begin_renewal(&nodes, lease.renewal_ttl()) {
                 renewals.push(renewal);
                 unsure |= turn.unsure;
@@ -215,29 +221,30 @@ async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
             return Vec::new();
         }
         let backings = turns.iter().map(|(_, turn)| turn.backing).collect();
-        let mut extension = Extension::start(&nodes, renewals, unsure, fill_in, timeout);
+        let mut extension = RenewalRound::start(&nodes, renewals, unsure, fill_in, timeout);
         extension.set_backings(backings);
         (turns, extension)
     };
     let extended = extension.finish().await;
     let (mut leases, mut spare) = (Vec::new(), Duration::MAX);
     for ((id, turn), votes) in turns.into_iter().zip(extended.votes) {
-        spare = spare.min(renewal_floor(turn.lease.ttl()));
-        let (lease, fence, number) = (Arc::clone(&turn.lease), turn.fence, turn.number);
-        let is_renewed = turn.end(extended.sent, votes, &extended.outcomes) == Renewed::Yes;
+        spare = spare.min(min_renewal_interval(turn.lease.ttl()));
+        let (lease, fence, number) = (Arc::clone(&turn.lease), turn.fence, turn.sequence);
+        let is_renewed =
+            turn.end(extended.sent_at, votes, &extended.outcomes) == RenewOutcome::Extended;
         leases.push((id, lease, fence, number, is_renewed));
     }
     // The next renewal is not appointed before that, and must not wait for a node that hangs.
-    let heard = extension.rest(spare).await;
+    let heard = extension.collect_remaining(spare).await;
     let mut next = Vec::new();
     for (index, (id, lease, fence, number, is_renewed)) in leases.into_iter().enumerate() {
         let mut state = locked(&lease.state);
         // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
         state.renews_exactly |= heard.outlives_ttl[index];
         // One that began meanwhile may have found a key gone.
-        if state.turns == number {
-            let over = Arc::clone(&heard.over);
-            state.confirmed = Confirmed::new(fence, heard.confirmed[index], over);
+        if state.renewal_sequence == number {
+            let over = Arc::clone(&heard.connections);
+            state.confirmed = LastRenewal::new(fence, heard.confirmed[index], over);
             // Nodes that answered after the majority back the new deadline too.
             if is_renewed && state.backed_by != 0 {
                 state.backed_by |= heard.renewed_by[index];
@@ -258,26 +265,27 @@ async fn renew(nodes: Arc<Nodes>, batch: Batch) -> Vec<(u64, Moment)> {
 impl Lease {
     /// What to do about this lease at `now`; notices that it ran out. A renewal due within `slack`
     /// is taken as due.
-    pub(crate) fn due(&self, now: Moment, slack: Duration) -> Due {
+    pub(crate) fn due(&self, now: BootTime, slack: Duration) -> Due {
         let mut state = locked(&self.state);
-        let planted = &self.context.nodes.planted;
-        if planted.has(PlantedBug::RenewAfterRelease) && state.lease.standing() == Standing::Ended {
+        let planted = &self.context.nodes.bugs;
+        if planted.has(InjectedBug::RenewAfterRelease) && state.lease.status() == LeaseStatus::Ended
+        {
             return if state.renewing.is_some() {
-                Due::Later(now + renewal_floor(state.ttl))
+                Due::Later(now + min_renewal_interval(state.ttl))
             } else if now >= state.next_renewal {
                 Due::Renew
             } else {
                 Due::Later(state.next_renewal)
             };
         }
-        if state.lease.standing() != Standing::Held {
+        if state.lease.status() != LeaseStatus::Held {
             return Due::Nothing;
         }
-        if !planted.has(PlantedBug::ExtendAfterExpiry) && self.expire(&mut state) {
+        if !planted.has(InjectedBug::ExtendAfterExpiry) && self.expire(&mut state) {
             return Due::Nothing;
         }
-        let hold_end = state.held_since + self.terms.hold_max;
-        let end = if planted.has(PlantedBug::ExtendAfterExpiry) {
+        let hold_end = state.held_since + self.options.hold_max;
+        let end = if planted.has(InjectedBug::ExtendAfterExpiry) {
             hold_end
         } else {
             state.lease.deadline()
@@ -287,11 +295,11 @@ impl Lease {
             self.lose(&mut state, Loss::HoldLimit);
             return Due::Nothing;
         }
-        if self.terms.renew && self.context.host_is_silent(state.held_since, now) {
+        if self.options.renew && self.context.host_is_silent(state.held_since, now) {
             self.lose(&mut state, Loss::HostSilent);
             return Due::Nothing;
         }
-        if !(self.is_renewed(&state) || self.is_to_follow(&state)) || state.renewing.is_some() {
+        if !(self.auto_renews(&state) || self.needs_migration(&state)) || state.renewing.is_some() {
             return Due::Later(end.min(hold_end));
         }
         if now + slack >= state.next_renewal {
@@ -303,23 +311,23 @@ impl Lease {
     /// The turn to renew with `ttl`, if the lease is held and no other renewal is under way.
     pub(crate) fn begin_renewal(
         self: &Arc<Self>,
-        nodes: &Arc<Nodes>,
+        nodes: &Arc<NodeSet>,
         ttl: Ttl,
     ) -> Option<(RenewalTurn, Renewal)> {
         let mut state = locked(&self.state);
-        if !state.footing.is_on(nodes) && !self.context.nodes.is_present(nodes) {
+        if !state.nodes.is_on(nodes) && !self.context.nodes.is_current(nodes) {
             // It has followed its client from there.
             return None;
         }
-        let planted = &self.context.nodes.planted;
-        let held = state.lease.standing() == Standing::Held;
-        if state.renewing.is_some() || !(held || planted.has(PlantedBug::RenewAfterRelease)) {
+        let planted = &self.context.nodes.bugs;
+        let held = state.lease.status() == LeaseStatus::Held;
+        if state.renewing.is_some() || !(held || planted.has(InjectedBug::RenewAfterRelease)) {
             return None;
         }
         state.renewing = Some(ttl);
-        let unsure = mem::take(&mut state.confirmed).unsure(nodes, state.fence);
+        let unsure = mem::take(&mut state.confirmed).unconfirmed(nodes, state.fence);
         let renewal = self.renewal(&mut state, ttl);
-        let backing = match state.footing.is_on(nodes) {
+        let backing = match state.nodes.is_on(nodes) {
             true => Backing::new(state.backed_by, state.lease.deadline()),
             false => Backing::default(),
         };
@@ -329,45 +337,45 @@ impl Lease {
             fence: state.fence,
             unsure,
             backing,
-            number: state.turns,
-            by: By::Background,
+            sequence: state.renewal_sequence,
+            kind: RenewalKind::Background,
         };
         Some((turn, renewal))
     }
 
     /// Returns the next renewal of this lease, with `ttl`.
     pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
-        let planted = &self.context.nodes.planted;
-        let unfenced = planted.has(PlantedBug::FenceFromGrantsOnly);
-        let first_only = planted.has(PlantedBug::RenewFirstOfMulti);
+        let planted = &self.context.nodes.bugs;
+        let unfenced = planted.has(InjectedBug::FenceFromGrantsOnly);
+        let first_only = planted.has(InjectedBug::RenewFirstOfMulti);
         let longest = state.ttl_longest.max(self.held.ttl);
         let longest = state
-            .offered
+            .offered_ttl
             .map_or(longest, |offered| offered.max(longest));
-        state.turns += 1;
+        state.renewal_sequence += 1;
         state.renews_exactly |= ttl < longest;
         Renewal {
-            keys: self.held.keys.first_if(first_only),
+            keys: self.held.keys.first_only_if(first_only),
             token: self.held.token.clone(),
             ttl,
-            by_script: false,
-            sequence: state.turns,
+            needs_script: false,
+            sequence: state.renewal_sequence,
             is_exact: state.renews_exactly,
             fence: state.fence.filter(|_| !unfenced),
-            stance: state.mode.as_ref().map(HeldMode::stance),
+            rw_state: state.mode.as_ref().map(HeldMode::stance),
             worker_lock: self.held.worker_lock(),
         }
     }
 
     /// The turn under way has ended, with or without an answer, and makes room for the next: soon where nothing was
     /// renewed.
-    fn end_turn(&self, by: By) {
+    fn end_turn(&self, by: RenewalKind) {
         let mut state = locked(&self.state);
         state.renewing = None;
-        if by == By::Upgrade {
+        if by == RenewalKind::Upgrade {
             state.mode.iter_mut().for_each(HeldMode::end_upgrade);
         } else {
-            let soonest = self.context.nodes.now() + renewal_floor(state.ttl);
+            let soonest = self.context.nodes.now() + min_renewal_interval(state.ttl);
             state.next_renewal = state.next_renewal.max(soonest);
         }
         drop(state);
@@ -389,74 +397,73 @@ impl Lease {
     fn end_renewal(
         &self,
         turn: &RenewalTurn,
-        sent: Moment,
-        mut votes: Votes,
+        sent: BootTime,
+        mut votes: LeaseVotes,
         outcomes: &[NodeOutcome],
-    ) -> Renewed {
+    ) -> RenewOutcome {
         let nodes = &self.context.nodes;
         let now = nodes.now();
         let mut state = locked(&self.state);
-        let follows = !state.footing.is_on(&turn.nodes);
+        let follows = !state.nodes.is_on(&turn.nodes);
         if follows {
-            votes = following(votes, turn.fence == state.fence);
+            votes = migration_votes(votes, turn.fence == state.fence);
         }
         let (before, was_held) = (
             state.lease.deadline(),
-            state.lease.standing() == Standing::Held,
+            state.lease.status() == LeaseStatus::Held,
         );
         // A hand-over asks for longer, and counts on nothing before the ticket is made.
         let ttl = state
             .renewing
             .map_or(state.ttl, |asked| asked.min(state.ttl));
-        let renewed = if nodes.planted.has(PlantedBug::ExtendAfterExpiry)
+        let renewed = if nodes.bugs.has(InjectedBug::ExtendAfterExpiry)
             && votes.renewed >= votes.quorum
         {
             state.lease.revive(deadline(sent, ttl));
-            Renewed::Yes
-        } else if nodes.planted.has(PlantedBug::LossNeverSignalled) && votes.renewed < votes.quorum
-        {
+            RenewOutcome::Extended
+        } else if nodes.bugs.has(InjectedBug::LossNeverSignalled) && votes.renewed < votes.quorum {
             let until = now + ttl.as_duration();
             state.lease.revive(until);
-            Renewed::Yes
+            RenewOutcome::Extended
         } else {
             state.lease.renew(sent, now, ttl, votes)
         };
         // Ahead of a loss, which is told with them.
-        state.refusals = match renewed {
-            Renewed::Yes => Vec::new(),
-            Renewed::Lost(_) if !was_held => std::mem::take(&mut state.refusals),
+        state.renewal_failures = match renewed {
+            RenewOutcome::Extended => Vec::new(),
+            RenewOutcome::Lost(_) if !was_held => std::mem::take(&mut state.renewal_failures),
             _ => outcomes.to_vec(),
         };
         state
-            .footing
-            .was_renewed(&turn.nodes, renewed == Renewed::Yes);
+            .nodes
+            .record_renewal(&turn.nodes, renewed == RenewOutcome::Extended);
         let mut left = None;
         match renewed {
-            Renewed::Yes => {
+            RenewOutcome::Extended => {
                 state.renewals += 1;
                 if follows {
-                    left = Some(self.follow(&mut state, &turn.nodes));
-                    state.lease.end_by(deadline(sent, ttl));
+                    left = Some(self.migrate(&mut state, &turn.nodes));
+                    state.lease.limit_deadline(deadline(sent, ttl));
                 }
                 // If an earlier renewal set a later deadline, these nodes have not confirmed that deadline.
                 let is_covered = state.lease.deadline() <= deadline(sent, ttl);
                 state.backed_by = if is_covered { votes.renewed_by } else { 0 };
-                state.next_renewal = match self.is_to_follow(&state) {
+                state.next_renewal = match self.needs_migration(&state) {
                     true => now,
                     false => sent + ttl.as_duration() / 3,
                 };
                 self.publish_deadline(&state);
             }
             // Sooner than usual; the end of the turn sees to the floor.
-            Renewed::Unknown => state.next_renewal = now,
-            Renewed::Lost(loss) if was_held => self.lose(&mut state, loss),
-            Renewed::Lost(_) | Renewed::Ended => {}
+            RenewOutcome::Unknown => state.next_renewal = now,
+            RenewOutcome::Lost(loss) if was_held => self.lose(&mut state, loss),
+            RenewOutcome::Lost(_) | RenewOutcome::Ended => {}
         }
         drop(state);
         if let Some((nodes, left)) = left {
-            self.has_followed(&nodes, left);
+            self.finish_migration(&nodes, left);
         }
-        if renewed == Renewed::Yes {
+        if renewed == RenewOutcome::Extended {
             self.context
                 .events
                 .renewed(&self.held.keys, before.since(now));
@@ -470,19 +477,19 @@ impl Lease {
     }
 
     /// From now on it lives for `ttl` without renewal. The renewal that says so is about to be sent.
-    pub(super) fn live_for(&self, ttl: Ttl) {
+    pub(super) fn set_ttl(&self, ttl: Ttl) {
         let mut state = locked(&self.state);
         state.ttl = ttl;
         state.ttl_longest = state.ttl_longest.max(ttl);
-        if !self.context.nodes.planted.has(PlantedBug::ShortenedTooLate) {
+        if !self.context.nodes.bugs.has(InjectedBug::ShortenedTooLate) {
             // A node that hears it lets the key go sooner, whether or not its answer comes.
             let soonest = deadline(self.context.nodes.now(), ttl);
-            state.lease.end_by(soonest);
+            state.lease.limit_deadline(soonest);
         }
         self.publish_deadline(&state);
         drop(state);
         // Else the end of the old time would be the next to be looked at, should no answer come.
-        self.context.look_at(self);
+        self.context.reschedule(self);
     }
 
     /// The turn for a try to become a writer, if the lease is held and no renewal is under way: how the nodes are to be
@@ -490,10 +497,10 @@ impl Lease {
     /// in an operation behind the try's. Nothing is renewed meanwhile.
     pub(crate) fn begin_upgrade(
         self: &Arc<Self>,
-        nodes: &Arc<Nodes>,
-    ) -> Option<(RenewalTurn, Stance, Stance)> {
+        nodes: &Arc<NodeSet>,
+    ) -> Option<(RenewalTurn, RwState, RwState)> {
         let (mut turn, _) = self.begin_renewal(nodes, self.ttl())?;
-        turn.by = By::Upgrade;
+        turn.kind = RenewalKind::Upgrade;
         let mut state = locked(&self.state);
         let (to, back) = state.mode.as_mut()?.begin_upgrade();
         drop(state);
@@ -501,7 +508,7 @@ impl Lease {
     }
 
     /// The try to become a writer has `won`; false where the lease is over.
-    pub(crate) fn upgrade(&self, won: &Won, to: Stance) -> bool {
+    pub(crate) fn upgrade(&self, won: &Acquired, to: RwState) -> bool {
         let mut state = locked(&self.state);
         let now = self.context.nodes.now();
         // An upgrade does not renew the ticket's worker lock.
@@ -512,11 +519,11 @@ impl Lease {
             ),
             None => (won.deadline, won.granted_by),
         };
-        if self.expire(&mut state) || !state.lease.win_again(until, now) {
+        if self.expire(&mut state) || !state.lease.reacquire(until, now) {
             return false;
         }
         if let Some(mode) = &mut state.mode {
-            mode.has_upgraded(to);
+            mode.commit_upgrade(to);
         }
         state.fence = won.held.fence;
         state.backed_by = backed_by;
@@ -525,44 +532,44 @@ impl Lease {
     }
 
     /// Becomes a reader's; what to tell the nodes. `None` while a try to upgrade is under way.
-    pub(crate) fn downgrade(&self) -> Option<Stance> {
+    pub(crate) fn downgrade(&self) -> Option<RwState> {
         locked(&self.state).mode.as_mut()?.downgrade()
     }
 
     /// Returns how long a background renewal waits for responses: at least until the next renewal may begin, even with
     /// a short node timeout. A late response counts while the lease is valid, and no caller waits for it.
-    fn patience(&self) -> Duration {
+    fn renewal_timeout(&self) -> Duration {
         let ttl = self.ttl();
         let node_timeout = self.context.nodes.settings.node_timeout(ttl);
-        node_timeout.max(renewal_floor(ttl))
+        node_timeout.max(min_renewal_interval(ttl))
     }
 
     /// Sets its keys again on those of `nodes` that are `missing` them: they have lost them, or were not there when it
     /// was won. What another has there is its publisher's where it came by a ticket, and else not to be had.
     pub(crate) fn refill(
         &self,
-        nodes: &Arc<Nodes>,
-        missing: impl Iterator<Item = (usize, LeaseWord)>,
+        nodes: &Arc<NodeSet>,
+        missing: impl Iterator<Item = (usize, RenewStatus)>,
     ) {
-        let may = |word| word == LeaseWord::Missing || self.held.adopted().is_some();
+        let may = |word| word == RenewStatus::Missing || self.held.adopted().is_some();
         let missing = missing.filter(|(_, word)| may(*word));
         let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
         // Nothing of this lease is sent after its end.
         let _gate = locked(&self.context.renewal_gate);
         let mode = self.mode();
         // Claimed as it was at first; one that is more or less by now would be taken for what it was.
-        let is_as_won = self.held.stance.map(|stance| stance.mode) == mode;
-        if missing.is_empty() || !is_as_won || self.standing() != Standing::Held {
+        let is_as_won = self.held.rw_state.map(|stance| stance.mode) == mode;
+        if missing.is_empty() || !is_as_won || self.status() != LeaseStatus::Held {
             return;
         }
         // A ticket's keys may have lived for longer than this lease is to.
-        let held = Held {
+        let held = HeldLock {
             ttl: self.ttl(),
             ..self.held.clone()
         };
-        let sent = refill(nodes, &held, &missing);
-        let footing = &mut locked(&self.state).footing;
-        footing.was_refilled(&self.held.sent, nodes, &sent);
+        let sent = restore_keys(nodes, &held, &missing);
+        let footing = &mut locked(&self.state).nodes;
+        footing.record_refill(&self.held.sent, nodes, &sent);
     }
 }
 
@@ -570,52 +577,57 @@ impl Lease {
 pub(crate) struct RenewalTurn {
     lease: Arc<Lease>,
     /// The nodes that are asked.
-    nodes: Arc<Nodes>,
+    nodes: Arc<NodeSet>,
     /// The fencing token that they are told.
     fence: Option<FencingToken>,
     /// Those that may not have it, or not the keys, one bit for each.
     pub(super) unsure: u32,
     /// The nodes that may confirm this renewal even if they are guarded.
     pub(super) backing: Backing,
-    number: u64,
-    by: By,
+    sequence: u64,
+    kind: RenewalKind,
 }
 
 /// Who renews.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
+enum RenewalKind {
     Background,
     /// The holder renews by itself.
-    Holder,
+    Manual,
     /// The holder tries to upgrade: nothing is renewed, and nothing may be meanwhile.
     Upgrade,
 }
 
 impl RenewalTurn {
     /// The holder's own renewal. The background renewal stands back for it, and is told when it is over.
-    pub(super) fn by_hand(mut self) -> Self {
-        self.by = By::Holder;
+    pub(super) fn into_manual(mut self) -> Self {
+        self.kind = RenewalKind::Manual;
         self
     }
 
     /// Counts the answers to the renewal sent at `sent`.
-    pub(super) fn end(self, sent: Moment, votes: Votes, outcomes: &[NodeOutcome]) -> Renewed {
+    pub(super) fn end(
+        self,
+        sent: BootTime,
+        votes: LeaseVotes,
+        outcomes: &[NodeOutcome],
+    ) -> RenewOutcome {
         self.lease.end_renewal(&self, sent, votes, outcomes)
     }
 }
 
 impl Drop for RenewalTurn {
     fn drop(&mut self) {
-        self.lease.end_turn(self.by);
-        if self.by != By::Background {
+        self.lease.end_turn(self.kind);
+        if self.kind != RenewalKind::Background {
             // Else it would look again at the old deadline only.
-            self.lease.context.look_at(&self.lease);
+            self.lease.context.reschedule(&self.lease);
         }
     }
 }
 
 /// The least time between two renewals of a lease that lives for `ttl`.
-pub(super) fn renewal_floor(ttl: Ttl) -> Duration {
+pub(super) fn min_renewal_interval(ttl: Ttl) -> Duration {
     (ttl.as_duration() / 12).max(Duration::from_millis(2))
 }
 
@@ -628,13 +640,16 @@ mod tests {
     fn ended_leases_do_not_stay_until_their_time() {
         let mut schedule = Schedule {
             leases: Arc::default(),
-            appointed: HashMap::new(),
-            times: BinaryHeap::new(),
-            full: FULL,
+            due_at: HashMap::new(),
+            heap: BinaryHeap::new(),
+            compact_threshold: COMPACT_THRESHOLD_MIN,
         };
         for number in 0..100_000 {
-            schedule.set(number, Moment::from_nanos(u64::MAX));
-            assert!(schedule.times.len() <= FULL + 1 && schedule.appointed.len() <= FULL + 1);
+            schedule.set(number, BootTime::from_nanos(u64::MAX));
+            assert!(
+                schedule.heap.len() <= COMPACT_THRESHOLD_MIN + 1
+                    && schedule.due_at.len() <= COMPACT_THRESHOLD_MIN + 1
+            );
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::client::lease::Lease;
 use crate::client::runtime::locked;
 use crate::config::FencingToken;
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::{Loss, Released, Standing};
+use crate::quorum::{LeaseStatus, Loss, Released};
 
 /// What a guard has called when its lease is lost.
 pub(crate) type LossCallback = Box<dyn FnOnce(Loss) + Send>;
@@ -16,21 +16,21 @@ pub(crate) type LossCallback = Box<dyn FnOnce(Loss) + Send>;
 pub(crate) struct Share {
     pub(crate) lease: Arc<Lease>,
     /// Which, among the lease's own.
-    pub(super) number: u32,
+    pub(super) id: u32,
     /// The fencing token of a holder that the lease was passed on to; else the lease has it.
     pub(crate) fence: Option<FencingToken>,
-    left: OnceLock<Left>,
+    outcome: OnceLock<LeaveOutcome>,
 }
 
 /// What became of a lease when a guard gave its share up.
-pub(crate) enum Left {
+pub(crate) enum LeaveOutcome {
     /// Other guards of it are left.
     Shared,
     /// Another caller of the client has it now.
     PassedOn,
     /// Another caller of the client is about to come for it. Until then this share is nobody's: it is to be released
     /// once that caller's task has had time to run, and tells what became of the lease.
-    Kept(Arc<Share>),
+    Parked(Arc<Share>),
     /// It is to end.
     Last,
 }
@@ -40,16 +40,16 @@ impl Share {
     pub(super) fn new(lease: &Arc<Lease>, number: u32, fence: Option<FencingToken>) -> Self {
         Share {
             lease: Arc::clone(lease),
-            number,
+            id: number,
             fence,
-            left: OnceLock::new(),
+            outcome: OnceLock::new(),
         }
     }
 
     /// One more share of the same lease, for the same owner.
     pub(crate) fn reenter(&self) -> Result<Share> {
         let mut state = locked(&self.lease.state);
-        if state.end.is_some() || state.lease.standing() != Standing::Held {
+        if state.end.is_some() || state.lease.status() != LeaseStatus::Held {
             return Err(Error::new(ErrorKind::NotHeld, "it has ended"));
         }
         state.guards += 1;
@@ -58,28 +58,28 @@ impl Share {
     }
 
     /// True where it was given up and the lease went on without it.
-    pub(crate) fn is_left(&self) -> bool {
-        self.left
+    pub(crate) fn has_left(&self) -> bool {
+        self.outcome
             .get()
-            .is_some_and(|left| !matches!(left, Left::Last))
+            .is_some_and(|left| !matches!(left, LeaveOutcome::Last))
     }
 
     /// Gives it up: what becomes of the lease, and whether that was decided just now. What its guard wanted to hear
     /// of a loss is forgotten, unless the lease is to end with it.
-    pub(crate) fn leave(&self) -> (&Left, bool) {
+    pub(crate) fn leave(&self) -> (&LeaveOutcome, bool) {
         let mut state = locked(&self.lease.state);
-        if let Some(left) = self.left.get() {
+        if let Some(left) = self.outcome.get() {
             return (left, false);
         }
         state.guards -= 1;
         let left = match state.guards {
             0 => self.lease.hand_to_next_caller(&mut state),
-            _ if state.lease.standing() == Standing::Held => Left::Shared,
-            _ => Left::Last,
+            _ if state.lease.status() == LeaseStatus::Held => LeaveOutcome::Shared,
+            _ => LeaveOutcome::Last,
         };
-        let left = self.left.get_or_init(|| left);
-        if !matches!(left, Left::Last) {
-            let ours = |(number, _): &mut (u32, _)| *number == self.number;
+        let left = self.outcome.get_or_init(|| left);
+        if !matches!(left, LeaveOutcome::Last) {
+            let ours = |(number, _): &mut (u32, _)| *number == self.id;
             let callbacks: Vec<_> = state.on_lost.extract_if(.., ours).collect();
             drop(state);
             // What the caller put into them may run code of its own.
@@ -91,20 +91,20 @@ impl Share {
     /// Gives it up, and the lock back with the last one; tells what became of it.
     pub(crate) async fn release(&self) -> Result<Released> {
         match self.leave().0 {
-            Left::Shared => Ok(Released::StillHeld),
-            Left::PassedOn => Ok(Released::Released),
-            Left::Kept(kept) => Box::pin(kept.release()).await,
-            Left::Last => self.lease.release(false).await,
+            LeaveOutcome::Shared => Ok(Released::StillHeld),
+            LeaveOutcome::PassedOn => Ok(Released::Released),
+            LeaveOutcome::Parked(kept) => Box::pin(kept.release()).await,
+            LeaveOutcome::Last => self.lease.release(false).await,
         }
     }
 
     /// Gives it up without saying that the work is done; ends once the nodes were told, within one node timeout.
-    pub(crate) async fn give_up(&self) {
+    pub(crate) async fn abandon_and_wait(&self) {
         match self.leave() {
-            (Left::Shared | Left::PassedOn, _) => {}
-            (Left::Kept(kept), _) => Box::pin(kept.give_up()).await,
-            (Left::Last, is_new) => {
-                let pending_release = is_new.then(|| self.lease.give_up()).flatten();
+            (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => {}
+            (LeaveOutcome::Parked(kept), _) => Box::pin(kept.abandon_and_wait()).await,
+            (LeaveOutcome::Last, is_new) => {
+                let pending_release = is_new.then(|| self.lease.abandon()).flatten();
                 self.lease.finish_release(pending_release).await;
             }
         }
@@ -113,8 +113,8 @@ impl Share {
     /// As [`Share::give_up`], and nobody waits for it.
     pub(crate) fn abandon(&self) {
         match self.leave() {
-            (Left::Last, true) => self.lease.give_up_in_background(),
-            (Left::Kept(kept), true) => {
+            (LeaveOutcome::Last, true) => self.lease.abandon_in_background(),
+            (LeaveOutcome::Parked(kept), true) => {
                 let kept = Arc::clone(kept);
                 self.lease
                     .context
@@ -128,7 +128,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        if !self.lease.is_elsewhere() {
+        if !self.lease.is_stale() {
             return self.abandon();
         }
         // The parent's: its locks may be held by threads that do not exist here, so nothing of it

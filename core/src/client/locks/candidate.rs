@@ -11,21 +11,21 @@ use crate::client::runtime::locked;
 use crate::client::runtime::pending::Pending;
 use crate::client::waiting::acquiring::{LockRequest, acquire};
 use crate::client::waiting::guard::Guard;
-use crate::config::{FencingToken, Keys, Moment, PlantedBug, Terms};
+use crate::config::{BootTime, FencingToken, InjectedBug, Keys, LeaseOptions};
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::Released;
 
 /// How long a candidate rests at most after a campaign that failed.
-const REST_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// How often a loop that did not answer is asked whether it does.
-const HOST_CHECK: Duration = Duration::from_millis(100);
+const WATCHDOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What an election and its campaign share.
 pub(super) struct Candidate {
     pub(super) engine: Arc<Engine>,
     pub(super) keys: Keys,
-    terms: Terms,
+    options: LeaseOptions,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -33,12 +33,12 @@ pub(super) struct Candidate {
 #[derive(Default)]
 struct State {
     /// The present tenure.
-    tenure: Option<Guard>,
+    term: Option<Guard>,
     /// The campaign, for as long as it may go on.
     campaign: Option<Pending<()>>,
     /// Why there will be no tenure any more.
-    over: Option<Error>,
-    trouble: Option<Error>,
+    stopped: Option<Error>,
+    last_error: Option<Error>,
 }
 
 /// Campaigns, leads, and campaigns again, until the client is closed or the task is dropped.
@@ -49,46 +49,47 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
         // A dead-locked process that just lost its lead for that must not win again.
         while engine
             .context
-            .host_is_silent(Moment::default(), engine.nodes.now())
+            .host_is_silent(BootTime::default(), engine.membership.now())
         {
             engine.context.run_watchdog();
-            rest(engine, HOST_CHECK).await;
-            if engine.calls.usable().is_err() {
+            sleep_unless_closed(engine, WATCHDOG_POLL_INTERVAL).await;
+            if engine.calls.check_open().is_err() {
                 break;
             }
         }
         let request = LockRequest {
-            campaigns: true,
+            is_campaign: true,
             ..candidate.keys.clone().into()
         };
-        match acquire(Arc::clone(engine), request, candidate.terms).await {
+        match acquire(Arc::clone(engine), request, candidate.options).await {
             Ok(tenure) => {
                 failed = 0;
                 let lease = Arc::clone(tenure.lease());
-                if !candidate.enter(tenure) {
+                if !candidate.begin_term(tenure) {
                     return Ok(());
                 }
                 lease.ended().await;
-                candidate.leave();
+                candidate.end_term();
             }
             Err(error) if error.kind() == ErrorKind::Closed => {
-                candidate.end(error);
+                candidate.mark_stopped(error);
                 return Ok(());
             }
             // Somebody else leads.
-            Err(error) if error.kind() == ErrorKind::Timeout => candidate.note(None),
+            Err(error) if error.kind() == ErrorKind::Timeout => candidate.set_last_error(None),
             Err(error) => {
-                candidate.note(Some(error));
-                let most = (Duration::from_millis(50) * 2u32.saturating_pow(failed)).min(REST_MAX);
+                candidate.set_last_error(Some(error));
+                let most =
+                    (Duration::from_millis(50) * 2u32.saturating_pow(failed)).min(BACKOFF_MAX);
                 failed = (failed + 1).min(10);
-                rest(engine, most / 2 + engine.nodes.jitter(most / 2)).await;
+                sleep_unless_closed(engine, most / 2 + engine.membership.jitter(most / 2)).await;
             }
         }
     }
 }
 
 /// Rests, and no longer than the client is open.
-async fn rest(engine: &Engine, span: Duration) {
+async fn sleep_unless_closed(engine: &Engine, span: Duration) {
     tokio::select! {
         () = sleep(span) => {}
         _ = engine.calls.closed() => {}
@@ -96,49 +97,49 @@ async fn rest(engine: &Engine, span: Duration) {
 }
 
 impl Candidate {
-    pub(super) fn new(engine: Arc<Engine>, keys: Keys, terms: Terms) -> Arc<Self> {
+    pub(super) fn new(engine: Arc<Engine>, keys: Keys, terms: LeaseOptions) -> Arc<Self> {
         Arc::new(Candidate {
             engine,
             keys,
-            terms,
+            options: terms,
             state: Mutex::default(),
             changed: Notify::new(),
         })
     }
 
     /// Its campaign has begun.
-    pub(super) fn campaigns(&self, campaign: Pending<()>) {
+    pub(super) fn set_campaign(&self, campaign: Pending<()>) {
         locked(&self.state).campaign = Some(campaign);
     }
 
     /// The fencing token of the present tenure.
     pub(super) fn fencing_token(&self) -> Option<FencingToken> {
         let state = locked(&self.state);
-        let tenure = state.tenure.as_ref().filter(|tenure| tenure.is_held());
+        let tenure = state.term.as_ref().filter(|tenure| tenure.is_held());
         tenure.and_then(Guard::fencing_token)
     }
 
     pub(super) fn is_leader(&self) -> bool {
-        let by_flag = self.engine.nodes.planted.has(PlantedBug::LeaderByFlag);
+        let by_flag = self.engine.membership.bugs.has(InjectedBug::LeaderByFlag);
         let state = locked(&self.state);
-        let tenure = state.tenure.as_ref();
+        let tenure = state.term.as_ref();
         tenure.is_some_and(|tenure| by_flag || tenure.is_held())
     }
 
-    pub(super) fn trouble(&self) -> Option<Error> {
-        locked(&self.state).trouble.clone()
+    pub(super) fn last_error(&self) -> Option<Error> {
+        locked(&self.state).last_error.clone()
     }
 
     /// A guard of the next tenure, or of the present one.
-    pub(super) async fn won(&self) -> Result<Guard> {
+    pub(super) async fn wait_until_leader(&self) -> Result<Guard> {
         loop {
             let changed = self.changed.notified();
             {
                 let state = locked(&self.state);
-                if let Some(Ok(guard)) = state.tenure.as_ref().map(Guard::reenter) {
+                if let Some(Ok(guard)) = state.term.as_ref().map(Guard::reenter) {
                     return Ok(guard);
                 }
-                if let Some(over) = &state.over {
+                if let Some(over) = &state.stopped {
                     return Err(over.clone());
                 }
             }
@@ -163,7 +164,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn sign(&self, error: Error, operation: &'static str) -> Error {
+    pub(super) fn annotate(&self, error: Error, operation: &'static str) -> Error {
         error
             .with_operation(operation)
             .with_resource(self.keys.name())
@@ -173,8 +174,8 @@ impl Candidate {
     fn stop(&self) -> Option<Guard> {
         let mut state = locked(&self.state);
         let resigned = || Error::new(ErrorKind::NotHeld, "it was resigned");
-        state.over.get_or_insert_with(resigned);
-        let (campaign, tenure) = (state.campaign.take(), state.tenure.take());
+        state.stopped.get_or_insert_with(resigned);
+        let (campaign, tenure) = (state.campaign.take(), state.term.take());
         drop(state);
         drop(campaign);
         self.changed.notify_waiters();
@@ -182,32 +183,32 @@ impl Candidate {
     }
 
     /// A tenure begins, unless the campaign was stopped meanwhile; then its guard is dropped.
-    fn enter(&self, guard: Guard) -> bool {
+    fn begin_term(&self, guard: Guard) -> bool {
         let mut state = locked(&self.state);
-        if state.over.is_some() {
+        if state.stopped.is_some() {
             drop(state);
             return false;
         }
-        state.tenure = Some(guard);
-        state.trouble = None;
+        state.term = Some(guard);
+        state.last_error = None;
         drop(state);
         self.changed.notify_waiters();
         true
     }
 
     /// The tenure is over: what is left of its lease on the nodes is given back.
-    fn leave(&self) {
-        let tenure = locked(&self.state).tenure.take();
+    fn end_term(&self) {
+        let tenure = locked(&self.state).term.take();
         drop(tenure);
     }
 
     /// Why the last campaign failed, if it did.
-    fn note(&self, trouble: Option<Error>) {
-        locked(&self.state).trouble = trouble;
+    fn set_last_error(&self, trouble: Option<Error>) {
+        locked(&self.state).last_error = trouble;
     }
 
-    fn end(&self, why: Error) {
-        locked(&self.state).over.get_or_insert(why);
+    fn mark_stopped(&self, why: Error) {
+        locked(&self.state).stopped.get_or_insert(why);
         self.changed.notify_waiters();
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::client::locks::candidate::{Candidate, campaign};
-use crate::client::runtime::pending::{Pending, forked};
+use crate::client::runtime::pending::{Pending, forked_error};
 use crate::client::waiting::guard::Guard;
 use crate::config::{AcquireOptions, FencingToken, Keys};
 use crate::error::{Error, ErrorKind, Result};
@@ -51,13 +51,13 @@ impl Election {
         let ready = || {
             let settings = client.settings();
             let keys = Keys::new(&settings.key_prefix, name)?;
-            let terms = options.resolve_tenure(settings)?;
+            let terms = options.resolve_for_leader(settings)?;
             Ok((client.engine()?, keys, terms))
         };
         let sign = |error: Error| error.with_operation("elect").with_resource(name);
         let (engine, keys, terms) = ready().map_err(sign)?;
         let candidate = Candidate::new(Arc::clone(&engine), keys, terms);
-        candidate.campaigns(engine.calls.run(campaign(Arc::clone(&candidate))));
+        candidate.set_campaign(engine.calls.run(campaign(Arc::clone(&candidate))));
         Ok(Election {
             client: client.clone(),
             candidate,
@@ -72,13 +72,14 @@ impl Election {
     /// True where this candidate leads at this moment. Local, no I/O, well under a microsecond; it tells
     /// the truth also after the process was paused.
     pub fn is_leader(&self) -> bool {
-        self.here().is_some_and(|candidate| candidate.is_leader())
+        self.live_candidate()
+            .is_some_and(|candidate| candidate.is_leader())
     }
 
     /// The fencing token of the present tenure, larger than that of every earlier one: hand it to every
     /// store you write to. `None` where this candidate does not lead, or tokens are not to be had.
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.here()?.fencing_token()
+        self.live_candidate()?.fencing_token()
     }
 
     /// Waits until this candidate leads, for as long as that takes, and gives a guard of the tenure.
@@ -125,18 +126,20 @@ impl Election {
 
     /// Begins [`Election::wait_until_leader`], or [`Election::wait_until_leader_within`] where a limit is given.
     pub fn start_wait_until_leader(&self, limit: Option<Duration>) -> Pending<Guard> {
-        let Some(candidate) = self.here().cloned() else {
-            return Pending::ready(Err(forked()));
+        let Some(candidate) = self.live_candidate().cloned() else {
+            return Pending::ready(Err(forked_error()));
         };
         self.candidate.engine.calls.run(async move {
             let won = match limit {
-                None => candidate.won().await,
-                Some(limit) => timeout(limit, candidate.won()).await.unwrap_or_else(|_| {
-                    let message = format!("not elected within {} ms", limit.as_millis());
-                    Err(Error::new(ErrorKind::Timeout, message))
-                }),
+                None => candidate.wait_until_leader().await,
+                Some(limit) => timeout(limit, candidate.wait_until_leader())
+                    .await
+                    .unwrap_or_else(|_| {
+                        let message = format!("not elected within {} ms", limit.as_millis());
+                        Err(Error::new(ErrorKind::Timeout, message))
+                    }),
             };
-            won.map_err(|error| candidate.sign(error, "won"))
+            won.map_err(|error| candidate.annotate(error, "won"))
         })
     }
 
@@ -151,8 +154,8 @@ impl Election {
 
     /// Begins [`Election::leader`].
     pub fn start_leader(&self) -> Pending<Option<String>> {
-        let Some(candidate) = self.here().cloned() else {
-            return Pending::ready(Err(forked()));
+        let Some(candidate) = self.live_candidate().cloned() else {
+            return Pending::ready(Err(forked_error()));
         };
         let inspecting = self.client.start_inspect(self.name());
         self.candidate.engine.calls.run(async move {
@@ -161,7 +164,7 @@ impl Election {
             if answered.count() < seen.quorum {
                 let message = "too few nodes could tell who leads";
                 let error = Error::new(ErrorKind::QuorumUnavailable, message);
-                return Err(candidate.sign(error, "leader"));
+                return Err(candidate.annotate(error, "leader"));
             }
             Ok(seen.holder)
         })
@@ -170,7 +173,7 @@ impl Election {
     /// Why the last attempt to be elected failed, if it did: servers out of reach, say. The candidate goes
     /// on by itself. `None` once it leads. Local.
     pub fn trouble(&self) -> Option<Error> {
-        self.here()?.trouble()
+        self.live_candidate()?.last_error()
     }
 
     /// Stops being a candidate, and hands over at once where this one leads; the tenure's guards hear
@@ -184,22 +187,22 @@ impl Election {
 
     /// Begins [`Election::resign`].
     pub fn start_resign(&self) -> Pending<Released> {
-        self.here().map_or_else(
-            || Pending::ready(Err(forked())),
+        self.live_candidate().map_or_else(
+            || Pending::ready(Err(forked_error())),
             |candidate| candidate.resign(),
         )
     }
 
     /// The candidate in its own process: a forked child has none.
-    fn here(&self) -> Option<&Arc<Candidate>> {
-        let is_elsewhere = self.candidate.engine.calls.is_elsewhere();
+    fn live_candidate(&self) -> Option<&Arc<Candidate>> {
+        let is_elsewhere = self.candidate.engine.calls.is_stale();
         (!is_elsewhere).then_some(&self.candidate)
     }
 }
 
 impl Drop for Election {
     fn drop(&mut self) {
-        match self.here() {
+        match self.live_candidate() {
             Some(candidate) => candidate.resign_in_background(),
             // The parent's: its locks may be held by threads that do not exist here.
             None => std::mem::forget(Arc::clone(&self.candidate)),

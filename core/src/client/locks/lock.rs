@@ -8,11 +8,11 @@ use std::pin::pin;
 use futures_util::future::{Either, select};
 
 use crate::client::Client;
-use crate::client::runtime::calls::Caller;
+use crate::client::runtime::calls::CallStyle;
 use crate::client::runtime::pending::Pending;
 use crate::client::waiting::acquiring::{LockRequest, acquire, try_acquire};
 use crate::client::waiting::guard::Guard;
-use crate::config::{AcquireOptions, Keys, Mode, Stance, Terms};
+use crate::config::{AcquireOptions, Keys, LeaseOptions, Mode, RwState};
 use crate::error::Result;
 
 /// A lock that is to be taken, over all processes that use the same nodes and key prefix.
@@ -137,7 +137,7 @@ impl<K> Lock<K> {
     /// `Timeout` where somebody else has it for all the wait (`Contended` where the wait is zero),
     /// `QuorumUnavailable` where too few nodes answered, `InvalidArgument`, `Config`, `Closed`.
     pub async fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
-        self.begin_acquire(options.into(), Caller::Awaits).await
+        self.begin_acquire(options.into(), CallStyle::Await).await
     }
 
     /// Takes the lock if it can be had at once; `None` where somebody else has it, or waits for it and
@@ -146,7 +146,8 @@ impl<K> Lock<K> {
     /// # Errors
     /// Those of [`Lock::acquire`] but `Timeout` and `Contended`.
     pub async fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
-        self.begin_try_acquire(options.into(), Caller::Awaits).await
+        self.begin_try_acquire(options.into(), CallStyle::Await)
+            .await
     }
 
     /// Runs `work` under the lock and releases it whatever comes of it. If the lock is lost
@@ -181,38 +182,47 @@ impl<K> Lock<K> {
 
     /// Begins [`Lock::acquire`]: the same, to be waited for, awaited or delivered.
     pub fn start_acquire(&self, options: AcquireOptions) -> Pending<Guard> {
-        self.begin_acquire(options, Caller::Starts)
+        self.begin_acquire(options, CallStyle::Start)
     }
 
-    fn begin_acquire(&self, options: AcquireOptions, caller: Caller) -> Pending<Guard> {
+    fn begin_acquire(&self, options: AcquireOptions, caller: CallStyle) -> Pending<Guard> {
         let call = ("acquire", Some(self.name()));
         let ready = self.request(options);
-        self.client.begin(call, ready, |engine, (request, terms)| {
-            engine
-                .clone()
-                .calls
-                .run_now((caller, terms.ttl), acquire(engine, request, terms))
-        })
+        self.client
+            .start_call(call, ready, |engine, (request, terms)| {
+                engine
+                    .clone()
+                    .calls
+                    .run_eager((caller, terms.ttl), acquire(engine, request, terms))
+            })
     }
 
     /// Begins [`Lock::try_acquire`].
     pub fn start_try_acquire(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
-        self.begin_try_acquire(options, Caller::Starts)
+        self.begin_try_acquire(options, CallStyle::Start)
     }
 
-    fn begin_try_acquire(&self, options: AcquireOptions, caller: Caller) -> Pending<Option<Guard>> {
+    fn begin_try_acquire(
+        &self,
+        options: AcquireOptions,
+        caller: CallStyle,
+    ) -> Pending<Option<Guard>> {
         let call = ("try_acquire", Some(self.name()));
         let ready = self.request(options);
-        self.client.begin(call, ready, |engine, (request, terms)| {
-            engine
-                .clone()
-                .calls
-                .run_now((caller, terms.ttl), try_acquire(engine, request, terms))
-        })
+        self.client
+            .start_call(call, ready, |engine, (request, terms)| {
+                engine
+                    .clone()
+                    .calls
+                    .run_eager((caller, terms.ttl), try_acquire(engine, request, terms))
+            })
     }
 
     /// What the engine is asked for, once it is checked.
-    pub(super) fn request(&self, mut options: AcquireOptions) -> Result<(LockRequest, Terms)> {
+    pub(super) fn request(
+        &self,
+        mut options: AcquireOptions,
+    ) -> Result<(LockRequest, LeaseOptions)> {
         let settings = self.client.settings();
         let (prefix, name) = (&settings.key_prefix, &self.name);
         let request = match &self.target {
@@ -224,8 +234,8 @@ impl<K> Lock<K> {
                 Keys::semaphore(prefix, name, *limit, wanted)?.into()
             }
             Target::Shared(mode) => {
-                let keys = Keys::shared(prefix, name)?;
-                LockRequest::to_share(keys, Some(Stance::first(*mode)))
+                let keys = Keys::rwlock(prefix, name)?;
+                LockRequest::for_rwlock(keys, Some(RwState::initial(*mode)))
             }
         };
         Ok((request, options.resolve(settings)?))

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 use crate::client::engine::Engine;
 use crate::client::locks::lock::{Mutex, while_held};
 use crate::client::runtime::pending::Pending;
-use crate::client::waiting::acquiring::{REFUSED, acquire};
-use crate::client::waiting::guard::ASK_EVERY;
+use crate::client::waiting::acquiring::{MAJORITY_REJECTED, acquire};
+use crate::client::waiting::guard::DONE_POLL_INTERVAL;
 use crate::client::waiting::guard::Guard;
-use crate::config::{AcquireOptions, Keys, PlantedBug, Terms, retention_ms};
+use crate::config::{AcquireOptions, InjectedBug, Keys, LeaseOptions, retention_ms};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::quorum::{NotKnown, outlast_slow_nodes, recall};
+use crate::quorum::{DoneCheckFailure, is_job_done, retry_on_slow_nodes};
 
 /// A job that is to be done once, whoever comes to do it: within the retention no other process that
 /// uses the same nodes and name begins it again.
@@ -114,7 +114,7 @@ impl Once {
     pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         let call = ("begin", Some(self.name()));
         let client = &self.mutex.client;
-        client.begin(call, self.request(options), |engine, (keys, terms)| {
+        client.start_call(call, self.request(options), |engine, (keys, terms)| {
             engine.clone().calls.run(begin(engine, keys, terms))
         })
     }
@@ -123,20 +123,22 @@ impl Once {
     pub fn start_is_done(&self) -> Pending<bool> {
         let call = ("is_done", Some(self.name()));
         let ready = self.request(AcquireOptions::new());
-        self.mutex.client.begin(call, ready, |engine, (keys, _)| {
-            engine.clone().calls.run(async move {
-                connect(&engine).await;
-                is_done(&engine, &keys, None, ("is_done", Instant::now())).await
+        self.mutex
+            .client
+            .start_call(call, ready, |engine, (keys, _)| {
+                engine.clone().calls.run(async move {
+                    connect(&engine).await;
+                    is_done(&engine, &keys, None, ("is_done", Instant::now())).await
+                })
             })
-        })
     }
 
     /// What its mutex asks for, with the mark that its release leaves.
-    fn request(&self, options: AcquireOptions) -> Result<(Keys, Terms)> {
+    fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
         let (request, terms) = self.mutex.request(options)?;
-        let terms = Terms {
-            done_ms: Some(retention_ms(self.retention)?),
-            cohort: false,
+        let terms = LeaseOptions {
+            once_retention_ms: Some(retention_ms(self.retention)?),
+            local_handover: false,
             ..terms
         };
         Ok((request.keys, terms))
@@ -152,7 +154,7 @@ impl fmt::Debug for Once {
     }
 }
 
-async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: Terms) -> Result<Option<Guard>> {
+async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Result<Option<Guard>> {
     let asking = ("begin", Instant::now() + terms.wait);
     connect(&engine).await;
     // The usual answer, and without the lock: whoever comes late must not hold up the others.
@@ -162,7 +164,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: Terms) -> Result<Opti
     terms.wait = asking.1.saturating_duration_since(Instant::now());
     // From here on, whatever ends this early gives the lock back.
     let guard = acquire(Arc::clone(&engine), keys.clone(), terms).await?;
-    if engine.nodes.planted.has(PlantedBug::OnceLooksTooEarly) {
+    if engine.membership.bugs.has(InjectedBug::OnceChecksTooEarly) {
         return Ok(Some(guard));
     }
     // Only now does nobody else do it: who held the lock before may have.
@@ -170,19 +172,25 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: Terms) -> Result<Opti
         return Ok(None);
     }
     if !guard.is_held() {
-        engine.calls.usable()?;
+        engine.calls.check_open()?;
         let message =
             "a majority granted, and told that the job is not done later than the ttl allows";
-        return Err(not_begun(&engine, &keys, "begin", message, Vec::new()));
+        return Err(unavailable_error(
+            &engine,
+            &keys,
+            "begin",
+            message,
+            Vec::new(),
+        ));
     }
     Ok(Some(guard))
 }
 
 /// Lets a first connection come about.
 async fn connect(engine: &Engine) {
-    let nodes = engine.nodes.list();
+    let nodes = engine.membership.current();
     let by = Instant::now() + nodes.settings.connect_timeout;
-    nodes.connected(by).await;
+    nodes.wait_connected(by).await;
 }
 
 /// Whether the job is done; asked again until the limit while too few nodes can tell, as one waits for a
@@ -195,15 +203,15 @@ async fn is_done(
 ) -> Result<bool> {
     let owner = guard.map(|guard| &guard.lease().held.token);
     loop {
-        engine.calls.usable()?;
-        let (list, voting) = engine.nodes.list_for_vote();
-        let round = || recall(&list, keys, owner);
-        let recalled = outlast_slow_nodes(&list, list.settings.ttl, round, |error| {
+        engine.calls.check_open()?;
+        let (list, voting) = engine.membership.current_for_vote();
+        let round = || is_job_done(&list, keys, owner);
+        let recalled = retry_on_slow_nodes(&list, list.settings.ttl, round, |error| {
             Some(&error.outcomes)
         })
         .await;
         drop(voting);
-        let NotKnown {
+        let DoneCheckFailure {
             permanent,
             outcomes,
         } = match recalled {
@@ -211,18 +219,20 @@ async fn is_done(
             Err(not_known) => not_known,
         };
         let message = if permanent {
-            REFUSED
+            MAJORITY_REJECTED
         } else if Instant::now() >= limit || guard.is_some_and(|guard| !guard.is_held()) {
             "too few nodes could tell whether the job is done"
         } else {
-            sleep(ASK_EVERY).await;
+            sleep(DONE_POLL_INTERVAL).await;
             continue;
         };
-        return Err(not_begun(engine, keys, operation, message, outcomes));
+        return Err(unavailable_error(
+            engine, keys, operation, message, outcomes,
+        ));
     }
 }
 
-fn not_begun(
+fn unavailable_error(
     engine: &Engine,
     keys: &Keys,
     operation: &'static str,

@@ -65,6 +65,6 @@ impl Semaphore {
     pub fn start_inspect(&self) -> Pending<Inspection> {
         let prefix = &self.client.settings().key_prefix;
         let keys = Keys::semaphore(prefix, self.name(), self.limit(), 1);
-        self.client.start_look(self.name(), keys)
+        self.client.start_inspect_keys(self.name(), keys)
     }
 }

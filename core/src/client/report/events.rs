@@ -12,10 +12,10 @@ use tracing::{debug, info, warn};
 
 use crate::client::report::health::Warning;
 use crate::client::report::stats::{Counts, Stats};
-use crate::client::runtime::shielded;
+use crate::client::runtime::run_user_callback;
 use crate::config::Keys;
-use crate::error::{Error, NodeOutcome, NodeStatus, faults_of, words};
-use crate::quorum::{Change, Loss, Nodes, Released};
+use crate::error::{Error, NodeOutcome, NodeStatus, describe_faults, words};
+use crate::quorum::{Loss, NodeSet, Released, VotingChange};
 
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -120,7 +120,7 @@ impl Event {
     }
 
     /// One of a lock.
-    fn of(kind: EventKind, keys: &Keys) -> Self {
+    fn for_lock(kind: EventKind, keys: &Keys) -> Self {
         Event {
             resource: keys.name().to_owned(),
             ..Event::new(kind)
@@ -128,7 +128,7 @@ impl Event {
     }
 
     /// One of the node at this address.
-    fn of_node(kind: EventKind, address: String) -> Self {
+    fn for_node(kind: EventKind, address: String) -> Self {
         Event {
             detail: Cow::Owned(address),
             ..Event::new(kind)
@@ -140,14 +140,14 @@ impl Event {
 pub(crate) type Observer = Arc<dyn Fn(&Event) + Send + Sync>;
 
 /// One client's events.
-pub(crate) struct Events {
+pub(crate) struct EventEmitter {
     observer: Option<Observer>,
     counts: Counts,
 }
 
-impl Events {
+impl EventEmitter {
     pub(crate) fn new(observer: Option<Observer>) -> Self {
-        Events {
+        EventEmitter {
             observer,
             counts: Counts::new(),
         }
@@ -166,10 +166,10 @@ impl Events {
         histogram!("quorlock_acquire_seconds").record(waited.as_secs_f64());
         histogram!("quorlock_acquire_rounds").record(f64::from(attempts));
         debug!(target: "quorlock", resource = keys.name(), waited_us = micros(waited), attempts, "acquired");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             span: waited,
             attempts,
-            ..Event::of(EventKind::Acquired, keys)
+            ..Event::for_lock(EventKind::Acquired, keys)
         });
     }
 
@@ -178,7 +178,7 @@ impl Events {
         self.counts.contended.add(1);
         counter!("quorlock_acquire_total", "outcome" => "contended").increment(1);
         debug!(target: "quorlock", resource = keys.name(), "contended");
-        self.show(|| Event::of(EventKind::Contended, keys));
+        self.notify_observer(|| Event::for_lock(EventKind::Contended, keys));
     }
 
     /// A call failed.
@@ -192,11 +192,11 @@ impl Events {
             }
         }
         info!(target: "quorlock", resource = keys.name(), code = error.code(), %error, "failed");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             detail: Cow::Borrowed(error.code()),
             span: error.elapsed(),
             attempts: error.attempts(),
-            ..Event::of(EventKind::Failed, keys)
+            ..Event::for_lock(EventKind::Failed, keys)
         });
     }
 
@@ -207,22 +207,22 @@ impl Events {
         counter!("quorlock_renew_total").increment(1);
         histogram!("quorlock_renew_margin_seconds").record(margin.as_secs_f64());
         tracing::trace!(target: "quorlock", resource = keys.name(), margin_us = micros(margin), "renewed");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             span: margin,
-            ..Event::of(EventKind::Renewed, keys)
+            ..Event::for_lock(EventKind::Renewed, keys)
         });
     }
 
     /// A lease was lost.
     pub(crate) fn lost(&self, keys: &Keys, loss: Loss, outcomes: &[NodeOutcome]) {
-        let cause = faults_of(outcomes);
+        let cause = describe_faults(outcomes);
         self.counts.lost.add(1);
         counter!("quorlock_lost_total", "reason" => loss.name()).increment(1);
         warn!(target: "quorlock", resource = keys.name(), reason = loss.name(), cause, "lost");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             detail: Cow::Borrowed(loss.name()),
             cause,
-            ..Event::of(EventKind::Lost, keys)
+            ..Event::for_lock(EventKind::Lost, keys)
         });
     }
 
@@ -248,10 +248,10 @@ impl Events {
             target: "quorlock", resource = keys.name(), outcome,
             took_us = micros(took), held_us = micros(held), "released"
         );
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             detail: Cow::Borrowed(outcome),
             span: held,
-            ..Event::of(EventKind::Released, keys)
+            ..Event::for_lock(EventKind::Released, keys)
         });
     }
 
@@ -260,9 +260,9 @@ impl Events {
         self.counts.detached.add(1);
         counter!("quorlock_detach_total").increment(1);
         info!(target: "quorlock", resource = keys.name(), ticket, "detached");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             detail: Cow::Owned(ticket.to_owned()),
-            ..Event::of(EventKind::Detached, keys)
+            ..Event::for_lock(EventKind::Detached, keys)
         });
     }
 
@@ -272,18 +272,18 @@ impl Events {
         self.counts.rounds.add(attempts.into());
         counter!("quorlock_adopt_total").increment(1);
         info!(target: "quorlock", resource = keys.name(), waited_us = micros(waited), attempts, "adopted");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             span: waited,
             attempts,
-            ..Event::of(EventKind::Adopted, keys)
+            ..Event::for_lock(EventKind::Adopted, keys)
         });
     }
 
     /// A node stops voting, or votes again.
-    pub(crate) fn node_changed(&self, nodes: &Nodes, change: Change) {
+    pub(crate) fn node_voting_changed(&self, nodes: &NodeSet, change: VotingChange) {
         let (node, kind, span) = match change {
-            Change::NotVoting(node, left) => (node, EventKind::Guarded, left),
-            Change::Votes(node) => (node, EventKind::Admitted, Duration::ZERO),
+            VotingChange::NotVoting(node, left) => (node, EventKind::Guarded, left),
+            VotingChange::Voting(node) => (node, EventKind::Admitted, Duration::ZERO),
         };
         let address = nodes.all[node].address().to_owned();
         counter!("quorlock_node_guard_total", "change" => kind.name()).increment(1);
@@ -293,9 +293,9 @@ impl Events {
         } else {
             info!(target: "quorlock::node", node = address, "admitted");
         }
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             span,
-            ..Event::of_node(kind, address)
+            ..Event::for_node(kind, address)
         });
     }
 
@@ -305,7 +305,7 @@ impl Events {
             target: "quorlock::node", node = address,
             "the server's certificate is not checked, as tls_verify = false asks"
         );
-        self.show(|| Event::of_node(EventKind::Unverified, address));
+        self.notify_observer(|| Event::for_node(EventKind::Unverified, address));
     }
 
     /// The embedded node `node` is used in one of several processes.
@@ -314,24 +314,24 @@ impl Events {
             target: "quorlock::node", node,
             "embedded in each process by itself: several processes get the same lock there; use a server"
         );
-        self.show(|| Event::of_node(EventKind::Unshared, node));
+        self.notify_observer(|| Event::for_node(EventKind::Unshared, node));
     }
 
     /// The client is closed, and the node at `index` has not heard of every release.
-    pub(crate) fn left_behind(&self, nodes: &Nodes, index: usize) {
+    pub(crate) fn left_behind(&self, nodes: &NodeSet, index: usize) {
         let address = nodes.all[index].address().to_owned();
         counter!("quorlock_left_behind_total").increment(1);
         warn!(
             target: "quorlock::node", node = address,
             "closed before it had heard of every release: what is left there ends with its ttl"
         );
-        self.show(|| Event::of_node(EventKind::LeftBehind, address));
+        self.notify_observer(|| Event::for_node(EventKind::LeftBehind, address));
     }
 
     /// Something weakens the locks on `node`.
     pub(crate) fn warned(&self, node: &str, warning: &Warning) {
         warn!(target: "quorlock::node", node, warning = warning.name(), "{warning}");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             detail: Cow::Borrowed(warning.name()),
             cause: warning.to_string(),
             ..Event::new(EventKind::Warned)
@@ -339,7 +339,13 @@ impl Events {
     }
 
     /// `node` is lost, slow or back, and `cause` says what that means. Whoever sees the one in a log is to see the other.
-    pub(crate) fn node_told(&self, kind: EventKind, node: &str, cause: String, span: Duration) {
+    pub(crate) fn node_availability_changed(
+        &self,
+        kind: EventKind,
+        node: &str,
+        cause: String,
+        span: Duration,
+    ) {
         let count = match kind {
             EventKind::NodeLost => &self.counts.nodes_lost,
             EventKind::NodeSlow => &self.counts.nodes_slow,
@@ -348,22 +354,22 @@ impl Events {
         count.add(1);
         counter!("quorlock_node_total", "change" => kind.name()).increment(1);
         warn!(target: "quorlock::node", node, change = kind.name(), "{cause}");
-        self.show(|| Event {
+        self.notify_observer(|| Event {
             cause,
             span,
-            ..Event::of_node(kind, node.to_owned())
+            ..Event::for_node(kind, node.to_owned())
         });
     }
 
-    fn show(&self, event: impl FnOnce() -> Event) {
+    fn notify_observer(&self, event: impl FnOnce() -> Event) {
         if let Some(observer) = &self.observer {
             let event = event();
-            shielded(|| observer(&event));
+            run_user_callback(|| observer(&event));
         }
     }
 }
 
-impl fmt::Debug for Events {
+impl fmt::Debug for EventEmitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Events")
             .field("is_observed", &self.observer.is_some())

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::client::report::inspection::{Inspection, inspect, inspect_with_type};
 use crate::config::{Keys, RETENTION_MAX};
 use crate::protocol::{Command, Reply, Request};
-use crate::quorum::{Nodes, Round};
+use crate::quorum::{NodeSet, Round};
 
 /// Everything that the nodes store for a name. See [`Client::inspect_all`](crate::Client::inspect_all).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct FullInspection {
 
 /// Reads the keys of `mutex` and `semaphore` from every node. Writes nothing.
 pub(crate) async fn inspect_all(
-    nodes: &Arc<Nodes>,
+    nodes: &Arc<NodeSet>,
     mutex: &Keys,
     semaphore: &Keys,
 ) -> FullInspection {
@@ -44,23 +44,23 @@ pub(crate) async fn inspect_all(
 }
 
 /// Returns the remaining retention of a completed job. One node's record is enough, as it is for `Once::begin`.
-async fn done_for(nodes: &Arc<Nodes>, keys: &Keys) -> Option<Duration> {
+async fn done_for(nodes: &Arc<NodeSet>, keys: &Keys) -> Option<Duration> {
     let settings = &nodes.settings;
     nodes
-        .connected(Instant::now() + settings.connect_timeout)
+        .wait_connected(Instant::now() + settings.connect_timeout)
         .await;
     let mut round = Round::new(nodes, settings.node_timeout(settings.ttl))
         .with_grace(settings.minority_timeout(settings.ttl));
-    let command = Arc::<Request>::from(Command::Recall {
+    let command = Arc::<Request>::from(Command::CheckDone {
         keys: keys.clone(),
         owner: None,
     });
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
     let mut longest_ms = None;
     while let Some(answered) = round.next().await {
-        if let Ok(Reply::Recalled(left_ms)) = answered.result {
+        if let Ok(Reply::DoneFor(left_ms)) = answered.result {
             longest_ms = longest_ms.max(left_ms);
         }
     }

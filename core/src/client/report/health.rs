@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::report::known::{Known, Need};
-use crate::client::report::weakness::of_rights;
+use crate::client::report::known::{InfoCache, ProbePlan};
+use crate::client::report::weakness::handshake_warnings;
 use crate::config::{Fencing, NodeAddress, trial_key};
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus, words};
-use crate::node::{Standing, TAKES_TURNS};
-use crate::protocol::{Command, Facts, Reply, Request};
-use crate::quorum::{Nodes, Round};
+use crate::node::{ALTERNATING_SERVERS, VoteStatus};
+use crate::protocol::{Command, Reply, Request, ServerInfo};
+use crate::quorum::{NodeSet, Round};
 
 /// One late answer says little: so often is a node asked that was late.
-const TRIES_MAX: u32 = 3;
+const PROBE_ATTEMPTS_MAX: u32 = 3;
 
 /// What is known of the nodes, and what is wrong with them.
 ///
@@ -246,7 +246,7 @@ impl fmt::Display for Warning {
                  let a second holder in"
             ),
             Warning::ActiveReplicas(node) => {
-                write!(f, "{node} has no part in locks: {TAKES_TURNS}")
+                write!(f, "{node} has no part in locks: {ALTERNATING_SERVERS}")
             }
             Warning::WeakVote(node) => write!(
                 f,
@@ -281,20 +281,20 @@ impl fmt::Display for Warning {
 }
 
 /// Asks every node about itself, and tries there what a lock needs. What is `known` is not asked for again.
-pub(crate) async fn check(nodes: &Arc<Nodes>, known: &Known) -> Health {
+pub(crate) async fn check_health(nodes: &Arc<NodeSet>, known: &InfoCache) -> Health {
     let addresses = &nodes.addresses;
     let bound = nodes.settings.node_timeout(nodes.settings.ttl);
     let patience = nodes
         .settings
         .connect_timeout
         .max(nodes.settings.stall_timeout(nodes.settings.ttl));
-    nodes.connected(Instant::now() + patience).await;
-    let (facts, outcomes) = ask(nodes, known, patience, bound).await;
-    let standings: Vec<_> = nodes.all.iter().map(|node| node.standing()).collect();
+    nodes.wait_connected(Instant::now() + patience).await;
+    let (facts, outcomes) = probe_nodes(nodes, known, patience, bound).await;
+    let standings: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
     let told = facts.iter().zip(outcomes).zip(&standings);
     let mut seen: Vec<NodeHealth> = told
         .map(|((facts, outcome), standing)| NodeHealth {
-            fault: fault_of(&outcome, standing.as_ref(), facts, bound),
+            fault: node_fault(&outcome, standing.as_ref(), facts, bound),
             node: outcome.node,
             round_trip: outcome.elapsed,
             server: facts.server.clone(),
@@ -304,21 +304,28 @@ pub(crate) async fn check(nodes: &Arc<Nodes>, known: &Known) -> Health {
             append_only: facts.append_only,
             eviction: facts.eviction.clone(),
             replicas: facts.replicas,
-            guarded: standing.as_ref().and_then(Standing::not_voting_for),
+            guarded: standing.as_ref().and_then(VoteStatus::not_voting_for),
         })
         .collect();
     let mut warnings: Vec<Warning> = seen
         .iter()
         .zip(addresses)
         .zip(&standings)
-        .filter_map(|((node, address), standing)| obstacle(node, address, standing.as_ref(), bound))
+        .filter_map(|((node, address), standing)| {
+            blocking_warning(node, address, standing.as_ref(), bound)
+        })
         .collect();
-    warnings.extend(twins(&seen, &facts, &standings));
+    warnings.extend(duplicate_servers(&seen, &facts, &standings));
     for (index, (node, address)) in seen.iter().zip(addresses).enumerate() {
-        warnings.extend(risks(node, address));
-        if let Some(can) = nodes.all[index].abilities() {
+        warnings.extend(configuration_warnings(node, address));
+        if let Some(can) = nodes.all[index].capabilities() {
             let standing = standings[index].as_ref();
-            warnings.extend(of_rights(&node.node, &can, standing, &nodes.settings));
+            warnings.extend(handshake_warnings(
+                &node.node,
+                &can,
+                standing,
+                &nodes.settings,
+            ));
         }
     }
     if seen.len() < 3 {
@@ -343,12 +350,12 @@ pub(crate) async fn check(nodes: &Arc<Nodes>, known: &Known) -> Health {
 }
 
 /// What every node says of itself, and how it took the write that was tried there.
-async fn ask(
-    nodes: &Arc<Nodes>,
-    known: &Known,
+async fn probe_nodes(
+    nodes: &Arc<NodeSet>,
+    known: &InfoCache,
     patience: Duration,
     bound: Duration,
-) -> (Vec<Facts>, Vec<NodeOutcome>) {
+) -> (Vec<ServerInfo>, Vec<NodeOutcome>) {
     let key: Arc<str> = trial_key(&nodes.settings.key_prefix).into();
     let fencing = nodes.settings.fencing != Fencing::Off;
     let [trial, probe] = [true, false].map(|writes| {
@@ -359,30 +366,30 @@ async fn ask(
             fencing,
         }))
     });
-    let (all, changes) = (Command::Facts.into(), Command::Changes.into());
-    let mut facts: Vec<Facts> = vec![Facts::default(); nodes.size()];
+    let (all, changes) = (Command::Info.into(), Command::RefreshInfo.into());
+    let mut facts: Vec<ServerInfo> = vec![ServerInfo::default(); nodes.size()];
     let mut round = Round::new(nodes, patience);
-    let needs: Vec<Need> = (0..nodes.size())
-        .map(|node| known.need(nodes.all[node].address(), nodes.epoch(node)))
+    let needs: Vec<ProbePlan> = (0..nodes.size())
+        .map(|node| known.plan(nodes.all[node].address(), nodes.epoch(node)))
         .collect();
     for (node, need) in needs.iter().enumerate() {
-        round.ask(node, if need.all { &all } else { &changes });
-        round.ask(node, if need.write { &trial } else { &probe });
+        round.send(node, if need.full_info { &all } else { &changes });
+        round.send(node, if need.write { &trial } else { &probe });
     }
     while let Some(answered) = round.next().await {
-        if let Ok(Reply::Facts(said)) = answered.result {
+        if let Ok(Reply::Info(said)) = answered.result {
             let node = answered.node;
-            facts[node] = known.learn(nodes.all[node].address(), &needs[node], *said);
+            facts[node] = known.update(nodes.all[node].address(), &needs[node], *said);
         }
     }
     let mut outcomes = round.outcomes();
-    for _ in 1..TRIES_MAX {
+    for _ in 1..PROBE_ATTEMPTS_MAX {
         let is_late = |outcome: &NodeOutcome| {
             outcome.elapsed > bound && !matches!(outcome.status, NodeStatus::Faulted(_))
         };
         let mut round = Round::new(nodes, patience);
         let late = (0..nodes.size()).filter(|&node| is_late(&outcomes[node]));
-        late.for_each(|node| round.ask(node, &trial));
+        late.for_each(|node| round.send(node, &trial));
         while round.next().await.is_some() {}
         for (outcome, again) in outcomes.iter_mut().zip(round.outcomes()) {
             if again.status == NodeStatus::Granted {
@@ -399,14 +406,16 @@ async fn ask(
 }
 
 /// Why a node has no part in locks, if it has none.
-fn fault_of(
+fn node_fault(
     outcome: &NodeOutcome,
-    standing: Option<&Standing>,
-    facts: &Facts,
+    standing: Option<&VoteStatus>,
+    facts: &ServerInfo,
     bound: Duration,
 ) -> Option<Fault> {
     match (&outcome.status, standing) {
-        (NodeStatus::Faulted(fault), _) | (_, Some(Standing::Unread(fault))) => Some(fault.clone()),
+        (NodeStatus::Faulted(fault), _) | (_, Some(VoteStatus::MarkerUnreadable(fault))) => {
+            Some(fault.clone())
+        }
         // Some replicas take writes, and forget them when they hear from their primary.
         _ if is_replica(facts.role.as_deref()) => {
             let why = "READONLY: this is a replica";
@@ -426,14 +435,14 @@ fn is_replica(role: Option<&str>) -> bool {
 }
 
 /// The one thing that keeps a node from having a part in locks, if there is any.
-fn obstacle(
+fn blocking_warning(
     node: &NodeHealth,
     address: &NodeAddress,
-    standing: Option<&Standing>,
+    standing: Option<&VoteStatus>,
     bound: Duration,
 ) -> Option<Warning> {
     let name = node.node.clone();
-    if standing.is_some_and(Standing::takes_turns) {
+    if standing.is_some_and(VoteStatus::has_alternating_servers) {
         return Some(Warning::ActiveReplicas(name));
     }
     let Some(fault) = &node.fault else {
@@ -456,10 +465,14 @@ fn obstacle(
 }
 
 /// Nodes that are one server: they are the same run or, where none is told, have the same marker.
-fn twins(nodes: &[NodeHealth], facts: &[Facts], standings: &[Option<Standing>]) -> Vec<Warning> {
+fn duplicate_servers(
+    nodes: &[NodeHealth],
+    facts: &[ServerInfo],
+    standings: &[Option<VoteStatus>],
+) -> Vec<Warning> {
     let run = |node: usize| facts[node].run_id.as_deref();
     let marker = |node: usize| {
-        let marker = standings[node].as_ref().and_then(Standing::marker);
+        let marker = standings[node].as_ref().and_then(VoteStatus::marker);
         marker.map(|marker| marker.id.as_str())
     };
     let is_one = |one, other| match (run(one), run(other)) {
@@ -475,7 +488,7 @@ fn twins(nodes: &[NodeHealth], facts: &[Facts], standings: &[Option<Standing>]) 
 }
 
 /// What may go wrong with a node later.
-fn risks(node: &NodeHealth, address: &NodeAddress) -> Vec<Warning> {
+fn configuration_warnings(node: &NodeHealth, address: &NodeAddress) -> Vec<Warning> {
     let name = || node.node.clone();
     let mut found = Vec::new();
     match node.mode.as_deref() {

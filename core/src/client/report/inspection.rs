@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::config::{FencingToken, Keys, Mode, OwnerLabel, is_newer_format};
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::Node;
-use crate::protocol::{Command, Reply, Request, Sharer, Sharers, View};
-use crate::quorum::{Nodes, Round};
+use crate::protocol::{Command, LockView, Reply, Request, RwLockHolder, RwLockView};
+use crate::quorum::{NodeSet, Round};
 
 /// Who holds a resource, node by node.
 ///
@@ -59,7 +59,7 @@ pub struct NodeView {
     pub guarded: Option<Duration>,
     /// Who holds the read/write lock of the name there: the strongest first, readers in the order in
     /// which their time ends.
-    pub sharers: Vec<SharerView>,
+    pub read_sharers: Vec<SharerView>,
     /// Waiters for the read/write lock; `None` where the user may not ask.
     pub sharers_waiting: Option<u64>,
     /// Why the node did not answer, if it did not.
@@ -88,37 +88,37 @@ pub struct SharerView {
 }
 
 /// Asks every node. Waits one node timeout for the majority, and briefly for the other nodes after that.
-pub(crate) async fn inspect(nodes: &Arc<Nodes>, keys: &Keys) -> Inspection {
+pub(crate) async fn inspect(nodes: &Arc<NodeSet>, keys: &Keys) -> Inspection {
     inspect_with_type(nodes, keys).await.0
 }
 
 /// Like [`inspect`]. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
-pub(super) async fn inspect_with_type(nodes: &Arc<Nodes>, keys: &Keys) -> (Inspection, bool) {
+pub(super) async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bool) {
     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
     nodes
-        .connected(tokio::time::Instant::now() + nodes.settings.connect_timeout)
+        .wait_connected(tokio::time::Instant::now() + nodes.settings.connect_timeout)
         .await;
     let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
     let mut round = Round::new(nodes, timeout).with_grace(grace);
     let command = Arc::<Request>::from(Command::Inspect { keys: keys.clone() });
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
-    let mut views: Vec<Option<View>> = vec![None; nodes.size()];
+    let mut views: Vec<Option<LockView>> = vec![None; nodes.size()];
     while let Some(answered) = round.next().await {
         views[answered.node] = match answered.result {
-            Ok(Reply::View(view)) => Some(view),
-            Err(fault) if fault.class == FaultClass::ForeignFormat => Some(View {
+            Ok(Reply::Inspected(view)) => Some(view),
+            Err(fault) if fault.class == FaultClass::ForeignFormat => Some(LockView {
                 other_type: true,
-                ..View::default()
+                ..LockView::default()
             }),
             _ => None,
         };
     }
-    let not_voting = |node: &Arc<dyn Node>| node.standing()?.not_voting_for();
+    let not_voting = |node: &Arc<dyn Node>| node.vote_status()?.not_voting_for();
     let not_voting: Vec<Option<Duration>> = nodes.all.iter().map(not_voting).collect();
     let votes = views.iter().zip(&not_voting);
-    let votes: Vec<Option<&View>> = votes
+    let votes: Vec<Option<&LockView>> = votes
         .map(|(view, not_voting)| view.as_ref().filter(|_| not_voting.is_none()))
         .collect();
     let values = votes
@@ -136,7 +136,7 @@ pub(super) async fn inspect_with_type(nodes: &Arc<Nodes>, keys: &Keys) -> (Inspe
     let slots = held_slots(keys, &votes, nodes.quorum());
     let other_types = views.iter().flatten().filter(|view| view.other_type);
     let is_other_type = other_types.count() > nodes.size() - nodes.quorum();
-    let sharers = sharers(nodes, keys, timeout).await.into_iter();
+    let sharers = read_sharers(nodes, keys, timeout).await.into_iter();
     let seen = views.into_iter().zip(sharers).zip(round.outcomes());
     let seen = seen
         .zip(not_voting)
@@ -155,9 +155,9 @@ pub(super) async fn inspect_with_type(nodes: &Arc<Nodes>, keys: &Keys) -> (Inspe
 }
 
 /// The slots that so many nodes show in the same hands.
-fn held_slots(keys: &Keys, views: &[Option<&View>], quorum: usize) -> Vec<HeldSlot> {
+fn held_slots(keys: &Keys, views: &[Option<&LockView>], quorum: usize) -> Vec<HeldSlot> {
     let mut held = Vec::new();
-    for slot in 0..keys.limit() {
+    for slot in 0..keys.total_permits() {
         let shown = views.iter().flatten().flat_map(|view| &view.slots);
         let values = shown
             .filter(|shown| shown.slot == slot)
@@ -172,23 +172,27 @@ fn held_slots(keys: &Keys, views: &[Option<&View>], quorum: usize) -> Vec<HeldSl
 }
 
 /// What the nodes show of the read/write lock of the name, where they can.
-async fn sharers(nodes: &Arc<Nodes>, keys: &Keys, timeout: Duration) -> Vec<Option<Sharers>> {
+async fn read_sharers(
+    nodes: &Arc<NodeSet>,
+    keys: &Keys,
+    timeout: Duration,
+) -> Vec<Option<RwLockView>> {
     let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
     let mut round = Round::new(nodes, timeout).with_grace(grace);
-    let command = Arc::<Request>::from(Command::Sharers { keys: keys.clone() });
+    let command = Arc::<Request>::from(Command::InspectRwLock { keys: keys.clone() });
     for node in 0..nodes.size() {
-        round.ask(node, &command);
+        round.send(node, &command);
     }
     let mut sharers = vec![None; nodes.size()];
     while let Some(answered) = round.next().await {
-        if let Ok(Reply::Sharers(said)) = answered.result {
+        if let Ok(Reply::RwLockHolders(said)) = answered.result {
             sharers[answered.node] = Some(said);
         }
     }
     sharers
 }
 
-fn sharer_view(sharer: &Sharer) -> SharerView {
+fn sharer_view(sharer: &RwLockHolder) -> SharerView {
     SharerView {
         mode: sharer.mode,
         // Nobody but Quorlock writes there.
@@ -197,7 +201,11 @@ fn sharer_view(sharer: &Sharer) -> SharerView {
     }
 }
 
-fn node_view(view: Option<View>, sharers: Option<Sharers>, outcome: NodeOutcome) -> NodeView {
+fn node_view(
+    view: Option<LockView>,
+    sharers: Option<RwLockView>,
+    outcome: NodeOutcome,
+) -> NodeView {
     let fault = match outcome.status {
         NodeStatus::Faulted(fault) => Some(fault),
         _ => None,
@@ -212,8 +220,8 @@ fn node_view(view: Option<View>, sharers: Option<Sharers>, outcome: NodeOutcome)
         waiters: known.waiters,
         guarded: None,
         sharers_waiting: sharers.as_ref().map(|sharers| sharers.waiters),
-        sharers: sharers.map_or_else(Vec::new, |sharers| {
-            sharers.held.iter().map(sharer_view).collect()
+        read_sharers: sharers.map_or_else(Vec::new, |sharers| {
+            sharers.holders.iter().map(sharer_view).collect()
         }),
         fault,
     }
@@ -232,5 +240,5 @@ fn label(value: &[u8]) -> String {
 }
 
 fn label_of(value: &[u8]) -> Option<String> {
-    OwnerLabel::of_value(value).map(|label| label.as_str().to_owned())
+    OwnerLabel::from_lock_value(value).map(|label| label.as_str().to_owned())
 }

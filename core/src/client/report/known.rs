@@ -8,84 +8,84 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::runtime::locked;
-use crate::protocol::Facts;
+use crate::protocol::ServerInfo;
 
 /// So often something is written. Whoever asks once a minute has it written each time.
-const WRITE_EVERY: Duration = Duration::from_secs(50);
+const WRITE_INTERVAL: Duration = Duration::from_secs(50);
 
 /// By the nodes' addresses.
 #[derive(Default)]
-pub(crate) struct Known(Mutex<BTreeMap<String, Told>>);
+pub(crate) struct InfoCache(Mutex<BTreeMap<String, CacheEntry>>);
 
 /// What one node told.
-struct Told {
+struct CacheEntry {
     /// On which connection.
     epoch: Option<u64>,
-    facts: Facts,
+    info: ServerInfo,
     /// When the trial lock last ran there. `None` after a failure.
-    wrote: Option<Instant>,
+    last_write: Option<Instant>,
     /// False where its user may not ask for the settings alone.
-    tells_settings: bool,
+    can_read_config: bool,
 }
 
 /// What a node has to be asked.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Need {
+pub(crate) struct ProbePlan {
     epoch: Option<u64>,
     /// For everything, and not for changes alone.
-    pub(crate) all: bool,
+    pub(crate) full_info: bool,
     /// To write something, and not only whether it would.
     pub(crate) write: bool,
 }
 
-impl Known {
+impl InfoCache {
     /// What to ask the node whose connection has this number.
-    pub(crate) fn need(&self, node: &str, epoch: Option<u64>) -> Need {
+    pub(crate) fn plan(&self, node: &str, epoch: Option<u64>) -> ProbePlan {
         let known = locked(&self.0);
         let told = known.get(node);
         let told = told.filter(|told| epoch.is_some() && told.epoch == epoch);
-        let wrote = told.and_then(|told| told.wrote);
-        Need {
+        let wrote = told.and_then(|told| told.last_write);
+        ProbePlan {
             epoch,
-            all: told.is_none_or(|told| !told.tells_settings),
-            write: wrote.is_none_or(|wrote| wrote.elapsed() >= WRITE_EVERY),
+            full_info: told.is_none_or(|told| !told.can_read_config),
+            write: wrote.is_none_or(|wrote| wrote.elapsed() >= WRITE_INTERVAL),
         }
     }
 
     /// Makes the next report run the full trial again. The check without writes could hide the failure.
     pub(crate) fn trial_failed(&self, node: &str) {
         if let Some(told) = locked(&self.0).get_mut(node) {
-            told.wrote = None;
+            told.last_write = None;
         }
     }
 
     /// All that is known of a node that was asked what it had to be, and said this.
-    pub(crate) fn learn(&self, node: &str, need: &Need, said: Facts) -> Facts {
+    pub(crate) fn update(&self, node: &str, need: &ProbePlan, said: ServerInfo) -> ServerInfo {
         let mut known = locked(&self.0);
         let before = known.remove(node);
-        let wrote = before.as_ref().and_then(|told| told.wrote);
+        let wrote = before.as_ref().and_then(|told| told.last_write);
         let wrote = need.write.then(Instant::now).or(wrote);
         let (facts, tells_settings) = match before {
-            Some(told) if !need.all => {
+            Some(told) if !need.full_info => {
                 let tells_settings = said.eviction.is_some() && said.append_only.is_some();
-                let facts = Facts {
+                let facts = ServerInfo {
                     role: said.role,
                     replicas: said.replicas,
-                    eviction: said.eviction.or(told.facts.eviction),
-                    append_only: said.append_only.or(told.facts.append_only),
-                    ..told.facts
+                    eviction: said.eviction.or(told.info.eviction),
+                    append_only: said.append_only.or(told.info.append_only),
+                    ..told.info
                 };
                 (facts, tells_settings)
             }
             // Once it was refused on this connection, it is not tried again.
-            Some(told) if told.epoch == need.epoch => (said, told.tells_settings),
+            Some(told) if told.epoch == need.epoch => (said, told.can_read_config),
             _ => (said, true),
         };
-        let told = Told {
+        let told = CacheEntry {
             epoch: need.epoch,
-            facts: facts.clone(),
-            wrote,
-            tells_settings,
+            info: facts.clone(),
+            last_write: wrote,
+            can_read_config: tells_settings,
         };
         known.insert(node.to_owned(), told);
         facts
@@ -98,39 +98,39 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_cannot_change_on_a_connection_is_asked_once() {
-        let facts = |role: &str, eviction: Option<&str>| Facts {
+        let facts = |role: &str, eviction: Option<&str>| ServerInfo {
             role: Some(role.to_owned()),
             eviction: eviction.map(str::to_owned),
             append_only: eviction.map(|_| true),
-            ..Facts::default()
+            ..ServerInfo::default()
         };
-        let info = || Facts {
+        let info = || ServerInfo {
             version: Some("9.1".to_owned()),
             ..facts("master", Some("noeviction"))
         };
-        let known = Known::default();
+        let known = InfoCache::default();
         let need = |epoch| {
-            let need = known.need("a", epoch);
-            ((need.all, need.write), need)
+            let need = known.plan("a", epoch);
+            ((need.full_info, need.write), need)
         };
         let (asks, first) = need(Some(1));
         assert_eq!(asks, (true, true));
-        known.learn("a", &first, info());
+        known.update("a", &first, info());
         let (asks, second) = need(Some(1));
         assert_eq!(asks, (false, false));
-        let told = known.learn("a", &second, facts("slave", Some("allkeys-lru")));
+        let told = known.update("a", &second, facts("slave", Some("allkeys-lru")));
         assert_eq!(
             (told.role.as_deref(), told.version.as_deref()),
             (Some("slave"), Some("9.1"))
         );
         assert_eq!(told.eviction.as_deref(), Some("allkeys-lru"));
-        tokio::time::advance(WRITE_EVERY).await;
+        tokio::time::advance(WRITE_INTERVAL).await;
         assert_eq!(need(Some(1)).0, (false, true));
         assert_eq!(need(Some(2)).0, (true, true), "another connection");
         assert_eq!(need(None).0, (true, true), "none");
         // A service that tells no settings is asked for everything, as before.
         let (_, third) = need(Some(1));
-        let told = known.learn("a", &third, facts("master", None));
+        let told = known.update("a", &third, facts("master", None));
         assert_eq!(
             told.eviction.as_deref(),
             Some("allkeys-lru"),
@@ -138,7 +138,7 @@ mod tests {
         );
         let (asks, fourth) = need(Some(1));
         assert_eq!(asks, (true, false));
-        known.learn("a", &fourth, info());
+        known.update("a", &fourth, info());
         assert_eq!(need(Some(1)).0, (true, false));
     }
 }

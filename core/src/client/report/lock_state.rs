@@ -36,7 +36,7 @@ impl Inspection {
             return LockState::Held;
         }
         let mutex = self.vote(|node| node.owner.is_some());
-        let rwlock = self.vote(|node| !node.sharers.is_empty());
+        let rwlock = self.vote(|node| !node.read_sharers.is_empty());
         match (mutex, rwlock) {
             (LockState::Held, _) | (_, LockState::Held) => LockState::Held,
             (LockState::Free, LockState::Free) => LockState::Free,
@@ -88,7 +88,7 @@ mod tests {
             fencing_counter: None,
             waiters: None,
             guarded: (letter == 'g').then_some(Duration::from_secs(1)),
-            sharers: (letter == 'r').then_some(reader).into_iter().collect(),
+            read_sharers: (letter == 'r').then_some(reader).into_iter().collect(),
             sharers_waiting: None,
             fault: (letter == 'x').then(|| Fault::refused(FaultClass::Unreachable, "down")),
         }

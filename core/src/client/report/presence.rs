@@ -9,57 +9,61 @@ use futures_util::future::select_all;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::report::events::{EventKind, Events};
+use crate::client::report::events::{EventEmitter, EventKind};
 use crate::error::FaultClass;
-use crate::node::{Link, Node, Standing, Trouble};
-use crate::quorum::Nodes;
+use crate::node::{ConnectionState, Degradation, Node, VoteStatus};
+use crate::quorum::NodeSet;
 
 /// A connection that is made anew within this time was no loss.
-const REDIAL_MAX: Duration = Duration::from_millis(500);
+const RECONNECT_GRACE: Duration = Duration::from_millis(500);
 
 /// A node that fails again so soon flaps. Each time it has to be well for longer before it is called back, up to this
 /// time: in the long run there are two lines a minute at most.
-const FLAPS_WITHIN: Duration = Duration::from_secs(60);
+const FLAP_WINDOW: Duration = Duration::from_secs(60);
 /// What that begins with.
-const CALM_MIN: Duration = Duration::from_secs(1);
+const RECOVERY_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// Tells what becomes of the nodes of the newest list until the client is closed.
-pub(crate) async fn watch(
-    mut newest: Receiver<Arc<Nodes>>,
-    events: Arc<Events>,
+pub(crate) async fn watch_nodes(
+    mut newest: Receiver<Arc<NodeSet>>,
+    events: Arc<EventEmitter>,
     closed: Arc<AtomicBool>,
 ) {
     let mut nodes = Arc::clone(&newest.borrow_and_update());
-    let mut watched = vec![Watched::default(); nodes.size()];
+    let mut watched = vec![Debouncer::default(); nodes.size()];
     loop {
         let list = Arc::clone(&newest.borrow_and_update());
         if !Arc::ptr_eq(&list, &nodes) {
             // What was told of those that both lists have stays told.
-            let before = |node: &Arc<dyn Node>| nodes.place_of(&**node);
+            let before = |node: &Arc<dyn Node>| nodes.index_of(&**node);
             let before = list.all.iter().map(before);
             let known = before.map(|place| place.map(|place| watched[place]));
             watched = known.map(Option::unwrap_or_default).collect();
             nodes = list;
         }
-        let mut links: Vec<_> = nodes.all.iter().map(|node| node.link()).collect();
-        let views: Vec<View> = links
-            .iter_mut()
-            .map(|link| View::of(&link.borrow_and_update()))
+        let mut links: Vec<_> = nodes
+            .all
+            .iter()
+            .map(|node| node.connection_state())
             .collect();
-        if closed.load(Ordering::SeqCst) || views.iter().all(|view| *view == View::Closed) {
+        let views: Vec<Availability> = links
+            .iter_mut()
+            .map(|link| Availability::of(&link.borrow_and_update()))
+            .collect();
+        if closed.load(Ordering::SeqCst) || views.iter().all(|view| *view == Availability::Closed) {
             return;
         }
         let now = Instant::now();
         let mut due = None;
         for (index, view) in views.iter().enumerate() {
             match watched[index].look(view, now) {
-                Look::Rest => {}
-                Look::At(time) => due = Some(due.map_or(time, |due: Instant| due.min(time))),
-                Look::Tell(kind, lasted) => {
+                Decision::Rest => {}
+                Decision::At(time) => due = Some(due.map_or(time, |due: Instant| due.min(time))),
+                Decision::Tell(kind, lasted) => {
                     let node = nodes.all[index].address();
                     let (what, span) = match view {
-                        View::Away(what) => (what.clone(), Duration::ZERO),
-                        View::Late(taken) => (late(*taken, &nodes), *taken),
+                        Availability::Away(what) => (what.clone(), Duration::ZERO),
+                        Availability::Late(taken) => (late(*taken, &nodes), *taken),
                         _ => (
                             format!("is back after {:.1} s", lasted.as_secs_f64()),
                             lasted,
@@ -68,21 +72,21 @@ pub(crate) async fn watch(
                     let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
                     let cause = format!(
                         "{node} {what}; {}",
-                        outlook(&views, nodes.quorum(), timeout)
+                        quorum_summary(&views, nodes.quorum(), timeout)
                     );
-                    events.node_told(kind, node, cause, span);
+                    events.node_availability_changed(kind, node, cause, span);
                 }
             }
         }
         let open = links.iter_mut().zip(&views);
-        let open = open.filter(|(_, view)| **view != View::Closed);
+        let open = open.filter(|(_, view)| **view != Availability::Closed);
         let changes = open.map(|(link, _)| Box::pin(link.changed()));
         tokio::select! {
             biased;
             (changed, _, _) = select_all(changes) => {
                 // The node has ended without a word.
                 if changed.is_err() {
-                    sleep(CALM_MIN).await;
+                    sleep(RECOVERY_DELAY_MIN).await;
                 }
             }
             Ok(()) = newest.changed() => {}
@@ -91,7 +95,7 @@ pub(crate) async fn watch(
     }
 }
 
-fn late(taken: Duration, nodes: &Nodes) -> String {
+fn late(taken: Duration, nodes: &NodeSet) -> String {
     let bound = nodes.settings.node_timeout(nodes.settings.ttl);
     let (taken, bound) = (taken.as_millis(), bound.as_millis());
     if taken <= bound {
@@ -103,9 +107,9 @@ fn late(taken: Duration, nodes: &Nodes) -> String {
 }
 
 /// What it means for locks where the nodes are seen so, of which a lock needs `quorum`.
-fn outlook(views: &[View], quorum: usize, node_timeout: Duration) -> String {
-    let votes = |view: &&View| match view {
-        View::Late(taken) => *taken <= node_timeout,
+fn quorum_summary(views: &[Availability], quorum: usize, node_timeout: Duration) -> String {
+    let votes = |view: &&Availability| match view {
+        Availability::Late(taken) => *taken <= node_timeout,
         view => view.may_vote(),
     };
     let voting = views.iter().filter(votes).count();
@@ -120,7 +124,7 @@ fn outlook(views: &[View], quorum: usize, node_timeout: Duration) -> String {
 
 /// What a node is to locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum View {
+enum Availability {
     /// The first connection is being made.
     Unknown,
     /// It votes.
@@ -135,35 +139,37 @@ enum View {
     Closed,
 }
 
-impl View {
-    fn of(link: &Link) -> Self {
+impl Availability {
+    fn of(link: &ConnectionState) -> Self {
         match link {
-            Link::Connecting => View::Unknown,
-            Link::Down(fault) if fault.class == FaultClass::Closed => View::Closed,
-            Link::Down(fault)
-            | Link::Up {
-                standing: Standing::Unread(fault),
+            ConnectionState::Connecting => Availability::Unknown,
+            ConnectionState::Down(fault) if fault.class == FaultClass::Closed => {
+                Availability::Closed
+            }
+            ConnectionState::Down(fault)
+            | ConnectionState::Up {
+                vote_status: VoteStatus::MarkerUnreadable(fault),
                 ..
-            } => View::Away(format!("is lost: {}", fault.detail)),
-            link if !link.votes() => View::Guarded,
-            link => match link.trouble() {
-                None => View::Votes,
-                Some(Trouble::Late(taken)) => View::Late(*taken),
-                Some(Trouble::Partial(fault)) => {
-                    View::Away(format!("has lost one of its servers: {}", fault.detail))
+            } => Availability::Away(format!("is lost: {}", fault.detail)),
+            link if !link.votes() => Availability::Guarded,
+            link => match link.degradation() {
+                None => Availability::Votes,
+                Some(Degradation::Slow(taken)) => Availability::Late(*taken),
+                Some(Degradation::ShardDown(fault)) => {
+                    Availability::Away(format!("has lost one of its servers: {}", fault.detail))
                 }
             },
         }
     }
 
     fn may_vote(&self) -> bool {
-        matches!(self, View::Votes | View::Unknown)
+        matches!(self, Availability::Votes | Availability::Unknown)
     }
 }
 
 /// One node, as far as it was told.
 #[derive(Clone, Copy)]
-struct Watched {
+struct Debouncer {
     /// What was told last; at the beginning nothing is wrong.
     told: EventKind,
     /// What is to be told if it lasts, and since when it is so.
@@ -176,7 +182,7 @@ struct Watched {
 
 /// What a look at a node comes to.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
+enum Decision {
     Rest,
     /// It is to be looked at again then, if nothing changes before.
     At(Instant),
@@ -184,9 +190,9 @@ enum Look {
     Tell(EventKind, Duration),
 }
 
-impl Default for Watched {
+impl Default for Debouncer {
     fn default() -> Self {
-        Watched {
+        Debouncer {
             told: EventKind::NodeBack,
             next: None,
             since: None,
@@ -195,30 +201,32 @@ impl Default for Watched {
     }
 }
 
-impl Watched {
-    fn look(&mut self, view: &View, now: Instant) -> Look {
+impl Debouncer {
+    fn look(&mut self, view: &Availability, now: Instant) -> Decision {
         let (kind, pause) = match view {
-            View::Away(_) => (EventKind::NodeLost, REDIAL_MAX),
-            View::Late(_) => (EventKind::NodeSlow, Duration::ZERO),
-            View::Votes => (EventKind::NodeBack, self.calm),
+            Availability::Away(_) => (EventKind::NodeLost, RECONNECT_GRACE),
+            Availability::Late(_) => (EventKind::NodeSlow, Duration::ZERO),
+            Availability::Votes => (EventKind::NodeBack, self.calm),
             // What was wrong is not over yet.
-            View::Unknown | View::Guarded | View::Closed => (self.told, Duration::ZERO),
+            Availability::Unknown | Availability::Guarded | Availability::Closed => {
+                (self.told, Duration::ZERO)
+            }
         };
         if kind == self.told {
             self.next = None;
-            return Look::Rest;
+            return Decision::Rest;
         }
         let known = self.next.filter(|(next, _)| *next == kind);
         let began = known.map_or(now, |(_, began)| began);
         self.next = Some((kind, began));
         if now < began + pause {
-            return Look::At(began + pause);
+            return Decision::At(began + pause);
         }
         let lasted = self.since.map_or(Duration::ZERO, |since| now - since);
         if self.told == EventKind::NodeBack {
-            let flaps = self.since.is_some() && lasted < FLAPS_WITHIN;
+            let flaps = self.since.is_some() && lasted < FLAP_WINDOW;
             self.calm = match flaps {
-                true => (self.calm * 2).clamp(CALM_MIN, FLAPS_WITHIN),
+                true => (self.calm * 2).clamp(RECOVERY_DELAY_MIN, FLAP_WINDOW),
                 false => Duration::ZERO,
             };
             self.since = Some(began);
@@ -226,7 +234,7 @@ impl Watched {
             self.since = Some(now);
         }
         (self.told, self.next) = (kind, None);
-        Look::Tell(kind, lasted)
+        Decision::Tell(kind, lasted)
     }
 }
 
@@ -234,17 +242,23 @@ impl Watched {
 mod tests {
     use super::*;
 
-    fn away() -> View {
-        View::Away("is lost: connection refused".to_owned())
+    fn away() -> Availability {
+        Availability::Away("is lost: connection refused".to_owned())
     }
 
     #[test]
     fn what_is_left_is_said_in_numbers() {
         let of = |voting: usize, size: usize| {
-            let views: Vec<View> = (0..size)
-                .map(|node| if node < voting { View::Votes } else { away() })
+            let views: Vec<Availability> = (0..size)
+                .map(|node| {
+                    if node < voting {
+                        Availability::Votes
+                    } else {
+                        away()
+                    }
+                })
                 .collect();
-            outlook(&views, size / 2 + 1, Duration::ZERO)
+            quorum_summary(&views, size / 2 + 1, Duration::ZERO)
         };
         let cases = [
             (
@@ -282,17 +296,17 @@ mod tests {
             assert_eq!(of(voting, size), text);
         }
         let unlike = [
-            View::Votes,
-            View::Unknown,
-            View::Guarded,
-            View::Late(CALM_MIN),
+            Availability::Votes,
+            Availability::Unknown,
+            Availability::Guarded,
+            Availability::Late(RECOVERY_DELAY_MIN),
         ];
-        assert!(outlook(&unlike, 3, Duration::ZERO).starts_with("2 of 4 nodes"));
+        assert!(quorum_summary(&unlike, 3, Duration::ZERO).starts_with("2 of 4 nodes"));
     }
 
     /// What is told of a node that is seen so, one view after the other, each at its time in milliseconds.
-    fn told(seen: impl IntoIterator<Item = (u64, View)>) -> Vec<(u64, &'static str)> {
-        let (mut watched, start) = (Watched::default(), Instant::now());
+    fn told(seen: impl IntoIterator<Item = (u64, Availability)>) -> Vec<(u64, &'static str)> {
+        let (mut watched, start) = (Debouncer::default(), Instant::now());
         let mut told = Vec::new();
         let mut seen = seen.into_iter().peekable();
         while let Some((at_ms, view)) = seen.next() {
@@ -304,9 +318,9 @@ mod tests {
                     break;
                 }
                 match watched.look(&view, now) {
-                    Look::Rest => break,
-                    Look::At(later) => now = later,
-                    Look::Tell(kind, _) => told.push((after_ms, kind.name())),
+                    Decision::Rest => break,
+                    Decision::At(later) => now = later,
+                    Decision::Tell(kind, _) => told.push((after_ms, kind.name())),
                 }
             }
         }
@@ -315,32 +329,43 @@ mod tests {
 
     #[test]
     fn a_node_is_lost_once_it_cannot_be_reached_again_at_once() {
-        let late = || View::Late(CALM_MIN);
-        assert_eq!(told([(0, View::Unknown), (9, View::Votes)]), []);
+        let late = || Availability::Late(RECOVERY_DELAY_MIN);
         assert_eq!(
-            told([(0, View::Unknown), (9, away())]),
+            told([(0, Availability::Unknown), (9, Availability::Votes)]),
+            []
+        );
+        assert_eq!(
+            told([(0, Availability::Unknown), (9, away())]),
             [(509, "node_lost")]
         );
-        let reconnects =
-            (0..20).map(|step| (100 * step, if step % 2 == 0 { away() } else { View::Votes }));
+        let reconnects = (0..20).map(|step| {
+            (
+                100 * step,
+                if step % 2 == 0 {
+                    away()
+                } else {
+                    Availability::Votes
+                },
+            )
+        });
         assert_eq!(told(reconnects), [], "each time at once");
         let restart = [
-            (0, View::Votes),
+            (0, Availability::Votes),
             (1_000, away()),
             // Another reason is no news.
             (
                 2_000,
-                View::Away("is lost: no connection in time".to_owned()),
+                Availability::Away("is lost: no connection in time".to_owned()),
             ),
-            (3_000, View::Guarded),
-            (9_000, View::Votes),
+            (3_000, Availability::Guarded),
+            (9_000, Availability::Votes),
         ];
         assert_eq!(told(restart), [(1_500, "node_lost"), (9_000, "node_back")]);
         let slow = [
             (0, late()),
             (100, away()),
             (700, late()),
-            (900, View::Closed),
+            (900, Availability::Closed),
         ];
         let expected = [(0, "node_slow"), (600, "node_lost"), (700, "node_slow")];
         assert_eq!(told(slow), expected);
@@ -352,7 +377,7 @@ mod tests {
         for period_ms in [1_000, 7_000, 30_000, 59_000, 65_000, 130_000] {
             let flaps = (0..hour_ms / period_ms).flat_map(|turn| {
                 let at_ms = turn * period_ms;
-                [(at_ms, away()), (at_ms + 600, View::Votes)]
+                [(at_ms, away()), (at_ms + 600, Availability::Votes)]
             });
             let told = told(flaps);
             assert!(told.len() <= 2 * 60 + 14, "{period_ms}: {}", told.len());

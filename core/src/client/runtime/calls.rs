@@ -7,62 +7,62 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 use tokio::sync::Notify;
 
-use crate::client::runtime::lending::{NODE_TIMEOUT_MIN, keep_order};
+use crate::client::runtime::lending::{NODE_TIMEOUT_MIN, record_engine_submission};
 use crate::client::runtime::pending::{Call, Pending};
-use crate::client::runtime::process::{Life, process_id};
+use crate::client::runtime::process::{ProcessEpoch, current_epoch};
 use crate::config::Ttl;
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::{Busy, Roster};
+use crate::quorum::{Membership, TaskTracker};
 
 /// What a caller does with its call.
 #[derive(Clone, Copy)]
-pub(crate) enum Caller {
+pub(crate) enum CallStyle {
     /// It awaits the call at once.
-    Awaits,
+    Await,
     /// It starts the call, and gets the result in any way, at any time.
-    Starts,
+    Start,
 }
 
 /// Where a call's task runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Placement {
     /// On the engine's thread, where the commands of many calls leave together.
     Engine,
     /// On the caller's thread until it waits, for a call that is alone: its answer wakes the engine anyway.
-    BeginsHere,
+    EagerStart,
     /// In the task that awaits it.
-    Lent,
+    CallerPoll,
 }
 
 /// Begins the calls of one client in one process. The connections to its nodes end with the last who can call.
 pub(crate) struct Calls {
-    nodes: Arc<Roster>,
-    life: Life,
+    nodes: Arc<Membership>,
+    epoch: ProcessEpoch,
     /// The calls that began on their callers' threads.
-    begun_here: Arc<Busy>,
+    on_caller_thread: Arc<TaskTracker>,
     closed: Arc<AtomicBool>,
     closing: Notify,
 }
 
 impl Calls {
     /// No calls yet; `closed` says, also to other processes' engines, that there are to be none any more.
-    pub(crate) fn new(nodes: Arc<Roster>, closed: Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(nodes: Arc<Membership>, closed: Arc<AtomicBool>) -> Self {
         Calls {
             nodes,
-            life: process_id(),
-            begun_here: Arc::default(),
+            epoch: current_epoch(),
+            on_caller_thread: Arc::default(),
             closed,
             closing: Notify::new(),
         }
     }
 
     /// True in a forked child: what was begun here may be held by threads that do not exist there.
-    pub(crate) fn is_elsewhere(&self) -> bool {
-        self.life != process_id()
+    pub(crate) fn is_stale(&self) -> bool {
+        self.epoch != current_epoch()
     }
 
     /// An error where the client was closed.
-    pub(crate) fn usable(&self) -> Result<()> {
+    pub(crate) fn check_open(&self) -> Result<()> {
         usable(&self.closed)
     }
 
@@ -77,7 +77,7 @@ impl Calls {
 
     /// Ends the connections to the nodes.
     pub(crate) fn disconnect(&self) {
-        for node in self.nodes.every_node() {
+        for node in self.nodes.all_nodes() {
             node.close();
         }
     }
@@ -86,7 +86,7 @@ impl Calls {
     pub(crate) async fn closed(&self) -> Error {
         loop {
             let closing = self.closing.notified();
-            if let Err(closed) = self.usable() {
+            if let Err(closed) = self.check_open() {
                 return closed;
             }
             closing.await;
@@ -99,69 +99,69 @@ impl Calls {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.life);
-        self.start(running.run(operation), Place::Engine, pending)
+        let (running, pending) = Call::begin(self.epoch);
+        self.start(running.run(operation), Placement::Engine, pending)
     }
 
     /// As [`Calls::run`], for what talks to the nodes at once about a lease of `ttl`: it runs here where that is faster.
-    pub(crate) fn run_now<T: Send + 'static>(
+    pub(crate) fn run_eager<T: Send + 'static>(
         &self,
-        (caller, ttl): (Caller, Ttl),
+        (caller, ttl): (CallStyle, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.life);
-        let (operation, place) = self.place(caller, ttl, operation);
+        let (running, pending) = Call::begin(self.epoch);
+        let (operation, place) = self.choose_placement(caller, ttl, operation);
         self.start(running.run(operation), place, pending)
     }
 
     /// As [`Calls::run_now`], for what goes on where nobody wants the result any more.
-    pub(crate) fn run_through<T: Send + 'static>(
+    pub(crate) fn run_to_completion<T: Send + 'static>(
         &self,
-        (caller, ttl): (Caller, Ttl),
+        (caller, ttl): (CallStyle, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.life);
-        let (operation, place) = self.place(caller, ttl, operation);
-        self.start(operation.map(|done| running.end(done)), place, pending)
+        let (running, pending) = Call::begin(self.epoch);
+        let (operation, place) = self.choose_placement(caller, ttl, operation);
+        self.start(operation.map(|done| running.complete(done)), place, pending)
     }
 
     /// As [`Calls::run_through`], behind every task that is ready to run.
-    pub(crate) fn run_behind<T: Send + 'static>(
+    pub(crate) fn run_deferred<T: Send + 'static>(
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.life);
+        let (running, pending) = Call::begin(self.epoch);
         self.start(
-            operation.map(|done| running.end(done)),
-            Place::Engine,
+            operation.map(|done| running.complete(done)),
+            Placement::Engine,
             pending,
         )
     }
 
     /// Runs the closing of the engine, which waits for all work and so is none itself.
-    pub(crate) fn run_closing<T: Send + 'static>(
+    pub(crate) fn run_untracked<T: Send + 'static>(
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.life);
+        let (running, pending) = Call::begin(self.epoch);
         self.nodes.spawner.spawn(Box::pin(running.run(operation)));
         pending
     }
 
     /// A call's `operation`, and where it runs.
-    fn place<O: Future>(
+    fn choose_placement<O: Future>(
         &self,
-        caller: Caller,
+        caller: CallStyle,
         ttl: Ttl,
         operation: O,
-    ) -> (impl Future<Output = O::Output> + use<O>, Place) {
+    ) -> (impl Future<Output = O::Output> + use<O>, Placement) {
         let has_time = || self.nodes.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
         let place = match caller {
-            _ if self.begun_here.is_idle() => Place::BeginsHere,
-            Caller::Awaits if has_time() => Place::Lent,
-            _ => Place::Engine,
+            _ if self.on_caller_thread.is_idle() => Placement::EagerStart,
+            CallStyle::Await if has_time() => Placement::CallerPoll,
+            _ => Placement::Engine,
         };
-        let call = (place != Place::Engine).then(|| self.begun_here.begin());
+        let call = (place != Placement::Engine).then(|| self.on_caller_thread.token());
         // Over before its caller hears of it, who may begin the next at once.
         (operation.inspect(move |_| drop(call)), place)
     }
@@ -170,18 +170,20 @@ impl Calls {
     fn start<T>(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
-        place: Place,
+        place: Placement,
         mut pending: Pending<T>,
     ) -> Pending<T> {
-        let work = self.nodes.busy.begin();
+        let work = self.nodes.tasks.token();
         let task = Box::pin(task.map(move |()| drop(work)));
         match place {
-            Place::Engine => {
+            Placement::Engine => {
                 self.nodes.spawner.spawn(task);
-                keep_order();
+                record_engine_submission();
             }
-            Place::BeginsHere => self.nodes.spawner.begin(task),
-            Place::Lent => pending.loan = self.nodes.spawner.lend(task),
+            Placement::EagerStart => self.nodes.spawner.spawn_eager(task),
+            Placement::CallerPoll => {
+                pending.polled_task = self.nodes.spawner.spawn_caller_polled(task)
+            }
         }
         pending
     }
@@ -215,11 +217,11 @@ mod tests {
         let engine = client.engine().expect("open");
         let (said, heard) = mpsc::channel();
         let watched = Arc::clone(&engine.calls);
-        let call = watched.run_now((Caller::Starts, Ttl::MINUTE), async {
+        let call = watched.run_eager((CallStyle::Start, Ttl::MINUTE), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(())
         });
-        drop(call.deliver(move |_| said.send(watched.begun_here.is_idle()).expect("open")));
+        drop(call.deliver(move |_| said.send(watched.on_caller_thread.is_idle()).expect("open")));
         assert_eq!(heard.recv(), Ok(true), "its next call may begin there");
     }
 }

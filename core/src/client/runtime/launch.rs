@@ -8,44 +8,44 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 use crate::client::runtime::locked;
-use crate::client::runtime::thread::OwnRuntime;
+use crate::client::runtime::thread::EngineRuntime;
 use crate::node::Batch;
 use crate::quorum::Task;
 
 /// A task that was begun and waits to be woken for the first time.
-struct Begun {
-    runtime: Arc<OwnRuntime>,
+struct StartedTask {
+    runtime: Arc<EngineRuntime>,
     stage: Mutex<Stage>,
 }
 
 enum Stage {
     /// Its caller polls it.
-    Polled,
+    Polling,
     /// It was woken meanwhile.
     Woken,
     /// It waits.
     Waiting(Task),
     /// It is the engine's, or over.
-    Gone,
+    Finished,
 }
 
 /// Polls `task` once, here; whatever is left of it is up to `runtime`. Never panics, as a task does not.
-pub(super) fn launch(runtime: &Arc<OwnRuntime>, task: Task) {
-    let begun = Arc::new(Begun {
+pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
+    let begun = Arc::new(StartedTask {
         runtime: Arc::clone(runtime),
-        stage: Mutex::new(Stage::Polled),
+        stage: Mutex::new(Stage::Polling),
     });
     let waker = Waker::from(Arc::clone(&begun));
     let context = &mut Context::from_waker(&waker);
     // It is alone, so no command is worth waiting for.
-    let (left, _) = Batch::collect(1, || poll_here(runtime, task, context));
+    let (left, _) = Batch::collect(1, || poll_on_this_thread(runtime, task, context));
     let Some(task) = left else {
-        *locked(&begun.stage) = Stage::Gone;
+        *locked(&begun.stage) = Stage::Finished;
         return;
     };
     let mut stage = locked(&begun.stage);
     if let Stage::Woken = *stage {
-        *stage = Stage::Gone;
+        *stage = Stage::Finished;
         drop(stage);
         runtime.spawn(task);
     } else {
@@ -54,8 +54,8 @@ pub(super) fn launch(runtime: &Arc<OwnRuntime>, task: Task) {
 }
 
 /// Polls `task` on this thread with the timers of `runtime`, and gives it back unless it is over. Never panics.
-pub(super) fn poll_here(
-    runtime: &OwnRuntime,
+pub(super) fn poll_on_this_thread(
+    runtime: &EngineRuntime,
     mut task: Task,
     context: &mut Context<'_>,
 ) -> Option<Task> {
@@ -64,16 +64,16 @@ pub(super) fn poll_here(
     runtime.enter(|| catch_unwind(AssertUnwindSafe(poll)).unwrap_or_default())
 }
 
-impl Wake for Begun {
+impl Wake for StartedTask {
     fn wake(self: Arc<Self>) {
         let mut stage = locked(&self.stage);
-        match std::mem::replace(&mut *stage, Stage::Gone) {
-            Stage::Polled | Stage::Woken => *stage = Stage::Woken,
+        match std::mem::replace(&mut *stage, Stage::Finished) {
+            Stage::Polling | Stage::Woken => *stage = Stage::Woken,
             Stage::Waiting(task) => {
                 drop(stage);
                 self.runtime.spawn(task);
             }
-            Stage::Gone => {}
+            Stage::Finished => {}
         }
     }
 }
@@ -87,12 +87,12 @@ mod tests {
 
     use super::*;
     use crate::client::runtime::pending::Call;
-    use crate::client::runtime::process::process_id;
+    use crate::client::runtime::process::current_epoch;
     use crate::client::runtime::thread::is_engine_thread;
     use crate::error::ErrorKind;
 
-    fn runtime() -> Arc<OwnRuntime> {
-        Arc::new(OwnRuntime::start().expect("a thread"))
+    fn runtime() -> Arc<EngineRuntime> {
+        Arc::new(EngineRuntime::start().expect("a thread"))
     }
 
     #[test]
@@ -108,7 +108,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
             here();
         };
-        launch(&runtime, Box::pin(task));
+        start_eagerly(&runtime, Box::pin(task));
         assert_eq!(heard.try_recv(), Ok(false));
         assert!(heard.try_recv().is_err(), "it waits");
         drop(go);
@@ -125,7 +125,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(5)).await;
             said.send(()).expect("open");
         };
-        launch(&runtime, Box::pin(task));
+        start_eagerly(&runtime, Box::pin(task));
         assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(()));
     }
 
@@ -142,14 +142,14 @@ mod tests {
             said.send(polls).expect("open");
             Poll::Ready(())
         });
-        launch(&runtime, Box::pin(task));
+        start_eagerly(&runtime, Box::pin(task));
         assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(3));
     }
 
     #[test]
     fn a_panic_is_the_call_s_error_and_not_the_caller_s() {
-        let (running, pending) = Call::<()>::begin(process_id());
-        launch(
+        let (running, pending) = Call::<()>::begin(current_epoch());
+        start_eagerly(
             &runtime(),
             Box::pin(running.run(async { panic!("on purpose") })),
         );

@@ -11,57 +11,57 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 
-use crate::client::runtime::lending::keep_order;
+use crate::client::runtime::lending::record_engine_submission;
 use crate::client::runtime::locked;
-use crate::client::runtime::process::{Life, began_anew, process_id};
-use crate::client::runtime::thread::Patience;
-use crate::client::runtime::thread::may_block;
+use crate::client::runtime::process::{ProcessEpoch, current_epoch, has_lost_runtime};
+use crate::client::runtime::thread::StallDetector;
+use crate::client::runtime::thread::check_may_block;
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::Loan;
+use crate::quorum::CallerPolled;
 
 /// How long a thread waits before it looks whether the engine is still there.
-const LOOK_AFTER: Duration = Duration::from_millis(500);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 type Sink<T> = Box<dyn FnOnce(Result<T>) + Send>;
 
 /// The engine's end of a call. Whatever becomes of it, the caller hears: dropped without a result,
 /// because its task panicked or the runtime it was to run on is gone, it says that.
-pub(crate) struct Running<T> {
+pub(crate) struct Completer<T> {
     call: Option<Arc<Call<T>>>,
     /// Hears that the caller gives it up.
-    given_up: Option<AbortRegistration>,
+    abort_registration: Option<AbortRegistration>,
 }
 
-impl<T> Running<T> {
+impl<T> Completer<T> {
     /// Runs `operation` to its end, or until the caller gives it up; then it is dropped, which
     /// undoes it.
     pub(crate) fn run(
         mut self,
         operation: impl Future<Output = Result<T>>,
     ) -> impl Future<Output = ()> {
-        let given_up = self.given_up.take();
+        let given_up = self.abort_registration.take();
         let given_up = given_up.unwrap_or_else(|| AbortHandle::new_pair().1);
         // Made of combinators, which keep `operation` once: a future that awaits it has it twice.
         Abortable::new(operation, given_up).map(move |done| {
             let cancelled = |_| Err(Error::new(ErrorKind::Cancelled, "the caller gave up"));
-            self.end(done.unwrap_or_else(cancelled));
+            self.complete(done.unwrap_or_else(cancelled));
         })
     }
 
     /// The call ends with `done`.
-    pub(crate) fn end(mut self, done: Result<T>) {
+    pub(crate) fn complete(mut self, done: Result<T>) {
         if let Some(call) = self.call.take() {
             call.finish(done);
         }
     }
 }
 
-impl<T> Drop for Running<T> {
+impl<T> Drop for Completer<T> {
     fn drop(&mut self) {
         let Some(call) = self.call.take() else {
             return;
         };
-        if call.is_elsewhere() {
+        if call.is_stale() {
             std::mem::forget(call);
             return;
         }
@@ -78,13 +78,13 @@ impl<T> Drop for Running<T> {
 /// What the engine's task and the caller share.
 pub(crate) struct Call<T> {
     state: Mutex<State<T>>,
-    given_up: AbortHandle,
-    pid: Life,
+    abort_handle: AbortHandle,
+    epoch: ProcessEpoch,
 }
 
 enum State<T> {
     /// Under way, and nobody looks yet.
-    Open,
+    Running,
     /// Under way; to be woken.
     Awaited(Waker),
     /// Under way; to be called with the result.
@@ -92,38 +92,38 @@ enum State<T> {
     /// There.
     Done(Result<T>),
     /// Taken, or nobody wants it any more.
-    Over,
+    Consumed,
 }
 
 impl<T> Call<T> {
-    fn new(state: State<T>, pid: Life) -> (Arc<Self>, AbortRegistration) {
+    fn new(state: State<T>, pid: ProcessEpoch) -> (Arc<Self>, AbortRegistration) {
         let (given_up, registration) = AbortHandle::new_pair();
         let call = Arc::new(Call {
             state: Mutex::new(state),
-            given_up,
-            pid,
+            abort_handle: given_up,
+            epoch: pid,
         });
         (call, registration)
     }
 
     /// A call under way in this process, `pid`: the engine's end of it, and the caller's.
-    pub(crate) fn begin(pid: Life) -> (Running<T>, Pending<T>) {
-        let (call, given_up) = Call::new(State::Open, pid);
+    pub(crate) fn begin(pid: ProcessEpoch) -> (Completer<T>, Pending<T>) {
+        let (call, given_up) = Call::new(State::Running, pid);
         let pending = Pending {
             call: Some(Arc::clone(&call)),
-            loan: None,
+            polled_task: None,
         };
-        let running = Running {
+        let running = Completer {
             call: Some(call),
-            given_up: Some(given_up),
+            abort_registration: Some(given_up),
         };
         (running, pending)
     }
 
     fn finish(&self, done: Result<T>) {
         let mut state = locked(&self.state);
-        match std::mem::replace(&mut *state, State::Over) {
-            State::Open => *state = State::Done(done),
+        match std::mem::replace(&mut *state, State::Consumed) {
+            State::Running => *state = State::Done(done),
             State::Awaited(waker) => {
                 *state = State::Done(done);
                 drop(state);
@@ -134,7 +134,7 @@ impl<T> Call<T> {
                 sink(done);
             }
             // Nobody takes it: dropping what was won gives it back.
-            State::Done(_) | State::Over => drop(state),
+            State::Done(_) | State::Consumed => drop(state),
         }
     }
 
@@ -142,17 +142,17 @@ impl<T> Call<T> {
     fn forget_waker(&self) {
         let mut state = locked(&self.state);
         if let State::Awaited(_) = *state {
-            *state = State::Open;
+            *state = State::Running;
         }
     }
 
-    fn is_elsewhere(&self) -> bool {
-        self.pid != process_id()
+    fn is_stale(&self) -> bool {
+        self.epoch != current_epoch()
     }
 }
 
-pub(crate) fn forked() -> Error {
-    let message = if began_anew() {
+pub(crate) fn forked_error() -> Error {
+    let message = if has_lost_runtime() {
         "belongs to an engine that this process has lost, by closing its descriptors or by a fork; make a new one"
     } else {
         "belongs to the parent of this forked process; make a new one here"
@@ -166,15 +166,15 @@ pub(crate) fn forked() -> Error {
 pub struct Pending<T> {
     call: Option<Arc<Call<T>>>,
     /// The call's task, where whoever awaits this polls it.
-    pub(super) loan: Option<Arc<dyn Loan>>,
+    pub(super) polled_task: Option<Arc<dyn CallerPolled>>,
 }
 
 impl<T> Pending<T> {
     /// A result that is there already.
     pub(crate) fn ready(result: Result<T>) -> Self {
         Pending {
-            call: Some(Call::new(State::Done(result), process_id()).0),
-            loan: None,
+            call: Some(Call::new(State::Done(result), current_epoch()).0),
+            polled_task: None,
         }
     }
 
@@ -184,12 +184,12 @@ impl<T> Pending<T> {
     /// Those of the call; `InvalidArgument` inside an async runtime or on the engine's own thread,
     /// which must not be blocked; `Forked` where the call was begun before a fork.
     pub fn wait(mut self) -> Result<T> {
-        let mut patience = Patience::default();
+        let mut patience = StallDetector::default();
         loop {
-            if let Some(done) = self.wait_for(LOOK_AFTER) {
+            if let Some(done) = self.wait_for(STALL_CHECK_INTERVAL) {
                 return done;
             }
-            patience.look();
+            patience.check();
         }
     }
 
@@ -199,7 +199,7 @@ impl<T> Pending<T> {
     /// # Errors
     /// As [`Pending::wait`].
     pub fn wait_for(&mut self, limit: Duration) -> Option<Result<T>> {
-        if let Err(error) = may_block() {
+        if let Err(error) = check_may_block() {
             return Some(Err(error));
         }
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
@@ -223,16 +223,16 @@ impl<T> Pending<T> {
         T: Send + 'static,
     {
         let Some(call) = self.call.take() else {
-            sink(Err(gone()));
+            sink(Err(already_consumed_error()));
             return Canceller { call: None };
         };
-        if call.is_elsewhere() {
+        if call.is_stale() {
             std::mem::forget(call);
-            sink(Err(forked()));
+            sink(Err(forked_error()));
             return Canceller { call: None };
         }
         let mut state = locked(&call.state);
-        match std::mem::replace(&mut *state, State::Over) {
+        match std::mem::replace(&mut *state, State::Consumed) {
             State::Done(done) => {
                 drop(state);
                 sink(done);
@@ -260,18 +260,18 @@ impl<T> Future for Pending<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T>> {
         let Some(call) = &self.call else {
-            return Poll::Ready(Err(gone()));
+            return Poll::Ready(Err(already_consumed_error()));
         };
-        if call.is_elsewhere() {
+        if call.is_stale() {
             // Its lock may be held by a thread that does not exist here.
-            return Poll::Ready(Err(forked()));
+            return Poll::Ready(Err(forked_error()));
         }
-        if let Some(loan) = &self.loan {
+        if let Some(loan) = &self.polled_task {
             call.forget_waker();
             loan.poll(context);
         }
         let mut state = locked(&call.state);
-        let done = match std::mem::replace(&mut *state, State::Over) {
+        let done = match std::mem::replace(&mut *state, State::Consumed) {
             State::Done(done) => done,
             State::Awaited(waker) if waker.will_wake(context.waker()) => {
                 *state = State::Awaited(waker);
@@ -293,17 +293,17 @@ impl<T> Drop for Pending<T> {
         let Some(call) = self.call.take() else {
             return;
         };
-        if call.is_elsewhere() {
+        if call.is_stale() {
             // Cancelling would wake a task of the parent's runtime, behind locks nobody frees here.
-            std::mem::forget((call, self.loan.take()));
+            std::mem::forget((call, self.polled_task.take()));
             return;
         }
-        let before = std::mem::replace(&mut *locked(&call.state), State::Over);
-        call.given_up.abort();
-        if let Some(loan) = &self.loan {
-            loan.give_back();
+        let before = std::mem::replace(&mut *locked(&call.state), State::Consumed);
+        call.abort_handle.abort();
+        if let Some(loan) = &self.polled_task {
+            loan.return_to_engine();
         }
-        keep_order();
+        record_engine_submission();
         drop(before);
     }
 }
@@ -317,21 +317,21 @@ impl<T> fmt::Debug for Pending<T> {
 /// Gives up a call whose result is delivered. Dropping it changes nothing.
 #[derive(Clone)]
 pub struct Canceller {
-    call: Option<Arc<dyn GiveUp>>,
+    call: Option<Arc<dyn Cancel>>,
 }
 
 impl Canceller {
     /// True where the call will never end, because this process has lost its engine or is a fork of the one that
     /// began it: for who waits for the result by means of its own.
     pub fn is_stranded(&self) -> bool {
-        self.call.as_ref().is_some_and(|call| call.is_elsewhere())
+        self.call.as_ref().is_some_and(|call| call.is_stale())
     }
 
     /// Gives the call up: it ends with `Cancelled` unless it had ended before, and leaves nothing
     /// behind. Callable from any thread, any number of times; does nothing in a forked child.
     pub fn cancel(&self) {
         if let Some(call) = &self.call {
-            call.give_up();
+            call.cancel();
         }
     }
 }
@@ -345,31 +345,31 @@ impl fmt::Debug for Canceller {
 impl Drop for Canceller {
     fn drop(&mut self) {
         // The parent's call must not even be freed here: that can run the caller's own code.
-        if let Some(call) = self.call.take_if(|call| call.is_elsewhere()) {
+        if let Some(call) = self.call.take_if(|call| call.is_stale()) {
             std::mem::forget(call);
         }
     }
 }
 
-trait GiveUp: Send + Sync {
-    fn give_up(&self);
-    fn is_elsewhere(&self) -> bool;
+trait Cancel: Send + Sync {
+    fn cancel(&self);
+    fn is_stale(&self) -> bool;
 }
 
-impl<T: Send> GiveUp for Call<T> {
-    fn give_up(&self) {
-        if !Call::is_elsewhere(self) {
-            self.given_up.abort();
-            keep_order();
+impl<T: Send> Cancel for Call<T> {
+    fn cancel(&self) {
+        if !Call::is_stale(self) {
+            self.abort_handle.abort();
+            record_engine_submission();
         }
     }
 
-    fn is_elsewhere(&self) -> bool {
-        Call::is_elsewhere(self)
+    fn is_stale(&self) -> bool {
+        Call::is_stale(self)
     }
 }
 
-fn gone() -> Error {
+fn already_consumed_error() -> Error {
     Error::new(
         ErrorKind::Internal,
         "the result of this call was taken before",
@@ -385,11 +385,11 @@ mod tests {
     #[test]
     fn a_result_is_delivered_once_whenever_it_comes() {
         let (said, heard) = mpsc::channel();
-        let (running, pending) = Call::<u32>::begin(process_id());
+        let (running, pending) = Call::<u32>::begin(current_epoch());
         let late = said.clone();
         drop(pending.deliver(move |done| late.send(done.ok()).expect("open")));
         assert!(heard.try_recv().is_err());
-        running.end(Ok(7));
+        running.complete(Ok(7));
         assert_eq!(heard.try_recv(), Ok(Some(7)));
         let early = said.clone();
         drop(Pending::ready(Ok(8)).deliver(move |done| early.send(done.ok()).expect("open")));
@@ -400,7 +400,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_given_up_ends_with_cancelled() {
-        let (running, pending) = Call::<()>::begin(process_id());
+        let (running, pending) = Call::<()>::begin(current_epoch());
         let task = tokio::spawn(running.run(std::future::pending()));
         let (said, heard) = mpsc::channel();
         let canceller = pending.deliver(move |done| said.send(done).expect("open"));
@@ -413,7 +413,7 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_a_pending_call_drops_the_operation() {
-        let (running, pending) = Call::<()>::begin(process_id());
+        let (running, pending) = Call::<()>::begin(current_epoch());
         let held = Arc::new(());
         let inside = Arc::clone(&held);
         let task = tokio::spawn(running.run(async move {
@@ -427,16 +427,16 @@ mod tests {
 
     #[test]
     fn waiting_in_slices_tells_when_there_is_nothing_yet() {
-        let (running, mut pending) = Call::<u32>::begin(process_id());
+        let (running, mut pending) = Call::<u32>::begin(current_epoch());
         assert!(pending.wait_for(Duration::from_millis(1)).is_none());
-        let other = std::thread::spawn(move || running.end(Ok(1)));
+        let other = std::thread::spawn(move || running.complete(Ok(1)));
         assert_eq!(pending.wait().expect("done"), 1);
         other.join().expect("no panic");
     }
 
     #[test]
     fn a_call_whose_task_is_gone_ends_all_the_same() {
-        let (running, pending) = Call::<()>::begin(process_id());
+        let (running, pending) = Call::<()>::begin(current_epoch());
         drop(running.run(std::future::pending()));
         let error = pending.wait().expect_err("no result");
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");

@@ -12,11 +12,11 @@ use crate::platform::process_number;
 
 thread_local! {
     /// This process as the thread knows it, and what tells that it was forked since.
-    static KNOWN: RefCell<Option<(Guard, Process)>> = const { RefCell::new(None) };
+    static CACHED: RefCell<Option<(Guard, Process)>> = const { RefCell::new(None) };
 }
 
 /// The last process that asked: this one, or one that it was forked from.
-static LAST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
+static LATEST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
 
 /// One process, told apart from all that it was forked from.
 ///
@@ -38,25 +38,25 @@ impl Process {
     /// The process that asks. The system is asked once per thread and fork: each time, that took a fifth of a call's
     /// own processor time.
     pub fn current() -> Self {
-        let known = KNOWN.try_with(|known| {
+        let known = CACHED.try_with(|known| {
             let mut known = known.try_borrow_mut().ok()?;
             let is_known = known
                 .as_mut()
                 .is_some_and(|(guard, _)| !guard.detected_fork());
             if !is_known {
-                *known = Some(look_here()?);
+                *known = Some(identify_current()?);
             }
             known.as_ref().map(|(_, process)| *process)
         });
         // A thread that ends knows nothing any more.
         let known = known.ok().flatten();
-        known.unwrap_or_else(|| match look_here() {
+        known.unwrap_or_else(|| match identify_current() {
             Some((_, process)) => process,
-            None => Process::numbered(0),
+            None => Process::with_fork_count(0),
         })
     }
 
-    fn numbered(forks: u32) -> Self {
+    fn with_fork_count(forks: u32) -> Self {
         let id = process_number();
         Process { id, forks }
     }
@@ -67,14 +67,14 @@ impl Process {
     }
 }
 
-fn look_here() -> Option<(Guard, Process)> {
-    look(&LAST, Guard::detected_fork, || Guard::try_new().ok())
+fn identify_current() -> Option<(Guard, Process)> {
+    identify(&LATEST, Guard::detected_fork, || Guard::try_new().ok())
 }
 
 /// This process, counted once, whichever of its threads looks first; `None` where nothing tells of forks.
 ///
 /// No lock is taken, for the reason that [`ProcessLocal`] gives.
-fn look<G: Clone>(
+fn identify<G: Clone>(
     last: &ArcSwapOption<(G, Process)>,
     was_forked: impl Fn(&mut G) -> bool,
     guard: impl Fn() -> Option<G>,
@@ -89,38 +89,38 @@ fn look<G: Clone>(
             }
             forks = process.forks + 1;
         }
-        let fresh = Arc::new((guard()?, Process::numbered(forks)));
+        let fresh = Arc::new((guard()?, Process::with_fork_count(forks)));
         // Who was slower finds what the faster one has put there.
         drop(last.compare_and_swap(&present, Some(fresh)));
     }
 }
 
 /// How often this process has lost its engine.
-static LOSSES: AtomicU32 = AtomicU32::new(0);
+static RUNTIMES_LOST: AtomicU32 = AtomicU32::new(0);
 
 /// The engine is lost: what belongs to this process is made anew on the next use.
-pub(crate) fn begin_anew() {
-    LOSSES.fetch_add(1, Ordering::AcqRel);
+pub(crate) fn advance_epoch() {
+    RUNTIMES_LOST.fetch_add(1, Ordering::AcqRel);
 }
 
 /// True where this process has lost an engine.
-pub(crate) fn began_anew() -> bool {
-    LOSSES.load(Ordering::Acquire) > 0
+pub(crate) fn has_lost_runtime() -> bool {
+    RUNTIMES_LOST.load(Ordering::Acquire) > 0
 }
 
 /// This process for as long as it has its engine. What was made in another life, before a fork or with an engine that
 /// was lost, must not be touched any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct ProcessEpoch {
     process: Process,
-    losses: u32,
+    runtimes_lost: u32,
 }
 
 /// The present life of this process.
-pub(crate) fn process_id() -> Life {
-    Life {
+pub(crate) fn current_epoch() -> ProcessEpoch {
+    ProcessEpoch {
         process: Process::current(),
-        losses: LOSSES.load(Ordering::Acquire),
+        runtimes_lost: RUNTIMES_LOST.load(Ordering::Acquire),
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn process_id() -> Life {
 /// No lock is taken, because one held by another thread during the fork would never be freed in
 /// the child.
 pub(crate) struct ProcessLocal<T> {
-    slot: ArcSwapOption<(Life, T)>,
+    slot: ArcSwapOption<(ProcessEpoch, T)>,
 }
 
 impl<T: Clone> ProcessLocal<T> {
@@ -142,8 +142,8 @@ impl<T: Clone> ProcessLocal<T> {
     }
 
     /// This process's value, made by `make` if there is none.
-    pub(crate) fn get_or_make(&self, make: impl FnOnce() -> Result<T>) -> Result<T> {
-        let process = process_id();
+    pub(crate) fn get_or_try_init(&self, make: impl FnOnce() -> Result<T>) -> Result<T> {
+        let process = current_epoch();
         let present = self.slot.load_full();
         if let Some(value) = present.as_deref().filter(|(owner, _)| *owner == process) {
             return Ok(value.1.clone());
@@ -168,14 +168,14 @@ impl<T: Clone> ProcessLocal<T> {
     }
 
     /// True where there is a value, be it that of a process which this one was forked from.
-    pub(crate) fn is_there(&self) -> bool {
+    pub(crate) fn was_initialized(&self) -> bool {
         self.slot.load().is_some()
     }
 
     /// This process's value, if it was made here.
     pub(crate) fn get(&self) -> Option<T> {
         let present = self.slot.load_full()?;
-        if present.0 == process_id() {
+        if present.0 == current_epoch() {
             return Some(present.1.clone());
         }
         std::mem::forget(present);
@@ -188,7 +188,7 @@ impl<T> Drop for ProcessLocal<T> {
         let Some(value) = self.slot.swap(None) else {
             return;
         };
-        if value.0 != process_id() {
+        if value.0 != current_epoch() {
             std::mem::forget(value);
         }
     }
@@ -206,7 +206,7 @@ mod tests {
         let (last, forks) = (ArcSwapOption::const_empty(), Cell::new(0));
         let current = || {
             let was_forked = |seen: &mut u32| *seen != forks.get();
-            let (_, process) = look(&last, was_forked, || Some(forks.get())).expect("it tells");
+            let (_, process) = identify(&last, was_forked, || Some(forks.get())).expect("it tells");
             process
         };
         let parent = current();
@@ -228,7 +228,7 @@ mod tests {
         static VALUE: ProcessLocal<Arc<u32>> = ProcessLocal::empty();
         let threads: Vec<_> = (0..8)
             .map(|n| {
-                std::thread::spawn(move || VALUE.get_or_make(|| Ok(Arc::new(n))).expect("made"))
+                std::thread::spawn(move || VALUE.get_or_try_init(|| Ok(Arc::new(n))).expect("made"))
             })
             .collect();
         let values: Vec<_> = threads

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::{Clock, Entropy, Moment};
+use crate::config::{BootTime, Clock, Entropy};
 use crate::platform::since_boot;
 
 /// The machine's clock: time since boot, suspend included where the system counts it.
 pub(crate) struct SystemClock;
 
 impl Clock for SystemClock {
-    fn now(&self) -> Moment {
-        Moment::default() + since_boot()
+    fn now(&self) -> BootTime {
+        BootTime::default() + since_boot()
     }
 
     fn wall_micros(&self) -> u64 {
@@ -20,7 +20,7 @@ impl Clock for SystemClock {
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::from_millis(50)
     }
 }

@@ -16,16 +16,16 @@ use std::thread;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
-use crate::client::runtime::launch::launch;
-use crate::client::runtime::lending::{Loans, lend_in_order};
+use crate::client::runtime::launch::start_eagerly;
+use crate::client::runtime::lending::{CallerPolledTasks, caller_poll_in_order};
 use crate::client::runtime::locked;
-use crate::client::runtime::process::{ProcessLocal, begin_anew};
+use crate::client::runtime::process::{ProcessLocal, advance_epoch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::platform::{
     HAS_THREADS, off_standard_streams, runtime_of_host, spawn_without_signals, watch_descriptors,
     were_descriptors_closed,
 };
-use crate::quorum::{Loan, Spawn, Task};
+use crate::quorum::{CallerPolled, Spawn, Task};
 
 /// Stack of the engine's thread; nothing there recurses.
 const STACK_BYTES: usize = 512 * 1024;
@@ -35,7 +35,7 @@ thread_local! {
 }
 
 /// This process's runtime.
-static SHARED: ProcessLocal<Arc<OwnRuntime>> = ProcessLocal::empty();
+static SHARED: ProcessLocal<Arc<EngineRuntime>> = ProcessLocal::empty();
 
 /// True on the engine's own thread, where blocking would wait for itself.
 pub(crate) fn is_engine_thread() -> bool {
@@ -43,7 +43,7 @@ pub(crate) fn is_engine_thread() -> bool {
 }
 
 /// An error for a blocking call made where it would block itself or an async runtime.
-pub(crate) fn may_block() -> Result<()> {
+pub(crate) fn check_may_block() -> Result<()> {
     if !HAS_THREADS {
         let message = "a blocking call would wait for itself here: there are no threads";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
@@ -52,7 +52,7 @@ pub(crate) fn may_block() -> Result<()> {
         let message = "a blocking call on the engine's own thread would wait for itself; do not block in a callback";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
     }
-    if Handle::try_current().is_ok() && is_polled() {
+    if Handle::try_current().is_ok() && is_inside_task() {
         let message = "a blocking call inside an async runtime would block it; use quorlock::Client there, \
                        or spawn_blocking";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
@@ -62,54 +62,54 @@ pub(crate) fn may_block() -> Result<()> {
 
 /// True inside a future that a runtime polls, false where blocking is meant to be: `spawn_blocking` and
 /// `block_in_place`. Only futures have a budget of steps, and nobody else can exhaust one.
-fn is_polled() -> bool {
+fn is_inside_task() -> bool {
     let mut context = Context::from_waker(Waker::noop());
     let mut spend = || pin!(tokio::task::coop::consume_budget()).poll(&mut context);
     (0..=u8::MAX).any(|_| spend().is_pending())
 }
 
 /// Notices before a call that the process has closed the engine's descriptors: clients go on with new ones.
-pub(crate) fn look_after() {
+pub(crate) fn check_descriptors() {
     // Calls that are lent share one look for each batch.
     if let Some(runtime) = SHARED.get()
-        && !(runtime.loans.is_watched() && Handle::try_current().is_ok())
+        && !(runtime.caller_polled.is_watched() && Handle::try_current().is_ok())
         && were_descriptors_closed()
     {
-        runtime.watch.lose();
+        runtime.monitor.mark_lost();
     }
 }
 
 /// The engine's thread has stopped for good: clients go on with a new one. For bindings, which can have a panic stop it.
 pub fn lose_engine() {
     if let Some(runtime) = SHARED.get() {
-        runtime.watch.lose();
+        runtime.monitor.mark_lost();
     }
 }
 
 /// How long somebody has waited without a sign of life from the engine.
 #[derive(Default)]
-pub(crate) struct Patience {
+pub(crate) struct StallDetector {
     wakes: u64,
-    looks: u32,
+    idle_checks: u32,
 }
 
-impl Patience {
+impl StallDetector {
     /// So many looks in a row at a thread that sleeps through being woken: the program has closed what it sleeps on.
-    const LOOKS_MAX: u32 = 8;
+    const IDLE_CHECKS_MAX: u32 = 8;
 
     /// Wakes the engine's thread, and sees whether it woke since the last time. One that is busy is not asleep.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn check(&mut self) {
         let Some(runtime) = SHARED.get() else {
             return;
         };
-        let (watch, before) = (&runtime.watch, self.wakes);
+        let (watch, before) = (&runtime.monitor, self.wakes);
         self.wakes = watch.wakes.load(Ordering::Acquire);
         if self.wakes != before || !watch.is_asleep.load(Ordering::Acquire) {
-            self.looks = 0;
+            self.idle_checks = 0;
         }
-        self.looks += 1;
-        if self.looks > Self::LOOKS_MAX {
-            watch.lose();
+        self.idle_checks += 1;
+        if self.idle_checks > Self::IDLE_CHECKS_MAX {
+            watch.mark_lost();
         } else {
             runtime.spawn(Box::pin(std::future::ready(())));
         }
@@ -117,15 +117,15 @@ impl Patience {
 }
 
 /// What is lost with the process's runtime.
-pub(crate) trait Stranded: Send + Sync {
+pub(crate) trait OnRuntimeLost: Send + Sync {
     /// Tells whoever relies on it, on a thread where no task can be woken.
-    fn strand(&self);
+    fn on_runtime_lost(&self);
 }
 
 /// Has `stranded` told where the process loses its runtime.
-pub(crate) fn tell_of_loss(stranded: Weak<dyn Stranded>) {
+pub(crate) fn notify_on_runtime_lost(stranded: Weak<dyn OnRuntimeLost>) {
     if let Some(runtime) = SHARED.get() {
-        let mut all = locked(&runtime.watch.stranded);
+        let mut all = locked(&runtime.monitor.listeners);
         all.retain(|one| one.strong_count() > 0);
         all.push(stranded);
     }
@@ -134,19 +134,19 @@ pub(crate) fn tell_of_loss(stranded: Weak<dyn Stranded>) {
 /// Where a client's tasks run.
 pub(crate) enum Executor {
     /// The engine's own thread, shared by all clients of the process.
-    Own(Arc<OwnRuntime>),
+    Own(Arc<EngineRuntime>),
     /// A runtime that the caller brought, or the host.
-    Foreign(Handle),
+    External(Handle),
 }
 
 impl Executor {
     /// The process's own runtime, started if need be.
     pub(crate) fn own() -> Result<Self> {
         if let Some(handle) = runtime_of_host() {
-            return Ok(Executor::Foreign(handle));
+            return Ok(Executor::External(handle));
         }
         SHARED
-            .get_or_make(|| OwnRuntime::start().map(Arc::new))
+            .get_or_try_init(|| EngineRuntime::start().map(Arc::new))
             .map(Executor::Own)
     }
 }
@@ -155,23 +155,23 @@ impl Spawn for Executor {
     fn spawn(&self, task: Task) {
         match self {
             Executor::Own(runtime) => runtime.spawn(task),
-            Executor::Foreign(handle) => drop(handle.spawn(task)),
+            Executor::External(handle) => drop(handle.spawn(task)),
         }
     }
 
-    fn begin(&self, task: Task) {
+    fn spawn_eager(&self, task: Task) {
         match self {
             Executor::Own(runtime) if !is_engine_thread() && can_enter() && !runtime.is_lost() => {
-                launch(runtime, task);
+                start_eagerly(runtime, task);
             }
             _ => self.spawn(task),
         }
     }
 
-    fn lend(&self, task: Task) -> Option<Arc<dyn Loan>> {
+    fn spawn_caller_polled(&self, task: Task) -> Option<Arc<dyn CallerPolled>> {
         match self {
             Executor::Own(runtime) if !is_engine_thread() && Handle::try_current().is_ok() => {
-                lend_in_order(runtime, task)
+                caller_poll_in_order(runtime, task)
             }
             _ => {
                 self.spawn(task);
@@ -187,14 +187,14 @@ fn can_enter() -> bool {
 }
 
 /// A thread that runs tasks. It ends when this handle is dropped and its queue is empty.
-pub(crate) struct OwnRuntime {
+pub(crate) struct EngineRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
-    watch: Arc<Watch>,
-    pub(super) loans: Loans,
+    monitor: Arc<RuntimeMonitor>,
+    pub(super) caller_polled: CallerPolledTasks,
 }
 
-impl OwnRuntime {
+impl EngineRuntime {
     pub(super) fn start() -> Result<Self> {
         let failed = |what: &str| {
             Error::new(
@@ -203,14 +203,14 @@ impl OwnRuntime {
             )
         };
         watch_descriptors().map_err(|_| failed("runtime"))?;
-        let watch = Arc::<Watch>::default();
+        let watch = Arc::<RuntimeMonitor>::default();
         let mut builder = Builder::new_current_thread();
         builder
             .enable_all()
             // What another thread has woken, such as a call that it cancelled, goes before what that thread starts next.
             .global_queue_interval(1)
-            .on_thread_park(watch.look(true))
-            .on_thread_unpark(watch.look(false));
+            .on_thread_park(watch.park_hook(true))
+            .on_thread_unpark(watch.park_hook(false));
         let runtime = off_standard_streams(|| builder.build()).map_err(|_| failed("runtime"))?;
         let handle = runtime.handle().clone();
         let (tasks, mut inbox) = mpsc::unbounded_channel::<Task>();
@@ -231,18 +231,18 @@ impl OwnRuntime {
             }));
             match served {
                 Ok(()) => drop(ManuallyDrop::into_inner(runtime)),
-                Err(_) => watched.lose(),
+                Err(_) => watched.mark_lost(),
             }
         };
         let thread = thread::Builder::new()
             .name("quorlock".into())
             .stack_size(STACK_BYTES);
         drop(spawn_without_signals(thread, body).map_err(|_| failed("thread"))?);
-        Ok(OwnRuntime {
+        Ok(EngineRuntime {
             tasks,
             handle,
-            watch,
-            loans: Loans::default(),
+            monitor: watch,
+            caller_polled: CallerPolledTasks::default(),
         })
     }
 
@@ -267,27 +267,27 @@ impl OwnRuntime {
     /// True where the engine is lost. Its own thread looks whenever it sleeps or wakes.
     fn is_lost(&self) -> bool {
         if !is_engine_thread() && were_descriptors_closed() {
-            self.watch.lose();
+            self.monitor.mark_lost();
         }
-        self.watch.is_lost.load(Ordering::Acquire)
+        self.monitor.is_lost.load(Ordering::Acquire)
     }
 }
 
 /// What is left to do where the process closes the runtime's descriptors, or its thread fails.
 #[derive(Default)]
-struct Watch {
+struct RuntimeMonitor {
     is_lost: AtomicBool,
     /// The thread sleeps until somebody wakes it, and how often somebody did.
     is_asleep: AtomicBool,
     wakes: AtomicU64,
     /// What is lost with it.
-    stranded: Mutex<Vec<Weak<dyn Stranded>>>,
+    listeners: Mutex<Vec<Weak<dyn OnRuntimeLost>>>,
 }
 
-impl Watch {
+impl RuntimeMonitor {
     /// What the engine's thread does between its tasks: it stops for good where the engine is lost, because whatever
     /// came next would use numbers that are others' by now.
-    fn look(self: &Arc<Self>, falls_asleep: bool) -> impl Fn() + Send + Sync + 'static {
+    fn park_hook(self: &Arc<Self>, falls_asleep: bool) -> impl Fn() + Send + Sync + 'static {
         let watch = Arc::clone(self);
         move || {
             watch.is_asleep.store(falls_asleep, Ordering::Release);
@@ -299,7 +299,7 @@ impl Watch {
                 if !were_descriptors_closed() {
                     return;
                 }
-                watch.lose();
+                watch.mark_lost();
             }
             loop {
                 thread::park();
@@ -309,25 +309,27 @@ impl Watch {
 
     /// The engine is lost. As after a fork nothing of it is touched any more, clients go on with a new one, and its
     /// guards hold nothing. Whoever holds them is told of it.
-    fn lose(self: &Arc<Self>) {
+    fn mark_lost(self: &Arc<Self>) {
         if self.is_lost.swap(true, Ordering::AcqRel) {
             return;
         }
-        begin_anew();
+        advance_epoch();
         let watch = Arc::clone(self);
         let thread = thread::Builder::new()
             .name("quorlock-lost".into())
             .stack_size(STACK_BYTES);
         // A thread of its own, since this one may be inside a lease. Without one nobody can be told.
-        drop(spawn_without_signals(thread, move || watch.tell()));
+        drop(spawn_without_signals(thread, move || {
+            watch.notify_listeners()
+        }));
     }
 
     /// Tells the holders of all locks.
-    fn tell(&self) {
+    fn notify_listeners(&self) {
         IS_ENGINE.set(true);
-        let all = std::mem::take(&mut *locked(&self.stranded));
+        let all = std::mem::take(&mut *locked(&self.listeners));
         for one in all.iter().filter_map(Weak::upgrade) {
-            one.strand();
+            one.on_runtime_lost();
             // The last reference must not be dropped: it would give back what it had.
             std::mem::forget(one);
         }

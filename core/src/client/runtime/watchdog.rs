@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::client::runtime::shielded;
-use crate::config::Moment;
+use crate::client::runtime::run_user_callback;
+use crate::config::BootTime;
 
 /// Asks a host, such as an event loop, whether it still runs. While leases are renewed the engine
 /// calls the pulse's `ask` on its own thread; the host answers with [`Pulse::beat`] from wherever it
@@ -22,7 +22,7 @@ pub struct Pulse {
 struct Inner {
     ask: Box<dyn Fn() + Send + Sync>,
     /// When the question without an answer was asked, in nanoseconds; 0 where none is open.
-    asked: AtomicU64,
+    pending_since: AtomicU64,
 }
 
 impl Pulse {
@@ -31,33 +31,35 @@ impl Pulse {
         Pulse {
             inner: Arc::new(Inner {
                 ask: Box::new(ask),
-                asked: AtomicU64::new(0),
+                pending_since: AtomicU64::new(0),
             }),
         }
     }
 
     /// The host's answer: it runs.
     pub fn beat(&self) {
-        self.inner.asked.store(0, Ordering::Release);
+        self.inner.pending_since.store(0, Ordering::Release);
     }
 
     /// Asks the host, unless a question is open.
-    pub(crate) fn ask(&self, now: Moment) {
+    pub(crate) fn ping(&self, now: BootTime) {
         let asked = now.as_nanos().max(1);
-        let open = self
-            .inner
-            .asked
-            .compare_exchange(0, asked, Ordering::AcqRel, Ordering::Acquire);
+        let open = self.inner.pending_since.compare_exchange(
+            0,
+            asked,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
         if open.is_ok() {
-            shielded(|| (self.inner.ask)());
+            run_user_callback(|| (self.inner.ask)());
         }
     }
 
     /// How long the host has owed an answer.
-    pub(crate) fn silence(&self, now: Moment) -> Duration {
-        match self.inner.asked.load(Ordering::Acquire) {
+    pub(crate) fn silence(&self, now: BootTime) -> Duration {
+        match self.inner.pending_since.load(Ordering::Acquire) {
             0 => Duration::ZERO,
-            asked => now.since(Moment::from_nanos(asked)),
+            asked => now.since(BootTime::from_nanos(asked)),
         }
     }
 }
@@ -81,15 +83,15 @@ mod tests {
         let pulse = Pulse::new(move || {
             count.fetch_add(1, Ordering::Relaxed);
         });
-        let at = |ms: u64| Moment::from_nanos(1) + Duration::from_millis(ms);
+        let at = |ms: u64| BootTime::from_nanos(1) + Duration::from_millis(ms);
         assert_eq!(pulse.silence(at(5)), Duration::ZERO);
-        pulse.ask(at(10));
-        pulse.ask(at(20));
+        pulse.ping(at(10));
+        pulse.ping(at(20));
         assert_eq!(asked.load(Ordering::Relaxed), 1);
         assert_eq!(pulse.silence(at(40)), Duration::from_millis(30));
         pulse.beat();
         assert_eq!(pulse.silence(at(40)), Duration::ZERO);
-        pulse.ask(at(50));
+        pulse.ping(at(50));
         assert_eq!(asked.load(Ordering::Relaxed), 2);
     }
 }

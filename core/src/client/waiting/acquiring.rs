@@ -13,25 +13,26 @@ use crate::client::lease::local_queue::LocalWaiter;
 use crate::client::lease::neighbours;
 use crate::client::runtime::lending::return_to_engine;
 use crate::client::waiting::guard::Guard;
-use crate::client::waiting::intents::Intents;
-use crate::client::waiting::taking_over::Got;
+use crate::client::waiting::intents::WriteIntents;
+use crate::client::waiting::taking_over::LockSource;
 use crate::client::waiting::upgrading::try_upgrade;
 use crate::client::waiting::waiter::Waiter;
-use crate::config::{Keys, Mode, Moment, PlantedBug, Stance, Terms, TicketId};
+use crate::config::{BootTime, InjectedBug, Keys, LeaseOptions, Mode, RwState, TicketId};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::protocol::Spent;
+use crate::protocol::SpentTicket;
 use crate::quorum::{
-    Approach, Bid, Defeat, Nodes, NotWon, SlowNodeRetry, Told, Why, Won, Work, claim, others_wait,
+    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, SlowNodeRetry, Strategy,
+    TaskToken, VoteFailure, claim, has_waiters,
 };
 
 /// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
-const SLOTS_TRIED: usize = 4;
+const SLOT_ATTEMPTS_MAX: usize = 4;
 
 /// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
 const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
 
 /// Why nobody gets a lock where a majority of the nodes says no, as they do until somebody changes that.
-pub(crate) const REFUSED: &str =
+pub(crate) const MAJORITY_REJECTED: &str =
     "a majority of the nodes refuses for good: access rights, passwords or topology";
 
 /// The lock that a caller asks for, and how it wants to hold it.
@@ -39,36 +40,37 @@ pub(crate) const REFUSED: &str =
 pub(crate) struct LockRequest {
     pub(crate) keys: Keys,
     /// The mode wanted of a read/write lock; `None` for every other lock.
-    pub(crate) stance: Option<Stance>,
+    pub(crate) rw_state: Option<RwState>,
     /// The ticket whose work is done under the lock, and how long to remember that.
-    pub(crate) uses_up: Option<(TicketId, u64)>,
+    pub(crate) consumes_ticket: Option<(TicketId, u64)>,
     /// A candidate in an election asks. It queues again while somebody else leads, which is no failure.
-    pub(crate) campaigns: bool,
+    pub(crate) is_campaign: bool,
 }
 
 impl From<Keys> for LockRequest {
     fn from(keys: Keys) -> Self {
         LockRequest {
             keys,
-            stance: None,
-            uses_up: None,
-            campaigns: false,
+            rw_state: None,
+            consumes_ticket: None,
+            is_campaign: false,
         }
     }
 }
 
 impl LockRequest {
     /// A request for a read/write lock in this stance.
-    pub(crate) fn to_share(keys: Keys, stance: Option<Stance>) -> Self {
+    pub(crate) fn for_rwlock(keys: Keys, stance: Option<RwState>) -> Self {
         LockRequest {
-            stance,
+            rw_state: stance,
             ..keys.into()
         }
     }
 
     /// True where others may have the same at the same time.
-    fn is_to_read(&self) -> bool {
-        self.stance.is_some_and(|stance| stance.mode == Mode::Read)
+    fn is_read(&self) -> bool {
+        self.rw_state
+            .is_some_and(|stance| stance.mode == Mode::Read)
     }
 }
 
@@ -76,14 +78,14 @@ impl LockRequest {
 pub(crate) struct Acquisition {
     pub(super) engine: Arc<Engine>,
     /// The nodes that are asked.
-    nodes: Arc<Nodes>,
+    nodes: Arc<NodeSet>,
     pub(super) request: LockRequest,
     /// The lease that is to be upgraded, where it is had already.
-    had: Option<Arc<Lease>>,
-    pub(super) terms: Terms,
+    upgraded_lease: Option<Arc<Lease>>,
+    pub(super) options: LeaseOptions,
     operation: &'static str,
-    pub(super) started: Moment,
-    pub(super) limit: Instant,
+    pub(super) started: BootTime,
+    pub(super) deadline: Instant,
     pub(super) attempts: u32,
 }
 
@@ -91,28 +93,28 @@ pub(crate) struct Acquisition {
 pub(crate) async fn try_acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
-    terms: Terms,
+    terms: LeaseOptions,
 ) -> Result<Option<Guard>> {
     let mut acquisition = Acquisition::new(engine, request.into(), terms, "try_acquire");
     let Ok(local_waiter) = acquisition.join_queue() else {
         return Ok(acquisition.contended());
     };
     // Readers need not stand behind each other.
-    let reads = acquisition.request.is_to_read();
-    let turn = local_waiter.turn_now().filter(|_| !reads);
+    let reads = acquisition.request.is_read();
+    let turn = local_waiter.try_turn().filter(|_| !reads);
     // Of a semaphore others may have a slot to spare while one is being asked for.
-    if turn.is_none() && !reads && !acquisition.request.keys.is_undecided() {
+    if turn.is_none() && !reads && !acquisition.request.keys.is_slot_choice_pending() {
         return Ok(acquisition.contended());
     }
     acquisition.connect().await?;
-    let _voting = acquisition.follow();
+    let _voting = acquisition.refresh_nodes();
     match acquisition.try_once().await {
-        Ok(won) => acquisition.won(won, local_waiter).map(Some),
-        Err(not_won) => match acquisition.fatal(not_won) {
-            Ok(not_won) if matches!(not_won.why, Why::Defeat(Defeat::Contended)) => {
+        Ok(won) => acquisition.create_guard(won, local_waiter).map(Some),
+        Err(not_won) => match acquisition.check_retryable(not_won) {
+            Ok(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
                 Ok(acquisition.contended())
             }
-            Ok(not_won) => Err(acquisition.gave_up(&not_won)),
+            Ok(not_won) => Err(acquisition.final_error(&not_won)),
             Err(error) => Err(error),
         },
     }
@@ -122,29 +124,31 @@ pub(crate) async fn try_acquire(
 pub(crate) async fn acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
-    terms: Terms,
+    terms: LeaseOptions,
 ) -> Result<Guard> {
     let request = request.into();
-    let operation = match request.uses_up {
+    let operation = match request.consumes_ticket {
         Some(_) => "adopt",
         None => "acquire",
     };
     let mut acquisition = Acquisition::new(engine, request, terms, operation);
-    let full = |error| acquisition.sign(error, Vec::new());
+    let full = |error| acquisition.report_failure(error, Vec::new());
     let mut local_waiter = acquisition.join_queue().map_err(full)?;
-    if acquisition.may_be_handed() {
+    if acquisition.accepts_handover() {
         local_waiter.expect_hand_over();
     }
     // Readers need not stand behind each other.
-    let reads = acquisition.request.is_to_read();
-    let turn = match local_waiter.turn_now().filter(|_| !reads) {
+    let reads = acquisition.request.is_read();
+    let turn = match local_waiter.try_turn().filter(|_| !reads) {
         Some(turn) => Some(turn),
         None if reads => None,
         None => Some(acquisition.turn(&local_waiter).await?),
     };
     acquisition.connect().await?;
-    if local_waiter.is_held_here() && acquisition.may_be_handed() {
-        let soon = Box::pin(acquisition.unless_closed(acquisition.handed_soon(&local_waiter)));
+    if local_waiter.is_held_locally() && acquisition.accepts_handover() {
+        let soon = Box::pin(
+            acquisition.unless_closed(acquisition.wait_briefly_for_handover(&local_waiter)),
+        );
         if let Some(handed) = soon.await? {
             // The next local caller is there when this one passes the lock on.
             drop(turn);
@@ -154,34 +158,34 @@ pub(crate) async fn acquire(
     let mut last = None;
     let wanted = acquisition
         .engine
-        .nodes
-        .crowd
-        .wants(&acquisition.request.keys.subject());
-    let many = acquisition.request.keys.is_undecided();
+        .membership
+        .contention
+        .contains(&acquisition.request.keys.queue_key());
+    let many = acquisition.request.keys.is_slot_choice_pending();
     // Slots are many: the next local caller need not wait to ask for another one.
     let turn = turn.filter(|_| !many || wanted);
-    let in_vain = wanted || !many && local_waiter.is_held_here();
+    let in_vain = wanted || !many && local_waiter.is_held_locally();
     if reads || !in_vain {
-        let _voting = acquisition.follow();
-        let first = match many && acquisition.terms.wait.is_zero() {
+        let _voting = acquisition.refresh_nodes();
+        let first = match many && acquisition.options.wait.is_zero() {
             true => Box::pin(acquisition.try_once()).await,
-            false => acquisition.attempt(Approach::AllAtOnce).await,
+            false => acquisition.attempt(Strategy::Newcomer).await,
         };
         match first {
-            Ok(won) => return acquisition.won(won, local_waiter),
-            Err(not_won) => last = Some(acquisition.fatal(not_won)?),
+            Ok(won) => return acquisition.create_guard(won, local_waiter),
+            Err(not_won) => last = Some(acquisition.check_retryable(not_won)?),
         }
     }
     let turn = match turn {
         None if !reads => Some(acquisition.turn(&local_waiter).await?),
         turn => turn,
     };
-    let got = Box::pin(acquisition.wait_for_both(&local_waiter, last)).await;
+    let got = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
     // The next local caller may stand in the queue while this one works.
     drop(turn);
     match got? {
-        Got::Won(won) => acquisition.won(won, local_waiter),
-        Got::HandedOver(handed) => Ok(acquisition.take_over(handed, local_waiter)),
+        LockSource::Nodes(won) => acquisition.create_guard(won, local_waiter),
+        LockSource::LocalHolder(handed) => Ok(acquisition.take_over(handed, local_waiter)),
     }
 }
 
@@ -189,48 +193,48 @@ impl Acquisition {
     fn new(
         engine: Arc<Engine>,
         request: LockRequest,
-        terms: Terms,
+        terms: LeaseOptions,
         operation: &'static str,
     ) -> Self {
-        let started = engine.nodes.clock.now();
+        let started = engine.membership.clock.now();
         let limit = Instant::now() + terms.wait;
         Acquisition {
-            nodes: engine.nodes.list(),
+            nodes: engine.membership.current(),
             engine,
             request,
-            had: None,
-            terms,
+            upgraded_lease: None,
+            options: terms,
             operation,
             started,
-            limit,
+            deadline: limit,
             attempts: 0,
         }
     }
 
     /// An acquisition that makes `lease` a writer's.
-    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, terms: Terms) -> Self {
+    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, terms: LeaseOptions) -> Self {
         let request = LockRequest {
             keys: lease.held.keys.clone(),
             // As the queue knows it: behind the first operation it is an upgrade.
-            stance: Some(Stance {
+            rw_state: Some(RwState {
                 mode: Mode::Write,
                 op: u64::MAX,
             }),
-            uses_up: None,
-            campaigns: false,
+            consumes_ticket: None,
+            is_campaign: false,
         };
         let acquisition = Acquisition::new(engine, request, terms, "upgrade");
         Acquisition {
-            had: Some(lease),
+            upgraded_lease: Some(lease),
             ..acquisition
         }
     }
 
     /// True where another caller of this client may pass the lock on to this one.
-    pub(super) fn may_be_handed(&self) -> bool {
+    pub(super) fn accepts_handover(&self) -> bool {
         let request = &self.request;
-        let is_plain = request.stance.is_none() && request.uses_up.is_none();
-        self.terms.cohort && is_plain && !request.keys.is_multi()
+        let is_plain = request.rw_state.is_none() && request.consumes_ticket.is_none();
+        self.options.local_handover && is_plain && !request.keys.is_multi()
     }
 
     fn contended<T>(&self) -> Option<T> {
@@ -239,7 +243,7 @@ impl Acquisition {
     }
 
     pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
-        let most = self.engine.nodes.settings.waiters_max;
+        let most = self.engine.membership.settings.waiters_max;
         // Of a semaphore those that want as many permits stand behind each other: who wants few may pass who waits
         // for many, and whether it does is for the home to say.
         self.engine.local_queues.join(&self.request.keys, most)
@@ -249,40 +253,40 @@ impl Acquisition {
     async fn turn(&self, local_waiter: &LocalWaiter) -> Result<OwnedSemaphorePermit> {
         // By itself in memory, as is every step that is seldom taken: what all callers share stays small, and is
         // copied and allocated for each call.
-        let turn = Box::pin(self.unless_closed(timeout_at(self.limit, local_waiter.turn())));
+        let turn = Box::pin(self.unless_closed(timeout_at(self.deadline, local_waiter.turn())));
         match turn.await? {
             Ok(Some(turn)) => Ok(turn),
             // Who is first waits for servers that are away.
-            _ if !self.engine.nodes.list().can_vote() => {
-                Err(self.sign(self.too_few_answered(), Vec::new()))
+            _ if !self.engine.membership.current().can_vote() => {
+                Err(self.report_failure(self.no_quorum_error(), Vec::new()))
             }
             _ => {
                 let why = "other callers of this client were first";
-                Err(self.timed_out(Vec::new(), why))
+                Err(self.contention_error(Vec::new(), why))
             }
         }
     }
 
     /// Lets a first connection come about: it must not eat the time of a round.
     async fn connect(&mut self) -> Result<()> {
-        self.nodes = self.engine.nodes.list();
+        self.nodes = self.engine.membership.current();
         let nodes = &self.nodes;
         if nodes.is_connected() {
             return Ok(());
         }
         let by = Instant::now() + nodes.settings.connect_timeout;
-        Box::pin(self.unless_closed(nodes.connected(by))).await
+        Box::pin(self.unless_closed(nodes.wait_connected(by))).await
     }
 
     /// Goes on with the list of nodes that the client uses now, or that the lease to be upgraded stands on. What it
     /// returns is kept until the attempt on that list is over.
     #[must_use]
-    fn follow(&mut self) -> Option<Work> {
-        if let Some(lease) = &self.had {
+    fn refresh_nodes(&mut self) -> Option<TaskToken> {
+        if let Some(lease) = &self.upgraded_lease {
             self.nodes = lease.nodes();
             return None;
         }
-        let (nodes, voting) = self.engine.nodes.list_for_vote();
+        let (nodes, voting) = self.engine.membership.current_for_vote();
         self.nodes = nodes;
         Some(voting)
     }
@@ -293,13 +297,13 @@ impl Acquisition {
         tokio::select! {
             biased;
             done = waiting => Ok(done),
-            closed = self.engine.calls.closed() => Err(self.sign(closed, Vec::new())),
+            closed = self.engine.calls.closed() => Err(self.report_failure(closed, Vec::new())),
         }
     }
 
     /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
-    pub(super) async fn attempt(&mut self, approach: Approach) -> Result<Won, NotWon> {
-        let retry = SlowNodeRetry::start(&self.nodes.settings, self.terms.ttl);
+    pub(super) async fn attempt(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
+        let retry = SlowNodeRetry::start(&self.nodes.settings, self.options.ttl);
         match self.attempt_once(approach.clone()).await {
             Err(not_won) if self.lacked_responses(&approach, &not_won) => {
                 Box::pin(self.retry_for_slow_nodes(approach, not_won, retry)).await
@@ -309,11 +313,11 @@ impl Acquisition {
     }
 
     /// Returns true if an attempt failed because nodes that it cannot do without did not respond.
-    fn lacked_responses(&self, approach: &Approach, not_won: &NotWon) -> bool {
-        match not_won.why {
-            Why::Defeat(Defeat::Unavailable) => true,
-            Why::HomeFaulted => approach
-                .home()
+    fn lacked_responses(&self, approach: &Strategy, not_won: &ClaimFailure) -> bool {
+        match not_won.reason {
+            FailReason::Vote(VoteFailure::Unavailable) => true,
+            FailReason::QueueNodeFailed => approach
+                .queue_node()
                 .is_some_and(|home| self.nodes.is_needed(home)),
             _ => false,
         }
@@ -321,22 +325,23 @@ impl Acquisition {
 
     /// Returns true if a call that is about to give up must first ask the other nodes, because only the queue node `home`
     /// has failed. An explicit node timeout allows no further attempt.
-    fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &NotWon) -> bool {
-        let has_failed = matches!(not_won.why, Why::HomeFaulted) && !not_won.told.foreign;
+    fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &ClaimFailure) -> bool {
+        let has_failed =
+            matches!(not_won.reason, FailReason::QueueNodeFailed) && !not_won.refusals.foreign;
         let is_spare = home.is_some_and(|home| !self.nodes.is_needed(home));
         has_failed && is_spare && self.nodes.settings.node_timeout.is_none()
     }
 
     async fn retry_for_slow_nodes(
         &mut self,
-        approach: Approach,
-        mut last: NotWon,
+        approach: Strategy,
+        mut last: ClaimFailure,
         mut retry: SlowNodeRetry,
-    ) -> Result<Won, NotWon> {
+    ) -> Result<Acquired, ClaimFailure> {
         while let Some(pause) = retry.next_pause(&self.nodes, &last.outcomes) {
             return_to_engine();
             sleep(pause).await;
-            if self.engine.calls.usable().is_err() {
+            if self.engine.calls.check_open().is_err() {
                 break;
             }
             match timeout_at(retry.deadline(), self.attempt_once(approach.clone())).await {
@@ -348,87 +353,88 @@ impl Acquisition {
         Err(last)
     }
 
-    async fn attempt_once(&mut self, approach: Approach) -> Result<Won, NotWon> {
+    async fn attempt_once(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
         self.attempts += 1;
-        if let Some(lease) = &self.had {
-            return Box::pin(try_upgrade(lease, &self.nodes, &self.terms, approach)).await;
+        if let Some(lease) = &self.upgraded_lease {
+            return Box::pin(try_upgrade(lease, &self.nodes, &self.options, approach)).await;
         }
         let keys = &self.request.keys;
-        let picked = (keys.is_undecided() && matches!(approach, Approach::AllAtOnce))
-            .then(|| keys.with_slots(&self.engine.context.hints.take(keys)));
-        let bid = Bid {
+        let picked = (keys.is_slot_choice_pending() && matches!(approach, Strategy::Newcomer))
+            .then(|| keys.with_slots(&self.engine.context.slot_hints.take(keys)));
+        let bid = ClaimTarget {
             keys: picked.as_ref().unwrap_or(keys),
-            stance: self.request.stance,
+            rw_state: self.request.rw_state,
             upgrade: None,
         };
-        Box::pin(claim(&self.nodes, bid, &self.terms, approach)).await
+        Box::pin(claim(&self.nodes, bid, &self.options, approach)).await
     }
 
     fn waiter(&self) -> Waiter {
         let request = &self.request;
-        Waiter::new(&self.engine, &self.nodes, &request.keys, request.stance)
+        Waiter::new(&self.engine, &self.nodes, &request.keys, request.rw_state)
     }
 
     /// None yet; `None` of whoever does not want to write.
-    fn intents(&self) -> Option<Intents> {
+    fn intents(&self) -> Option<WriteIntents> {
         let request = &self.request;
         let writes = request
-            .stance
+            .rw_state
             .is_some_and(|stance| stance.mode == Mode::Write);
-        writes.then(|| Intents::new(&self.nodes, &request.keys, self.had.is_some()))
+        writes.then(|| WriteIntents::new(&self.nodes, &request.keys, self.upgraded_lease.is_some()))
     }
 
     /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
     /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
     async fn yields_to_waiters(&self) -> bool {
-        let (crowd, keys) = (&self.engine.nodes.crowd, &self.request.keys);
+        let (crowd, keys) = (&self.engine.membership.contention, &self.request.keys);
         // This check would hide the two injected bugs from most newcomers.
         let bugs = [
-            PlantedBug::WaitingFlagIgnored,
-            PlantedBug::PositionLeftEarly,
+            InjectedBug::WaitingFlagIgnored,
+            InjectedBug::PositionLeftEarly,
         ];
-        let is_injected = bugs.into_iter().any(|bug| self.nodes.planted.has(bug));
-        if is_injected || self.request.is_to_read() || !crowd.wants(&keys.subject()) {
+        let is_injected = bugs.into_iter().any(|bug| self.nodes.bugs.has(bug));
+        if is_injected || self.request.is_read() || !crowd.contains(&keys.queue_key()) {
             return false;
         }
         // A semaphore may have slots to spare, which its queue node decides in the next step.
-        keys.is_undecided() && self.nodes.home(keys, |_| false).is_some()
-            || Box::pin(others_wait(&self.nodes, keys)).await == Some(true)
+        keys.is_slot_choice_pending() && self.nodes.queue_node(keys, |_| false).is_some()
+            || Box::pin(has_waiters(&self.nodes, keys)).await == Some(true)
     }
 
     /// One try at all nodes; of a semaphore, where the slots asked for are taken, one more by its home.
-    async fn try_once(&mut self) -> Result<Won, NotWon> {
+    async fn try_once(&mut self) -> Result<Acquired, ClaimFailure> {
         let first = match self.yields_to_waiters().await {
-            true => Err(NotWon {
-                why: Why::Defeat(Defeat::Contended),
-                told: Told::default(),
+            true => Err(ClaimFailure {
+                reason: FailReason::Vote(VoteFailure::Contended),
+                refusals: Refusals::default(),
                 outcomes: Vec::new(),
             }),
-            false => self.attempt(Approach::AllAtOnce).await,
+            false => self.attempt(Strategy::Newcomer).await,
         };
-        if !self.request.keys.is_undecided() {
+        if !self.request.keys.is_slot_choice_pending() {
             return first;
         }
         match first {
-            Err(not_won) if matches!(not_won.why, Why::Defeat(Defeat::Contended)) => {
+            Err(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
                 let mut waiter = self.waiter();
                 let (mut last, mut all_taken_at) = (not_won, None);
-                for _ in 0..SLOTS_TRIED {
+                for _ in 0..SLOT_ATTEMPTS_MAX {
                     let home = match all_taken_at {
-                        Some(home) => Some(waiter.instead_of(home)),
-                        None => waiter.home(),
+                        Some(home) => Some(waiter.alternative_to(home)),
+                        None => waiter.queue_node(),
                     };
                     let Some(home) = home else { break };
-                    let place = waiter.stand(home);
-                    last = match self.attempt(Approach::ThroughHome(home, place)).await {
+                    let place = waiter.position_on(home);
+                    last = match self.attempt(Strategy::QueueFirst(home, place)).await {
                         Ok(won) => return Ok(won),
                         Err(not_won) => not_won,
                     };
                     if self.can_do_without_queue_node(Some(home), &last) {
-                        waiter.step_aside();
-                        return self.attempt(Approach::AllAtOnce).await;
+                        waiter.leave_queues();
+                        return self.attempt(Strategy::Newcomer).await;
                     }
-                    let is_contended = matches!(last.why, Why::Defeat(Defeat::Contended));
+                    let is_contended =
+                        matches!(last.reason, FailReason::Vote(VoteFailure::Contended));
                     if !is_contended {
                         break;
                     }
@@ -436,14 +442,14 @@ impl Acquisition {
                     // have been left behind: one more node is asked.
                     let nodes = &self.nodes;
                     let is_last = all_taken_at.is_some() || nodes.size() == nodes.quorum();
-                    if let Some(place) = last.told.place {
+                    if let Some(place) = last.refusals.waiters_ahead {
                         // With waiters ahead, a slot that is free on the other nodes is theirs.
                         if is_last || place > 0 {
                             break;
                         }
                         all_taken_at = Some(home);
                     }
-                    waiter.learn(Some(home), &last);
+                    waiter.record_failure(Some(home), &last);
                 }
                 Err(last)
             }
@@ -451,17 +457,17 @@ impl Acquisition {
         }
     }
 
-    fn won(&self, mut won: Won, local_waiter: LocalWaiter) -> Result<Guard> {
-        if let Some((ticket, retention_ms)) = &self.request.uses_up {
-            won.held.ticket = Some(Spent {
+    fn create_guard(&self, mut won: Acquired, local_waiter: LocalWaiter) -> Result<Guard> {
+        if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
+            won.held.ticket = Some(SpentTicket {
                 ticket: ticket.clone(),
                 from: won.held.token.clone(),
                 retention_ms: *retention_ms,
             });
         }
-        let lease = Lease::begin(&self.engine.context, won, self.terms, Some(local_waiter));
-        let share = lease.map_err(|closed| self.sign(closed, Vec::new()))?;
-        let waited = self.engine.nodes.clock.now().since(self.started);
+        let lease = Lease::begin(&self.engine.context, won, self.options, Some(local_waiter));
+        let share = lease.map_err(|closed| self.report_failure(closed, Vec::new()))?;
+        let waited = self.engine.membership.clock.now().since(self.started);
         self.engine
             .events
             .acquired(&self.request.keys, waited, self.attempts);
@@ -472,59 +478,59 @@ impl Acquisition {
     pub(super) async fn wait(
         &mut self,
         local_waiter: &LocalWaiter,
-        mut last: Option<NotWon>,
-    ) -> Result<Won> {
+        mut last: Option<ClaimFailure>,
+    ) -> Result<Acquired> {
         let mut waiter = self.waiter();
         let mut intents = self.intents();
         let (mut tries, mut seen) = (0, local_waiter.releases());
         loop {
             let mut called = false;
             if let Some(not_won) = &last {
-                if Instant::now() >= self.limit {
-                    return Err(self.gave_up(not_won));
+                if Instant::now() >= self.deadline {
+                    return Err(self.final_error(not_won));
                 }
                 tries += 1;
                 let pause = waiter.pause(not_won, tries);
                 if !pause.is_zero() {
-                    let until = waiter.poll_by(Instant::now() + pause).min(self.limit);
+                    let until = waiter.poll_by(Instant::now() + pause).min(self.deadline);
                     called = self
-                        .unless_closed(waiter.rest(until, local_waiter, seen))
+                        .unless_closed(waiter.sleep(until, local_waiter, seen))
                         .await?;
-                    if !called && Instant::now() >= self.limit {
-                        return Err(self.gave_up(not_won));
+                    if !called && Instant::now() >= self.deadline {
+                        return Err(self.final_error(not_won));
                     }
                 }
-                let open = self.engine.calls.usable();
-                open.map_err(|closed| self.sign(closed, not_won.outcomes.clone()))?;
+                let open = self.engine.calls.check_open();
+                open.map_err(|closed| self.report_failure(closed, not_won.outcomes.clone()))?;
             }
-            let _voting = self.follow();
-            if waiter.follow(&self.nodes) {
+            let _voting = self.refresh_nodes();
+            if waiter.switch_nodes(&self.nodes) {
                 // It was called to a queue that it has left.
                 called = false;
                 intents = self.intents();
             }
             called &= waiter.may_skip_poll();
-            let (home, doubts) = (waiter.home(), !called && waiter.doubts());
+            let (home, doubts) = (waiter.queue_node(), !called && waiter.is_recheck_due());
             if let Some(home) = home {
                 waiter.announce(home, called);
             }
-            let picks = self.request.keys.is_undecided();
+            let picks = self.request.keys.is_slot_choice_pending();
             // Which slot is free the others cannot be asked at once: one of them is asked to pick.
             let home = home.map(|home| match doubts && picks {
-                true => waiter.instead_of(home),
+                true => waiter.alternative_to(home),
                 false => home,
             });
-            let place = home.map(|home| (home, waiter.stand(home)));
+            let place = home.map(|home| (home, waiter.position_on(home)));
             if let (Some(intents), Some((home, place))) = (&mut intents, &place) {
                 intents.renew(*home, place);
             }
             let approach = match place {
-                Some((home, place)) if called => Approach::Called(home, place),
-                Some((home, place)) if doubts => Approach::PastHome(home, place),
-                Some((home, place)) => Approach::ThroughHome(home, place),
+                Some((home, place)) if called => Strategy::Notified(home, place),
+                Some((home, place)) if doubts => Strategy::BypassQueueNode(home, place),
+                Some((home, place)) => Strategy::QueueFirst(home, place),
                 None => {
-                    waiter.step_aside();
-                    Approach::AllAtOnce
+                    waiter.leave_queues();
+                    Strategy::Newcomer
                 }
             };
             seen = local_waiter.releases();
@@ -532,29 +538,29 @@ impl Acquisition {
                 Ok(mut won) => {
                     won.queued = home.is_some() && last.is_some();
                     won.held.position = home.and_then(|home| waiter.depart(home));
-                    if won.past_home || doubts && picks {
-                        let subject = self.request.keys.subject();
+                    if won.bypassed_queue_node || doubts && picks {
+                        let subject = self.request.keys.queue_key();
                         self.engine
-                            .past_home
-                            .note_for(&subject, STALE_KEY_SUSPECTED);
+                            .bypassed_queue_nodes
+                            .insert_for(&subject, STALE_KEY_SUSPECTED);
                     }
                     return Ok(won);
                 }
                 Err(not_won) => {
-                    let mut not_won = self.fatal(not_won)?;
-                    if Instant::now() >= self.limit
+                    let mut not_won = self.check_retryable(not_won)?;
+                    if Instant::now() >= self.deadline
                         && self.can_do_without_queue_node(home, &not_won)
                     {
-                        waiter.step_aside();
+                        waiter.leave_queues();
                         drop(intents);
-                        return match self.attempt(Approach::AllAtOnce).await {
+                        return match self.attempt(Strategy::Newcomer).await {
                             Ok(won) => Ok(won),
-                            Err(not_won) => Err(self.gave_up(&self.fatal(not_won)?)),
+                            Err(not_won) => Err(self.final_error(&self.check_retryable(not_won)?)),
                         };
                     }
-                    waiter.learn(home, &not_won);
+                    waiter.record_failure(home, &not_won);
                     // The waiter may have moved to the front.
-                    if let Some(home) = home.filter(|_| not_won.told.place.is_some()) {
+                    if let Some(home) = home.filter(|_| not_won.refusals.waiters_ahead.is_some()) {
                         waiter.announce(home, false);
                     }
                     waiter.doubt(home, &not_won, (called, doubts));
@@ -562,7 +568,7 @@ impl Acquisition {
                         waiter.require_poll();
                     }
                     if let Some(earlier) = &last {
-                        not_won.keep_outcomes_of(earlier);
+                        not_won.inherit_outcomes(earlier);
                     }
                     last = Some(not_won);
                 }
@@ -571,61 +577,63 @@ impl Acquisition {
     }
 
     /// An error where trying again cannot help; else the attempt's result as it is.
-    pub(super) fn fatal(&self, not_won: NotWon) -> Result<NotWon> {
-        match not_won.why {
-            Why::Misconfigured(error) => Err(self.sign(error, not_won.outcomes)),
-            Why::Defeat(Defeat::Permanent) => Err(self.sign(
-                Error::new(ErrorKind::QuorumUnavailable, REFUSED),
+    pub(super) fn check_retryable(&self, not_won: ClaimFailure) -> Result<ClaimFailure> {
+        match not_won.reason {
+            FailReason::Misconfigured(error) => Err(self.report_failure(error, not_won.outcomes)),
+            FailReason::Vote(VoteFailure::Permanent) => Err(self.report_failure(
+                Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED),
                 not_won.outcomes,
             )),
             _ => Ok(not_won),
         }
     }
 
-    pub(super) fn gave_up(&self, not_won: &NotWon) -> Error {
+    pub(super) fn final_error(&self, not_won: &ClaimFailure) -> Error {
         let outcomes = not_won.outcomes.clone();
-        match &not_won.why {
-            Why::Defeat(Defeat::Contended) => self.timed_out(outcomes, "somebody else has it"),
+        match &not_won.reason {
+            FailReason::Vote(VoteFailure::Contended) => {
+                self.contention_error(outcomes, "somebody else has it")
+            }
             // A key of another type: the one node that was asked cannot keep a queue beside it.
-            Why::HomeFaulted if not_won.told.foreign => {
-                self.timed_out(outcomes, "somebody else has it")
+            FailReason::QueueNodeFailed if not_won.refusals.foreign => {
+                self.contention_error(outcomes, "somebody else has it")
             }
-            Why::Late => {
+            FailReason::ValidityExpired => {
                 let message = "a majority granted, but later than the ttl allows";
-                self.sign(Error::new(ErrorKind::QuorumUnavailable, message), outcomes)
+                self.report_failure(Error::new(ErrorKind::QuorumUnavailable, message), outcomes)
             }
-            _ => self.sign(self.too_few_answered(), outcomes),
+            _ => self.report_failure(self.no_quorum_error(), outcomes),
         }
     }
 
-    fn too_few_answered(&self) -> Error {
+    fn no_quorum_error(&self) -> Error {
         let (size, quorum) = (self.nodes.size(), self.nodes.quorum());
         let message = format!("too few nodes answered: it takes {quorum} of {size}");
         Error::new(ErrorKind::QuorumUnavailable, message)
     }
 
-    fn timed_out(&self, outcomes: Vec<NodeOutcome>, why: &'static str) -> Error {
-        let own = self.had.as_ref().map(|had| had.number);
-        let why =
-            neighbours::holder_of(&self.engine.context, &self.request.keys, own).unwrap_or(why);
-        if self.terms.wait.is_zero() {
-            return self.sign(Error::new(ErrorKind::Contended, why), outcomes);
+    fn contention_error(&self, outcomes: Vec<NodeOutcome>, why: &'static str) -> Error {
+        let own = self.upgraded_lease.as_ref().map(|had| had.id);
+        let why = neighbours::describe_local_holder(&self.engine.context, &self.request.keys, own)
+            .unwrap_or(why);
+        if self.options.wait.is_zero() {
+            return self.report_failure(Error::new(ErrorKind::Contended, why), outcomes);
         }
         let message = format!(
             "not acquired within {} ms: {why}",
-            self.terms.wait.as_millis()
+            self.options.wait.as_millis()
         );
-        self.sign(Error::new(ErrorKind::Timeout, message), outcomes)
+        self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)
     }
 
-    pub(super) fn sign(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
-        let elapsed = self.engine.nodes.clock.now().since(self.started);
+    pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
+        let elapsed = self.engine.membership.clock.now().since(self.started);
         let error = error
             .with_operation(self.operation)
             .with_resource(self.request.keys.name())
-            .with_effort(self.attempts, elapsed)
+            .with_attempts(self.attempts, elapsed)
             .with_outcomes(outcomes);
-        if !self.request.campaigns || error.kind() != ErrorKind::Timeout {
+        if !self.request.is_campaign || error.kind() != ErrorKind::Timeout {
             self.engine.events.failed(&self.request.keys, &error);
         }
         error

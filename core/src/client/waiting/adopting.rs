@@ -8,12 +8,13 @@ use tokio::time::{Instant, sleep_until};
 use crate::client::engine::Engine;
 use crate::client::lease::Lease;
 use crate::client::lease::handing::extend;
-use crate::client::waiting::acquiring::{LockRequest, REFUSED, acquire};
+use crate::client::waiting::acquiring::{LockRequest, MAJORITY_REJECTED, acquire};
 use crate::client::waiting::guard::Guard;
-use crate::config::{Keys, PlantedBug, Stance, Terms, Ticket};
+use crate::config::{InjectedBug, Keys, LeaseOptions, RwState, Ticket};
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
 use crate::quorum::{
-    Defeat, NotAdopted, Rejection, Why, adopt as try_once, outlast_slow_nodes, register_worker,
+    AdoptFailReason, AdoptFailure, FailReason, VoteFailure, adopt as try_once, register_worker,
+    retry_on_slow_nodes,
 };
 
 /// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
@@ -22,23 +23,23 @@ const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Takes over the lock that `ticket` stands for; with `relock`, takes it afresh where the ticket has run out.
 pub(crate) async fn adopt(
     engine: Arc<Engine>,
-    (keys, terms): (Keys, Terms),
+    (keys, terms): (Keys, LeaseOptions),
     ticket: Ticket,
     relock: bool,
 ) -> Result<Guard> {
-    let nodes = &engine.nodes;
+    let nodes = &engine.membership;
     let started = nodes.clock.now();
     let limit = match relock {
         true => Instant::now() + terms.wait,
         false => Instant::now() + terms.wait.min(ADOPT_WAIT_MAX),
     };
     let connected_by = Instant::now() + nodes.settings.connect_timeout;
-    nodes.list().connected(connected_by).await;
+    nodes.current().wait_connected(connected_by).await;
     let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
         let error = error
             .with_operation("adopt")
             .with_resource(keys.name())
-            .with_effort(attempts, nodes.clock.now().since(started))
+            .with_attempts(attempts, nodes.clock.now().since(started))
             .with_outcomes(outcomes);
         engine.events.failed(&keys, &error);
         error
@@ -47,13 +48,13 @@ pub(crate) async fn adopt(
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let (list, voting) = nodes.list_for_vote();
+        let (list, voting) = nodes.current_for_vote();
         let mut first_token = Some(token.clone());
         let round = || {
             let token = first_token.take().unwrap_or_else(|| nodes.fresh_token());
             try_once(&list, &keys, &ticket, &terms, token)
         };
-        let tried = outlast_slow_nodes(&list, terms.ttl, round, unanswered).await;
+        let tried = retry_on_slow_nodes(&list, terms.ttl, round, unanswered).await;
         drop(voting);
         let mut refused = match tried {
             Ok(won) => {
@@ -68,7 +69,7 @@ pub(crate) async fn adopt(
                 }
                 if !guard.is_held() {
                     return Err(sign(
-                        refusal(Rejection::NotWon(Why::Late)),
+                        rejection_error(AdoptFailReason::NoQuorum(FailReason::ValidityExpired)),
                         attempts,
                         Vec::new(),
                     ));
@@ -79,10 +80,15 @@ pub(crate) async fn adopt(
             }
             Err(not_adopted) => not_adopted,
         };
-        if let Err(closed) = engine.calls.usable() {
+        if let Err(closed) = engine.calls.check_open() {
             return Err(sign(closed, attempts, refused.outcomes));
         }
-        if relock && matches!(refused.why, Rejection::Expired | Rejection::Overtaken) {
+        if relock
+            && matches!(
+                refused.reason,
+                AdoptFailReason::Expired | AdoptFailReason::Overtaken
+            )
+        {
             let guard = Box::pin(reacquire(&engine, &keys, &ticket, terms, limit)).await?;
             match Box::pin(become_worker(&engine, &guard)).await {
                 Ok(()) => return Ok(guard),
@@ -90,29 +96,34 @@ pub(crate) async fn adopt(
                 Err(not_worker) => refused = not_worker,
             }
         }
-        let NotAdopted { why, outcomes } = refused;
+        let AdoptFailure {
+            reason: why,
+            outcomes,
+        } = refused;
         let again = match &why {
-            Rejection::NotWon(Why::Misconfigured(_) | Why::Defeat(Defeat::Permanent)) => false,
-            Rejection::NotWon(_) => true,
+            AdoptFailReason::NoQuorum(
+                FailReason::Misconfigured(_) | FailReason::Vote(VoteFailure::Permanent),
+            ) => false,
+            AdoptFailReason::NoQuorum(_) => true,
             _ => false,
         };
         if !again || Instant::now() >= limit {
-            return Err(sign(refusal(why), attempts, outcomes));
+            return Err(sign(rejection_error(why), attempts, outcomes));
         }
         // The roll-back is on its way ahead of the next try; jitter lets one adopter come through.
         let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
         sleep_until(limit.min(Instant::now() + most / 4 + nodes.jitter(most))).await;
-        if !nodes.planted.has(PlantedBug::AdoptWithOneToken) {
+        if !nodes.bugs.has(InjectedBug::AdoptWithOneToken) {
             token = nodes.fresh_token();
         }
     }
 }
 
 /// Returns the outcomes of a round that failed because too few nodes responded.
-fn unanswered(error: &NotAdopted) -> Option<&[NodeOutcome]> {
+fn unanswered(error: &AdoptFailure) -> Option<&[NodeOutcome]> {
     let is_unanswered = matches!(
-        error.why,
-        Rejection::NotWon(Why::Defeat(Defeat::Unavailable))
+        error.reason,
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Unavailable))
     );
     is_unanswered.then_some(&error.outcomes)
 }
@@ -122,19 +133,19 @@ async fn reacquire(
     engine: &Arc<Engine>,
     keys: &Keys,
     ticket: &Ticket,
-    mut terms: Terms,
+    mut terms: LeaseOptions,
     limit: Instant,
 ) -> Result<Guard> {
     // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
-    engine.context.hints.give_back(keys);
+    engine.context.slot_hints.record_release(keys);
     let request = LockRequest {
         keys: match keys.is_semaphore() {
             true => keys.with_slots(&[]),
             false => keys.clone(),
         },
-        stance: ticket.mode().map(Stance::first),
-        uses_up: Some((ticket.id.clone(), terms.ticket_retention_ms)),
-        campaigns: false,
+        rw_state: ticket.mode().map(RwState::initial),
+        consumes_ticket: Some((ticket.id.clone(), terms.ticket_retention_ms)),
+        is_campaign: false,
     };
     // Keep a non-zero wait non-zero, so that the error is still a timeout.
     let left = limit.saturating_duration_since(Instant::now());
@@ -143,64 +154,70 @@ async fn reacquire(
 }
 
 /// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
-async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), NotAdopted> {
-    if engine.nodes.planted.has(PlantedBug::RelockLooksTooEarly) {
+async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailure> {
+    if engine
+        .membership
+        .bugs
+        .has(InjectedBug::RelockChecksTooEarly)
+    {
         return Ok(());
     }
-    let (list, _voting) = engine.nodes.list_for_vote();
+    let (list, _voting) = engine.membership.current_for_vote();
     let held = &guard.lease().held;
     let round = || register_worker(&list, held);
-    outlast_slow_nodes(&list, held.ttl, round, unanswered).await?;
+    retry_on_slow_nodes(&list, held.ttl, round, unanswered).await?;
     match guard.is_held() {
         true => Ok(()),
-        false => Err(NotAdopted {
-            why: Rejection::NotWon(Why::Late),
+        false => Err(AdoptFailure {
+            reason: AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
             outcomes: Vec::new(),
         }),
     }
 }
 
-fn refusal(why: Rejection) -> Error {
+fn rejection_error(why: AdoptFailReason) -> Error {
     let not_held = |state, message: &'static str| {
         Error::new(ErrorKind::NotHeld, message).with_ticket_state(state)
     };
     match why {
-        Rejection::Spent => not_held(
+        AdoptFailReason::Spent => not_held(
             TicketState::Spent,
             "the ticket was used and its work is done: a duplicate can stop",
         ),
-        Rejection::Adopted => not_held(
+        AdoptFailReason::Adopted => not_held(
             TicketState::Adopted,
             "another adopter of this ticket holds the lock",
         ),
-        Rejection::Newer => not_held(
+        AdoptFailReason::NewerFormat => not_held(
             TicketState::Adopted,
             "a newer version of Quorlock is at work, and this one cannot read what has become of the ticket there",
         ),
-        Rejection::Overtaken => not_held(
+        AdoptFailReason::Overtaken => not_held(
             TicketState::Expired,
             "the lease of this ticket has run out, and somebody else holds the lock: acquire it afresh",
         ),
-        Rejection::Expired => not_held(
+        AdoptFailReason::Expired => not_held(
             TicketState::Expired,
             "the lease of this ticket has run out or was released, if these are the nodes that it was made on: acquire the \
              lock afresh",
         ),
-        Rejection::NotWon(Why::Defeat(Defeat::Contended)) => Error::new(
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
             ErrorKind::Contended,
             "several adopters of this ticket split the votes",
         ),
-        Rejection::NotWon(Why::Defeat(Defeat::Unavailable) | Why::HomeFaulted) => Error::new(
+        AdoptFailReason::NoQuorum(
+            FailReason::Vote(VoteFailure::Unavailable) | FailReason::QueueNodeFailed,
+        ) => Error::new(
             ErrorKind::QuorumUnavailable,
             "too few nodes answered to adopt the ticket",
         ),
-        Rejection::NotWon(Why::Late) => Error::new(
+        AdoptFailReason::NoQuorum(FailReason::ValidityExpired) => Error::new(
             ErrorKind::QuorumUnavailable,
             "a majority agreed, but later than the ttl allows",
         ),
-        Rejection::NotWon(Why::Defeat(Defeat::Permanent)) => {
-            Error::new(ErrorKind::QuorumUnavailable, REFUSED)
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Permanent)) => {
+            Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED)
         }
-        Rejection::NotWon(Why::Misconfigured(error)) => error,
+        AdoptFailReason::NoQuorum(FailReason::Misconfigured(error)) => error,
     }
 }

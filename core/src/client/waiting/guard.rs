@@ -9,18 +9,18 @@ use tokio::time::{Instant, sleep};
 use crate::client::engine::Engine;
 use crate::client::lease::Lease;
 use crate::client::lease::handing::{detach, extend};
-use crate::client::lease::share::{Left, Share};
-use crate::client::runtime::calls::Caller;
-use crate::client::runtime::pending::{Pending, forked};
+use crate::client::lease::share::{LeaveOutcome, Share};
+use crate::client::runtime::calls::CallStyle;
+use crate::client::runtime::pending::{Pending, forked_error};
 use crate::client::waiting::upgrading::{downgrade, upgrade};
 use crate::config::{
-    AcquireOptions, FencingToken, Keys, Mode, PlantedBug, Ticket, Ttl, retention_ms,
+    AcquireOptions, FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl, retention_ms,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::quorum::{Loss, Released, recall, start_release};
+use crate::quorum::{Loss, Released, is_job_done, start_release};
 
 /// How long to rest before nodes are asked again, where too few could tell.
-pub(crate) const ASK_EVERY: Duration = Duration::from_millis(20);
+pub(crate) const DONE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A held lock.
 ///
@@ -47,8 +47,8 @@ impl Guard {
 
     /// Ends the lease as a leader's who resigns: every guard of it hears of that.
     pub(crate) fn resign(&self) {
-        let planted = &self.engine.nodes.planted;
-        if planted.has(PlantedBug::ResignLeavesGuards) {
+        let planted = &self.engine.membership.bugs;
+        if planted.has(InjectedBug::ResignLeavesGuards) {
             drop(start_release(&self.lease().nodes(), &self.lease().held));
             return;
         }
@@ -84,12 +84,12 @@ impl Guard {
     /// True where the lock may be used at this moment. Local, no I/O, well under a microsecond; it
     /// tells the truth also after the process was paused, whether or not the loss was signalled yet.
     pub fn is_held(&self) -> bool {
-        !self.share.is_left() && self.lease().is_held()
+        !self.share.has_left() && self.lease().is_held()
     }
 
     /// How long the lock may still be used unless it is renewed; zero once it may not. Local.
     pub fn remaining(&self) -> Duration {
-        if self.share.is_left() {
+        if self.share.has_left() {
             return Duration::ZERO;
         }
         self.lease().remaining()
@@ -109,25 +109,25 @@ impl Guard {
     /// True where this lock is of a job that is done once: releasing it says that the job is done,
     /// abandoning it does not.
     pub fn is_once(&self) -> bool {
-        self.lease().terms.done_ms.is_some()
+        self.lease().options.once_retention_ms.is_some()
     }
 
     /// Ends when the lock is lost, with the reason; never where it is released or handed over
     /// first. Given once per lease, within 50 ms of the deadline, also when every server hangs.
     /// Dropping the future changes nothing.
     pub async fn lost(&self) -> Loss {
-        if self.is_elsewhere() {
+        if self.is_stale() {
             return std::future::pending().await;
         }
         match self.lease().ended().await {
-            Some(loss) if !self.share.is_left() => loss,
+            Some(loss) if !self.share.has_left() => loss,
             _ => std::future::pending().await,
         }
     }
 
     /// Why the lock was lost; `None` where it was not, and in a forked child.
     pub fn loss(&self) -> Option<Loss> {
-        if self.is_elsewhere() || self.share.is_left() {
+        if self.is_stale() || self.share.has_left() {
             return None;
         }
         self.lease().loss()
@@ -137,14 +137,14 @@ impl Guard {
     /// must not block. Where the lock is lost already it is called here and now; in a forked child
     /// never.
     pub fn on_lost(&self, callback: impl FnOnce(Loss) + Send + 'static) {
-        if self.is_elsewhere() {
+        if self.is_stale() {
             return;
         }
         self.lease().on_lost(&self.share, Box::new(callback));
     }
 
-    fn is_elsewhere(&self) -> bool {
-        self.lease().is_elsewhere()
+    fn is_stale(&self) -> bool {
+        self.lease().is_stale()
     }
 
     /// An error where the lock may not be used now: put it before each step that needs the lock.
@@ -158,14 +158,14 @@ impl Guard {
 
     /// As [`Guard::check`], ahead of `operation`.
     fn check_for(&self, operation: &'static str) -> Result<()> {
-        if self.is_elsewhere() {
-            return Err(forked());
+        if self.is_stale() {
+            return Err(forked_error());
         }
-        let checked = match self.share.is_left() {
+        let checked = match self.share.has_left() {
             true => Err(Error::new(ErrorKind::NotHeld, "this guard was released")),
             false => self.lease().check(),
         };
-        checked.map_err(|error| self.lease().sign(operation, error))
+        checked.map_err(|error| self.lease().annotate(operation, error))
     }
 
     /// The error of whoever relied on the lock when it was lost.
@@ -184,39 +184,46 @@ impl Guard {
     /// `NotHeld` where the lock was handed over, `Forked` in a forked child. That the lease had
     /// expired, or that too few nodes answered, is a result and not an error.
     pub async fn release(&self) -> Result<Released> {
-        self.start_ending(false, Caller::Awaits).await
+        self.begin_release(false, CallStyle::Await).await
     }
 
     /// Begins [`Guard::release`]: the same, to be waited for, awaited or delivered.
     pub fn start_release(&self) -> Pending<Released> {
-        self.start_ending(false, Caller::Starts)
+        self.begin_release(false, CallStyle::Start)
     }
 
     /// Begins to give the lock back. Who has to be `sure` that its work counts as done has the nodes asked first.
-    fn start_ending(&self, sure: bool, caller: Caller) -> Pending<Released> {
-        if self.is_elsewhere() {
-            return Pending::ready(Err(forked()));
+    fn begin_release(&self, sure: bool, caller: CallStyle) -> Pending<Released> {
+        if self.is_stale() {
+            return Pending::ready(Err(forked_error()));
         }
         match self.share.leave() {
-            (Left::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
-            (Left::PassedOn, _) => Pending::ready(Ok(Released::Released)),
-            (Left::Kept(kept), _) => {
+            (LeaveOutcome::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
+            (LeaveOutcome::PassedOn, _) => Pending::ready(Ok(Released::Released)),
+            (LeaveOutcome::Parked(kept), _) => {
                 let kept = Arc::clone(kept);
                 let ending = self
                     .engine
                     .calls
-                    .run_behind(async move { kept.release().await });
+                    .run_deferred(async move { kept.release().await });
                 // That would be wrong until the next caller has it, or the nodes were told.
-                if self.engine.nodes.planted.has(PlantedBug::ReleasedTooEarly) {
+                if self
+                    .engine
+                    .membership
+                    .bugs
+                    .has(InjectedBug::ReleasedTooEarly)
+                {
                     return Pending::ready(Ok(Released::Released));
                 }
                 ending
             }
-            (Left::Last, is_new) => {
+            (LeaveOutcome::Last, is_new) => {
                 let lease = Arc::clone(self.lease());
-                let ttl = lease.terms.ttl;
+                let ttl = lease.options.ttl;
                 let releasing = async move { lease.release(sure && is_new).await };
-                self.engine.calls.run_through((caller, ttl), releasing)
+                self.engine
+                    .calls
+                    .run_to_completion((caller, ttl), releasing)
             }
         }
     }
@@ -262,16 +269,16 @@ impl Guard {
                 return Pending::ready(Err(error.with_resource(self.resource())));
             }
             // The parent's lock may be held by a thread that does not exist here.
-            Ok(_) if self.is_elsewhere() => {}
-            Ok(ms) => self.lease().remember_for(ms),
+            Ok(_) if self.is_stale() => {}
+            Ok(ms) => self.lease().set_done_retention(ms),
         }
         self.start_complete()
     }
 
     /// Begins [`Guard::complete`].
     pub fn start_complete(&self) -> Pending<()> {
-        if self.is_elsewhere() {
-            return Pending::ready(Err(forked()));
+        if self.is_stale() {
+            return Pending::ready(Err(forked_error()));
         }
         let lease = Arc::clone(self.lease());
         if let Err(lost) = self.check_for("complete")
@@ -285,14 +292,15 @@ impl Guard {
                 .run(async move { giving_up.await.and(Err(lost)) });
         }
         let limit = Instant::now() + self.remaining();
-        let releasing = self.start_ending(true, Caller::Starts);
+        let releasing = self.begin_release(true, CallStyle::Start);
         self.engine.calls.run(async move {
             let released = releasing.await?;
-            let is_open = matches!(released, Released::Unknown(_)) && lease.terms.done_ms.is_some();
-            if is_open && is_known(&lease, limit).await {
+            let is_open = matches!(released, Released::Unknown(_))
+                && lease.options.once_retention_ms.is_some();
+            if is_open && wait_until_recorded(&lease, limit).await {
                 return Ok(());
             }
-            told(&released).map_err(|error| lease.sign("complete", error))
+            check_completed(&released).map_err(|error| lease.annotate("complete", error))
         })
     }
 
@@ -300,7 +308,7 @@ impl Guard {
     /// done: a ticket that the lock came by is not used up, so that a redelivery may go on. For work that
     /// failed. Does nothing once the lock is released or handed over, and in a forked child.
     pub fn abandon(&self) {
-        if !self.is_elsewhere() {
+        if !self.is_stale() {
             self.share.abandon();
         }
     }
@@ -308,23 +316,23 @@ impl Guard {
     /// As [`Guard::abandon`], for who wants to wait until the nodes were told, within one node timeout:
     /// a process that ends at once leaves the lock to its ttl otherwise. It never fails.
     pub fn start_abandon(&self) -> Pending<()> {
-        if self.is_elsewhere() {
+        if self.is_stale() {
             return Pending::ready(Ok(()));
         }
         let calls = &self.engine.calls;
         match self.share.leave() {
-            (Left::Shared | Left::PassedOn, _) => Pending::ready(Ok(())),
-            (Left::Kept(kept), _) => {
+            (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => Pending::ready(Ok(())),
+            (LeaveOutcome::Parked(kept), _) => {
                 let kept = Arc::clone(kept);
-                calls.run_behind(async move {
-                    kept.give_up().await;
+                calls.run_deferred(async move {
+                    kept.abandon_and_wait().await;
                     Ok(())
                 })
             }
-            (Left::Last, is_new) => {
+            (LeaveOutcome::Last, is_new) => {
                 let lease = Arc::clone(self.lease());
-                let pending_release = is_new.then(|| lease.give_up()).flatten();
-                calls.run_through((Caller::Starts, lease.terms.ttl), async move {
+                let pending_release = is_new.then(|| lease.abandon()).flatten();
+                calls.run_to_completion((CallStyle::Start, lease.options.ttl), async move {
                     lease.finish_release(pending_release).await;
                     Ok(())
                 })
@@ -343,7 +351,7 @@ impl Guard {
 
     /// Begins [`Guard::extend`].
     pub fn start_extend(&self) -> Pending<()> {
-        self.start_extending(Ok(None))
+        self.begin_extend(Ok(None))
     }
 
     /// As [`Guard::extend`], to another time: from now on the lock lives for `ttl` without renewal, be that longer
@@ -368,10 +376,10 @@ impl Guard {
 
     /// Begins [`Guard::extend_for`].
     pub fn start_extend_for(&self, ttl: Duration) -> Pending<()> {
-        self.start_extending(Ttl::from_span("extend.ttl_ms", ttl).map(Some))
+        self.begin_extend(Ttl::from_duration("extend.ttl_ms", ttl).map(Some))
     }
 
-    fn start_extending(&self, ttl: Result<Option<Ttl>>) -> Pending<()> {
+    fn begin_extend(&self, ttl: Result<Option<Ttl>>) -> Pending<()> {
         match (self.check_for("extend"), ttl) {
             (Err(error), _) | (_, Err(error)) => Pending::ready(Err(error)),
             (Ok(()), Ok(ttl)) => {
@@ -421,8 +429,9 @@ impl Guard {
     /// Begins [`Guard::upgrade`].
     pub fn start_upgrade(&self, options: AcquireOptions) -> Pending<()> {
         let (engine, lease) = (Arc::clone(&self.engine), Arc::clone(self.lease()));
-        let terms = options.resolve_over(&engine.nodes.settings, lease.terms.ttl);
-        let terms = terms.map_err(|error| lease.sign("upgrade", error));
+        let terms =
+            options.resolve_with_default_ttl(&engine.membership.settings, lease.options.ttl);
+        let terms = terms.map_err(|error| lease.annotate("upgrade", error));
         match self.check_for("upgrade").and(terms) {
             Err(error) => Pending::ready(Err(error)),
             Ok(terms) => self.engine.calls.run(upgrade(engine, lease, terms)),
@@ -472,7 +481,7 @@ impl Guard {
     pub fn reenter(&self) -> Result<Guard> {
         self.check_for("reenter")?;
         let share = self.share.reenter();
-        let share = share.map_err(|error| self.lease().sign("reenter", error))?;
+        let share = share.map_err(|error| self.lease().annotate("reenter", error))?;
         Ok(Guard::new(&self.engine, share))
     }
 
@@ -500,24 +509,24 @@ impl Guard {
 
     /// Begins [`Guard::detach`], or [`Guard::detach_for`] where a ttl is given.
     pub fn start_detach(&self, ttl: Option<Duration>) -> Pending<Ticket> {
-        self.start_handing_over(ttl, false)
+        self.begin_detach(ttl, false)
     }
 
     /// Begins a hand-over whose ticket is good for `ttl` and no longer, also where the lease's own ttl is: for a
     /// job that is to begin at once or not at all.
     pub fn start_detach_exactly(&self, ttl: Duration) -> Pending<Ticket> {
-        self.start_handing_over(Some(ttl), true)
+        self.begin_detach(Some(ttl), true)
     }
 
-    fn start_handing_over(&self, ttl: Option<Duration>, is_exact: bool) -> Pending<Ticket> {
-        if self.is_elsewhere() {
-            return Pending::ready(Err(forked()));
+    fn begin_detach(&self, ttl: Option<Duration>, is_exact: bool) -> Pending<Ticket> {
+        if self.is_stale() {
+            return Pending::ready(Err(forked_error()));
         }
         // Before the check: by then it was still this guard's.
-        let by = self.lease().holder();
+        let by = self.lease().holder_id();
         let ttl = ttl.map_or_else(
             || Ok(self.lease().ttl()),
-            |ttl| Ttl::from_span("detach.ttl_ms", ttl),
+            |ttl| Ttl::from_duration("detach.ttl_ms", ttl),
         );
         match (self.check_for("detach"), ttl) {
             (Err(error), _) | (_, Err(error)) => Pending::ready(Err(error)),
@@ -539,7 +548,7 @@ pub fn owner_of(guard: &Guard) -> crate::config::OwnerToken {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if self.is_elsewhere() {
+        if self.is_stale() {
             // As little as the lease may the parent's engine be freed here.
             std::mem::forget(Arc::clone(&self.engine));
         }
@@ -558,22 +567,22 @@ impl fmt::Debug for Guard {
 }
 
 /// True once a majority knows that the job is done, of which too few could be told at first.
-async fn is_known(lease: &Lease, limit: Instant) -> bool {
+async fn wait_until_recorded(lease: &Lease, limit: Instant) -> bool {
     let context = &lease.context;
-    while Instant::now() < limit && context.calls.usable().is_ok() {
+    while Instant::now() < limit && context.calls.check_open().is_ok() {
         if matches!(
-            recall(&lease.nodes(), &lease.held.keys, None).await,
+            is_job_done(&lease.nodes(), &lease.held.keys, None).await,
             Ok(true)
         ) {
             return true;
         }
-        sleep(ASK_EVERY).await;
+        sleep(DONE_POLL_INTERVAL).await;
     }
     false
 }
 
 /// An error where the release did not tell a majority that the job is done.
-fn told(released: &Released) -> Result<()> {
+fn check_completed(released: &Released) -> Result<()> {
     match released {
         // Another guard of it is left, and tells them.
         Released::Released | Released::StillHeld => Ok(()),

@@ -10,32 +10,32 @@ use crate::client::lease::cohort::HandedLock;
 use crate::client::lease::local_queue::LocalWaiter;
 use crate::client::waiting::acquiring::Acquisition;
 use crate::client::waiting::guard::Guard;
-use crate::config::Terms;
+use crate::config::LeaseOptions;
 use crate::error::Result;
-use crate::quorum::{NotWon, Released, Won};
+use crate::quorum::{Acquired, ClaimFailure, Released};
 
 /// How long a caller waits for the holder in its own client alone. Where that takes longer it stands in
 /// the queue as well, behind the callers of other clients that came before.
-const ALONE_MAX: Duration = Duration::from_millis(5);
+const LOCAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Where a lock came from.
-pub(super) enum Got {
+pub(super) enum LockSource {
     /// A majority of the nodes.
-    Won(Won),
+    Nodes(Acquired),
     /// Another caller of the client.
-    HandedOver(HandedLock),
+    LocalHolder(HandedLock),
 }
 
 /// The lock, where a caller of this client passes it on before `other` comes to something; else what that came to.
-async fn handed_or<T, E>(
+async fn race_with_handover<T, E>(
     local_waiter: &LocalWaiter,
-    terms: Terms,
+    terms: LeaseOptions,
     other: impl Future<Output = Result<T, E>>,
 ) -> Result<HandedLock, Result<T, E>> {
     let mut other = pin!(other);
     let mut failed = None;
     loop {
-        let mut coming = local_waiter.expect(terms);
+        let mut coming = local_waiter.register_as_next(terms);
         let came = tokio::select! {
             biased;
             came = &mut coming => match came {
@@ -55,7 +55,7 @@ async fn handed_or<T, E>(
             }
         };
         if let Some(handed) = came
-            && let Some(handed) = accept(handed).await
+            && let Some(handed) = accept_handover(handed).await
         {
             return Ok(handed);
         }
@@ -67,23 +67,32 @@ async fn handed_or<T, E>(
 
 /// The lock with a fencing token of its own. Without one, or lost meanwhile, it is dropped: the servers have the next
 /// word.
-async fn accept(handed: HandedLock) -> Option<HandedLock> {
-    let HandedLock { mut share, held } = handed;
+async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
+    let HandedLock {
+        mut share,
+        held_for: held,
+    } = handed;
     if let (Ok(fence), true) = (share.lease.next_token().await, share.lease.is_held()) {
         share.fence = fence;
-        return Some(HandedLock { share, held });
+        return Some(HandedLock {
+            share,
+            held_for: held,
+        });
     }
     // Passed on, it would come back here at once, and again.
-    share.lease.pass_on_no_more();
+    share.lease.disable_handover();
     None
 }
 
 impl Acquisition {
     /// The lock, where a caller of this client has it now and passes it on soon.
-    pub(super) async fn handed_soon(&self, local_waiter: &LocalWaiter) -> Option<HandedLock> {
+    pub(super) async fn wait_briefly_for_handover(
+        &self,
+        local_waiter: &LocalWaiter,
+    ) -> Option<HandedLock> {
         let seen = local_waiter.releases();
-        let by = self.limit.min(Instant::now() + ALONE_MAX);
-        if !local_waiter.is_held_here() || by == self.limit {
+        let by = self.deadline.min(Instant::now() + LOCAL_WAIT_MAX);
+        if !local_waiter.is_held_locally() || by == self.deadline {
             return None;
         }
         let alone = async {
@@ -94,33 +103,38 @@ impl Acquisition {
             }
             Err::<Infallible, _>(())
         };
-        handed_or(local_waiter, self.terms, alone).await.ok()
+        race_with_handover(local_waiter, self.options, alone)
+            .await
+            .ok()
     }
 
     /// Waits as [`Acquisition::wait`] does, and for a caller of this client that passes the lock on.
-    pub(super) async fn wait_for_both(
+    pub(super) async fn wait_with_handover(
         &mut self,
         local_waiter: &LocalWaiter,
-        last: Option<NotWon>,
-    ) -> Result<Got> {
-        if !self.may_be_handed() {
-            return self.wait(local_waiter, last).await.map(Got::Won);
+        last: Option<ClaimFailure>,
+    ) -> Result<LockSource> {
+        if !self.accepts_handover() {
+            return self.wait(local_waiter, last).await.map(LockSource::Nodes);
         }
-        let terms = self.terms;
-        match handed_or(local_waiter, terms, self.wait(local_waiter, last)).await {
-            Ok(handed) => Ok(Got::HandedOver(handed)),
-            Err(won) => won.map(Got::Won),
+        let terms = self.options;
+        match race_with_handover(local_waiter, terms, self.wait(local_waiter, last)).await {
+            Ok(handed) => Ok(LockSource::LocalHolder(handed)),
+            Err(won) => won.map(LockSource::Nodes),
         }
     }
 
     /// The lock has come from another caller of this client.
     pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Guard {
-        let HandedLock { share, held } = handed;
-        share.lease.stay_in_queue(local_waiter);
-        share.lease.look_around();
+        let HandedLock {
+            share,
+            held_for: held,
+        } = handed;
+        share.lease.set_local_waiter(local_waiter);
+        share.lease.check_remote_waiters();
         let (events, keys) = (&self.engine.events, &self.request.keys);
         events.released(keys, &Released::Released, Duration::ZERO, held);
-        let waited = self.engine.nodes.clock.now().since(self.started);
+        let waited = self.engine.membership.clock.now().since(self.started);
         events.acquired(keys, waited, self.attempts);
         Guard::new(&self.engine, share)
     }

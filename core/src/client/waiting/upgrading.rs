@@ -11,53 +11,60 @@ use crate::client::lease::handing::extend;
 use crate::client::lease::renewal::Due;
 use crate::client::runtime::locked;
 use crate::client::waiting::acquiring::Acquisition;
-use crate::config::{Mode, Terms};
+use crate::config::{LeaseOptions, Mode};
 use crate::error::{Error, ErrorKind, NodeStatus, Result};
-use crate::protocol::LeaseWord;
-use crate::quorum::{Approach, Bid, Nodes, NotWon, Told, Why, Won, claim, shift};
+use crate::protocol::RenewStatus;
+use crate::quorum::{
+    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, Strategy, claim,
+    downgrade as start_downgrade,
+};
 
 /// What other guards of a lease count on.
-const CHANGE: &str = "its mode changes";
+const MODE_CHANGE_ACTION: &str = "its mode changes";
 
 /// Makes a lease a writer's, waiting for its readers as long as the terms allow; a reader's is tried
 /// once, because two that wait would wait for each other.
 pub(super) async fn upgrade(
     engine: Arc<Engine>,
     lease: Arc<Lease>,
-    mut terms: Terms,
+    mut terms: LeaseOptions,
 ) -> Result<()> {
-    let sign = |error| lease.sign("upgrade", error);
+    let sign = |error| lease.annotate("upgrade", error);
     lease.check().map_err(sign)?;
     match lease.mode() {
-        None => return Err(sign(no_modes())),
+        None => return Err(sign(not_rwlock_error())),
         Some(Mode::Write) => return Ok(()),
         Some(Mode::Read) => terms.wait = Duration::ZERO,
         Some(Mode::Upgradeable) => {}
     }
-    lease.check_alone(CHANGE).map_err(sign)?;
+    lease
+        .check_not_reentered(MODE_CHANGE_ACTION)
+        .map_err(sign)?;
     Acquisition::upgrading(engine, lease, terms).upgrade().await
 }
 
 /// Makes a lease a reader's, at once.
 pub(super) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
-    let sign = |error| lease.sign("downgrade", error);
-    if lease.held.stance.is_none() {
-        return Err(sign(no_modes()));
+    let sign = |error| lease.annotate("downgrade", error);
+    if lease.held.rw_state.is_none() {
+        return Err(sign(not_rwlock_error()));
     }
     loop {
         {
             // A renewal that says what it was must not come behind the word that it is less: the nodes would have
             // heard of something newer, and the lease would count as lost.
             let _gate = locked(&lease.context.renewal_gate);
-            lease.check_alone(CHANGE).map_err(sign)?;
+            lease
+                .check_not_reentered(MODE_CHANGE_ACTION)
+                .map_err(sign)?;
             lease.check().map_err(sign)?;
             if lease.mode() == Some(Mode::Read) {
                 return Ok(());
             }
-            let (nodes, was) = lease.holding();
+            let (nodes, was) = lease.snapshot();
             let was = was.into_owned();
             if let Some(to) = lease.downgrade() {
-                shift(&nodes, &was, to, false);
+                start_downgrade(&nodes, &was, to, false);
                 return Ok(());
             }
         }
@@ -72,10 +79,10 @@ pub(super) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
 /// anew.
 pub(crate) async fn try_upgrade(
     lease: &Arc<Lease>,
-    nodes: &Arc<Nodes>,
-    terms: &Terms,
-    approach: Approach,
-) -> Result<Won, NotWon> {
+    nodes: &Arc<NodeSet>,
+    terms: &LeaseOptions,
+    approach: Strategy,
+) -> Result<Acquired, ClaimFailure> {
     if matches!(
         lease.due(lease.context.nodes.now(), Duration::ZERO),
         Due::Renew
@@ -86,10 +93,10 @@ pub(crate) async fn try_upgrade(
     let (nodes, (turn, to, back)) = loop {
         lease.renewal_over().await;
         let _gate = locked(&lease.context.renewal_gate);
-        lease.check().map_err(over)?;
+        lease.check().map_err(fatal_failure)?;
         let here = lease.nodes();
-        if !matches!(approach, Approach::AllAtOnce) && !Arc::ptr_eq(&here, nodes) {
-            return Err(not_won(Why::HomeFaulted));
+        if !matches!(approach, Strategy::Newcomer) && !Arc::ptr_eq(&here, nodes) {
+            return Err(not_won(FailReason::QueueNodeFailed));
         }
         if let Some(begun) = lease.begin_upgrade(&here) {
             break (here, begun);
@@ -97,14 +104,14 @@ pub(crate) async fn try_upgrade(
     };
     if back.mode == Mode::Read && !terms.wait.is_zero() {
         let message = "it was downgraded while it waited to be upgraded";
-        return Err(over(Error::new(ErrorKind::NotHeld, message)));
+        return Err(fatal_failure(Error::new(ErrorKind::NotHeld, message)));
     }
-    let bid = Bid {
+    let bid = ClaimTarget {
         keys: &lease.held.keys,
-        stance: Some(to),
+        rw_state: Some(to),
         upgrade: Some((&lease.held.token, back)),
     };
-    let terms = Terms {
+    let terms = LeaseOptions {
         ttl: lease.ttl(),
         ..*terms
     };
@@ -114,7 +121,10 @@ pub(crate) async fn try_upgrade(
             // They take an upgrade from those alone whom they know: the next try may find it known.
             let said = not_won.outcomes.iter().enumerate();
             let unknown = said.filter(|(_, said)| said.status == NodeStatus::Missing);
-            lease.refill(&nodes, unknown.map(|(node, _)| (node, LeaseWord::Missing)));
+            lease.refill(
+                &nodes,
+                unknown.map(|(node, _)| (node, RenewStatus::Missing)),
+            );
             return Err(not_won);
         }
     };
@@ -122,28 +132,28 @@ pub(crate) async fn try_upgrade(
     let gate = locked(&lease.context.renewal_gate);
     if !lease.upgrade(&won, to) {
         drop(gate);
-        shift(&nodes, &won.held, back, true);
-        return Err(over(lease.ended_error()));
+        start_downgrade(&nodes, &won.held, back, true);
+        return Err(fatal_failure(lease.ended_error()));
     }
     drop(gate);
     drop(turn);
     Ok(won)
 }
 
-fn no_modes() -> Error {
+fn not_rwlock_error() -> Error {
     let message = "only a read/write lock can be upgraded or downgraded";
     Error::invalid("guard", message)
 }
 
-fn over(error: Error) -> NotWon {
-    not_won(Why::Misconfigured(error))
+fn fatal_failure(error: Error) -> ClaimFailure {
+    not_won(FailReason::Misconfigured(error))
 }
 
 /// No node was asked.
-fn not_won(why: Why) -> NotWon {
-    NotWon {
-        why,
-        told: Told::default(),
+fn not_won(why: FailReason) -> ClaimFailure {
+    ClaimFailure {
+        reason: why,
+        refusals: Refusals::default(),
         outcomes: Vec::new(),
     }
 }
@@ -153,13 +163,13 @@ impl Acquisition {
     async fn upgrade(mut self) -> Result<()> {
         let local_waiter = self
             .join_queue()
-            .map_err(|full| self.sign(full, Vec::new()))?;
-        let not_won = match self.attempt(Approach::AllAtOnce).await {
+            .map_err(|full| self.report_failure(full, Vec::new()))?;
+        let not_won = match self.attempt(Strategy::Newcomer).await {
             Ok(_) => return Ok(()),
-            Err(not_won) => self.fatal(not_won)?,
+            Err(not_won) => self.check_retryable(not_won)?,
         };
-        if self.limit <= Instant::now() {
-            return Err(self.gave_up(&not_won));
+        if self.deadline <= Instant::now() {
+            return Err(self.final_error(&not_won));
         }
         self.wait(&local_waiter, Some(not_won)).await.map(|_| ())
     }

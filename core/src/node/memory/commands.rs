@@ -1,8 +1,8 @@
 //! The commands that the scripts and the plain commands of the engine use, as a server runs them.
 
 use crate::node::memory::keyspace::{Data, Keyspace, Scores, Text};
-use crate::node::memory::lua::{Run, Value};
-use crate::protocol::{ClientId, Raw, waiter_number};
+use crate::node::memory::lua::{LuaResult, Value};
+use crate::protocol::{ClientId, RespValue, waiter_number};
 
 /// What `INFO` tells of every embedded server. It has no append-only file to speak of: its data end with the
 /// process that uses them.
@@ -26,7 +26,7 @@ pub(super) struct Commands<'a> {
 
 impl Commands<'_> {
     /// Runs one command; gives its reply as a script sees it.
-    pub(super) fn run<'v>(&mut self, words: &[&[u8]]) -> Run<Value<'v>> {
+    pub(super) fn run<'v>(&mut self, words: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         Ok(match *words {
             [b"GET", key] => bulk(self.text(key)?),
@@ -36,7 +36,7 @@ impl Commands<'_> {
                 list(texts)
             }
             [b"SET", key, value, ref options @ ..] => self.set(key, value, options)?,
-            [b"MSETEX", count, ref rest @ ..] => self.set_all(integer(count)?, rest)?,
+            [b"MSETEX", count, ref rest @ ..] => self.msetex(integer(count)?, rest)?,
             [b"EXISTS", ref keys @ ..] => count(
                 keys.iter()
                     .filter(|key| self.keys.get(key, now_ms).is_some()),
@@ -53,21 +53,21 @@ impl Commands<'_> {
                 Some(None) => -1.0,
                 Some(Some(at_ms)) => (at_ms - now_ms) as f64,
             }),
-            [b"PEXPIRE", key, ms] => one_if(match self.later_ms(integer(ms)?) {
+            [b"PEXPIRE", key, ms] => one_if(match self.expiry_after(integer(ms)?) {
                 Some(at_ms) => self.keys.expire(key, at_ms, now_ms),
                 None => self.keys.remove(key, now_ms),
             }),
             // A key that stays lives longer than any time.
             [b"PEXPIRE", key, ms, b"GT"] => {
                 let (at_ms, is_at_ms) = (
-                    self.later_ms(integer(ms)?),
+                    self.expiry_after(integer(ms)?),
                     self.keys.expiry(key, now_ms).flatten(),
                 );
                 let later =
                     at_ms.filter(|at_ms| is_at_ms.is_some_and(|is_at_ms| *at_ms > is_at_ms));
                 one_if(later.is_some_and(|at_ms| self.keys.expire(key, at_ms, now_ms)))
             }
-            [b"ZADD", key, ref rest @ ..] => self.add(key, rest)?,
+            [b"ZADD", key, ref rest @ ..] => self.zadd(key, rest)?,
             [b"ZREM", key, ref members @ ..] => {
                 let mut none = Scores::new();
                 let scores = self.scores_mut(key)?.unwrap_or(&mut none);
@@ -112,7 +112,7 @@ impl Commands<'_> {
                 let most = match limit {
                     [b"LIMIT", b"0", most] => integer(most)? as usize,
                     [] => usize::MAX,
-                    _ => return Err(syntax()),
+                    _ => return Err(syntax_error()),
                 };
                 let members = self.members(key, is_within)?.into_iter().take(most);
                 list(members.map(|(_, member)| text(member)))
@@ -146,12 +146,12 @@ impl Commands<'_> {
     }
 
     /// The time `ms` from now; nothing where that has passed.
-    fn later_ms(&self, ms: i64) -> Option<u64> {
+    fn expiry_after(&self, ms: i64) -> Option<u64> {
         let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0)?;
         Some(self.now_ms().saturating_add(ms))
     }
 
-    fn text(&self, key: &[u8]) -> Run<Option<&Text>> {
+    fn text(&self, key: &[u8]) -> LuaResult<Option<&Text>> {
         match self.keys.get(key, self.now_ms()) {
             None => Ok(None),
             Some(Data::Text(text)) => Ok(Some(text)),
@@ -159,7 +159,7 @@ impl Commands<'_> {
         }
     }
 
-    fn scores(&self, key: &[u8]) -> Run<Option<&Scores>> {
+    fn scores(&self, key: &[u8]) -> LuaResult<Option<&Scores>> {
         match self.keys.get(key, self.now_ms()) {
             None => Ok(None),
             Some(Data::Sorted(scores)) => Ok(Some(scores)),
@@ -167,7 +167,7 @@ impl Commands<'_> {
         }
     }
 
-    fn scores_mut(&mut self, key: &[u8]) -> Run<Option<&mut Scores>> {
+    fn scores_mut(&mut self, key: &[u8]) -> LuaResult<Option<&mut Scores>> {
         self.scores(key)?;
         let now_ms = self.now_ms();
         match self.keys.get_mut(key, now_ms) {
@@ -177,7 +177,7 @@ impl Commands<'_> {
     }
 
     /// The members with such scores in their order; those with the same score in the order of their names.
-    fn members(&self, key: &[u8], is_wanted: impl Fn(f64) -> bool) -> Run<Vec<(f64, &Text)>> {
+    fn members(&self, key: &[u8], is_wanted: impl Fn(f64) -> bool) -> LuaResult<Vec<(f64, &Text)>> {
         let scores = self.scores(key)?.into_iter().flatten();
         let wanted = scores.filter(|(_, score)| is_wanted(**score));
         let mut members: Vec<_> = wanted.map(|(member, score)| (*score, member)).collect();
@@ -186,22 +186,22 @@ impl Commands<'_> {
         Ok(members)
     }
 
-    fn set<'v>(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> Run<Value<'v>> {
+    fn set<'v>(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         let (mut expires_ms, mut wanted, mut gets) = (None, None, false);
         let mut options = options.iter();
         while let Some(option) = options.next() {
             match *option {
                 b"PX" => {
-                    let ms = integer(options.next().ok_or_else(syntax)?)?;
+                    let ms = integer(options.next().ok_or_else(syntax_error)?)?;
                     let invalid = || error("ERR", "invalid expire time in 'set' command");
-                    expires_ms = Some(self.later_ms(ms).ok_or_else(invalid)?);
+                    expires_ms = Some(self.expiry_after(ms).ok_or_else(invalid)?);
                 }
                 b"KEEPTTL" => expires_ms = self.keys.expiry(key, now_ms).flatten(),
                 b"NX" => wanted = Some(false),
                 b"XX" => wanted = Some(true),
                 b"GET" => gets = true,
-                _ => return Err(syntax()),
+                _ => return Err(syntax_error()),
             }
         }
         let old = if gets {
@@ -219,10 +219,10 @@ impl Commands<'_> {
     }
 
     /// Sets several keys if none of them is there.
-    fn set_all<'v>(&mut self, pairs: i64, rest: &[&[u8]]) -> Run<Value<'v>> {
+    fn msetex<'v>(&mut self, pairs: i64, rest: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         let Some((pairs, [b"NX", options @ ..])) = rest.split_at_checked(2 * pairs as usize) else {
-            return Err(syntax());
+            return Err(syntax_error());
         };
         let mut keys = pairs.iter().step_by(2);
         if keys.any(|key| self.keys.get(key, now_ms).is_some()) {
@@ -234,7 +234,7 @@ impl Commands<'_> {
         Ok(one_if(true))
     }
 
-    fn add<'v>(&mut self, key: &[u8], words: &[&[u8]]) -> Run<Value<'v>> {
+    fn zadd<'v>(&mut self, key: &[u8], words: &[&[u8]]) -> LuaResult<Value<'v>> {
         let is_option = |word: &&[u8]| matches!(*word, b"GT" | b"CH" | b"XX" | b"INCR");
         let options = words.iter().take_while(|word| is_option(word)).count();
         let (options, pairs) = words.split_at(options);
@@ -242,9 +242,9 @@ impl Commands<'_> {
             [&b"GT"[..], b"CH", b"XX", b"INCR"].map(|option| options.contains(&option));
         let pairs = pairs.chunks(2).map(|pair| match *pair {
             [score, member] => Ok((float(score)?, member)),
-            _ => Err(syntax()),
+            _ => Err(syntax_error()),
         });
-        let pairs = pairs.collect::<Run<Vec<_>>>()?;
+        let pairs = pairs.collect::<LuaResult<Vec<_>>>()?;
         if self.scores(key)?.is_none() && !only_there {
             let none = Data::Sorted(Scores::new());
             self.keys.set(key, none, None, self.now_micros / 1000);
@@ -299,17 +299,17 @@ fn one_if<'v>(yes: bool) -> Value<'v> {
 
 /// A score as servers write it.
 fn number<'v>(score: f64) -> Value<'v> {
-    Value::written(score, 17)
+    Value::format_number(score, 17)
 }
 
-fn integer(word: &[u8]) -> Run<i64> {
+fn integer(word: &[u8]) -> LuaResult<i64> {
     let parsed = std::str::from_utf8(word)
         .ok()
         .and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| error("ERR", "value is not an integer or out of range"))
 }
 
-fn float(word: &[u8]) -> Run<f64> {
+fn float(word: &[u8]) -> LuaResult<f64> {
     let parsed = std::str::from_utf8(word)
         .ok()
         .and_then(|text| text.parse().ok());
@@ -317,24 +317,24 @@ fn float(word: &[u8]) -> Run<f64> {
 }
 
 /// One end of a range of scores, and the score there that is not within it.
-fn bound(word: &[u8]) -> Run<(f64, Option<f64>)> {
+fn bound(word: &[u8]) -> LuaResult<(f64, Option<f64>)> {
     match word.strip_prefix(b"(") {
         Some(word) => float(word).map(|score| (score, Some(score))),
         None => float(word).map(|score| (score, None)),
     }
 }
 
-fn syntax() -> Box<Raw> {
+fn syntax_error() -> Box<RespValue> {
     error("ERR", "syntax error")
 }
 
-fn wrong_type() -> Box<Raw> {
+fn wrong_type() -> Box<RespValue> {
     error(
         "WRONGTYPE",
         "Operation against a key holding the wrong kind of value",
     )
 }
 
-fn error(code: &str, text: &str) -> Box<Raw> {
-    Box::new(Raw::Error(code.to_owned(), text.to_owned()))
+fn error(code: &str, text: &str) -> Box<RespValue> {
+    Box::new(RespValue::Error(code.to_owned(), text.to_owned()))
 }

@@ -32,7 +32,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn lives_at(&self, now_ms: u64) -> bool {
+    fn is_live(&self, now_ms: u64) -> bool {
         self.expires_ms.is_none_or(|at| now_ms < at)
     }
 }
@@ -43,31 +43,31 @@ pub(super) struct Keyspace {
     entries: BTreeMap<Box<[u8]>, Entry>,
     writes: usize,
     /// Where the next sweep begins.
-    swept: Box<[u8]>,
+    sweep_cursor: Box<[u8]>,
 }
 
 impl Keyspace {
     pub(super) fn get(&self, key: &[u8], now_ms: u64) -> Option<&Data> {
         let entry = self.entries.get(key)?;
-        entry.lives_at(now_ms).then_some(&entry.value)
+        entry.is_live(now_ms).then_some(&entry.value)
     }
 
     /// The value of a key, to change it in place; its expiry stays.
     pub(super) fn get_mut(&mut self, key: &[u8], now_ms: u64) -> Option<&mut Data> {
         let entry = self.entries.get_mut(key)?;
-        entry.lives_at(now_ms).then_some(&mut entry.value)
+        entry.is_live(now_ms).then_some(&mut entry.value)
     }
 
     /// When a key expires: `None` where it is not there, `Some(None)` where it stays.
     pub(super) fn expiry(&self, key: &[u8], now_ms: u64) -> Option<Option<u64>> {
         let entry = self.entries.get(key)?;
-        entry.lives_at(now_ms).then_some(entry.expires_ms)
+        entry.is_live(now_ms).then_some(entry.expires_ms)
     }
 
     /// Sets when a key expires; false where it is not there.
     pub(super) fn expire(&mut self, key: &[u8], at_ms: u64, now_ms: u64) -> bool {
         let entry = self.entries.get_mut(key);
-        let Some(entry) = entry.filter(|entry| entry.lives_at(now_ms)) else {
+        let Some(entry) = entry.filter(|entry| entry.is_live(now_ms)) else {
             return false;
         };
         entry.expires_ms = Some(at_ms);
@@ -87,14 +87,14 @@ impl Keyspace {
     /// Removes a key; false where it was not there.
     pub(super) fn remove(&mut self, key: &[u8], now_ms: u64) -> bool {
         let entry = self.entries.remove(key);
-        entry.is_some_and(|entry| entry.lives_at(now_ms))
+        entry.is_some_and(|entry| entry.is_live(now_ms))
     }
 
     /// All keys that live, in order, with when they expire.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn iter(&self, now_ms: u64) -> impl Iterator<Item = (&[u8], &Data, Option<u64>)> {
         let live = self.entries.iter();
-        let live = live.filter(move |(_, entry)| entry.lives_at(now_ms));
+        let live = live.filter(move |(_, entry)| entry.is_live(now_ms));
         live.map(|(key, entry)| (&**key, &entry.value, entry.expires_ms))
     }
 
@@ -103,13 +103,13 @@ impl Keyspace {
         if !self.writes.is_multiple_of(WRITES_PER_SWEEP) {
             return;
         }
-        let from = (Bound::Included(&*self.swept), Bound::Unbounded);
+        let from = (Bound::Included(&*self.sweep_cursor), Bound::Unbounded);
         let mut next = self.entries.range::<[u8], _>(from);
         let seen = next.by_ref().take(2 * WRITES_PER_SWEEP);
-        let expired = seen.filter(|(_, entry)| !entry.lives_at(now_ms));
+        let expired = seen.filter(|(_, entry)| !entry.is_live(now_ms));
         let expired: Vec<_> = expired.map(|(key, _)| key.clone()).collect();
         // Behind the last one it begins again.
-        self.swept = next.next().map(|(key, _)| key.clone()).unwrap_or_default();
+        self.sweep_cursor = next.next().map(|(key, _)| key.clone()).unwrap_or_default();
         for key in expired {
             self.entries.remove(&key);
         }

@@ -6,23 +6,23 @@ use tokio::sync::watch;
 
 use crate::error::{Fault, FaultClass};
 use crate::node::memory::server::MemoryServer;
-use crate::node::{Link, Node, Standing, Submission};
-use crate::protocol::{Abilities, ClientId, CompareDelete};
+use crate::node::{ConnectionState, Node, Submission, VoteStatus};
+use crate::protocol::{Capabilities, ClientId, CompareDelete};
 
 /// What an embedded server can do: as much as the newest real ones.
-pub(super) const ABILITIES: Abilities = Abilities {
+pub(super) const CAPABILITIES: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
     queue: true,
     publish: true,
     wake: true,
-    apart: false,
+    dedicated_subscriber: false,
     plain: true,
-    tells_owner: true,
-    together: true,
-    lengthens: true,
-    reads_many: true,
+    set_nx_get: true,
+    msetex: true,
+    pexpire_gt: true,
+    mget_in_scripts: true,
     compare_delete: Some(CompareDelete::DelIfEq),
     sharded: false,
     hides_failovers: false,
@@ -35,7 +35,7 @@ pub struct MemoryNode {
     address: String,
     client: ClientId,
     connection: u64,
-    link: watch::Sender<Link>,
+    link: watch::Sender<ConnectionState>,
 }
 
 impl MemoryNode {
@@ -45,12 +45,12 @@ impl MemoryNode {
         client: ClientId,
         connection: u64,
     ) -> Self {
-        let link = watch::Sender::new(Link::Up {
+        let link = watch::Sender::new(ConnectionState::Up {
             epoch: 1,
-            abilities: ABILITIES,
+            capabilities: CAPABILITIES,
             // Whoever lost its data is gone with it.
-            standing: Standing::Unasked,
-            trouble: None,
+            vote_status: VoteStatus::Unguarded,
+            degradation: None,
         });
         MemoryNode {
             server,
@@ -70,22 +70,22 @@ impl Node for MemoryNode {
     fn submit(&self, submission: Submission) {
         let Submission {
             command,
-            void,
-            answer,
+            cancelled: void,
+            responder: answer,
             ..
         } = submission;
         if void.is_set() && command.leaves_state() {
-            answer.give(Err(Fault::refused(
+            answer.respond(Err(Fault::refused(
                 FaultClass::Timeout,
                 "the attempt was given up before it was sent",
             )));
             return;
         }
         let result = self.server.run(&self.client, self.connection, &command);
-        answer.give(result.unwrap_or_else(|| Err(closed())));
+        answer.respond(result.unwrap_or_else(|| Err(closed())));
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
         self.link.subscribe()
     }
 
@@ -93,13 +93,13 @@ impl Node for MemoryNode {
         self.link.borrow().epoch()
     }
 
-    fn abilities(&self) -> Option<Abilities> {
-        self.link.borrow().abilities()
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.link.borrow().capabilities()
     }
 
     fn close(&self) {
         self.server.disconnect(&self.client, self.connection);
-        self.link.send_replace(Link::Down(closed()));
+        self.link.send_replace(ConnectionState::Down(closed()));
     }
 }
 

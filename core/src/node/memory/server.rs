@@ -9,16 +9,16 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::config::Clock;
 use crate::error::Fault;
-use crate::node::memory::node::{ABILITIES, MemoryNode};
+use crate::node::memory::node::{CAPABILITIES, MemoryNode};
 use crate::node::memory::store::MemoryStore;
-use crate::protocol::{Claim, ClientId, Command, Reply, Request, proposals_max};
+use crate::protocol::{Claim, ClientId, Command, Reply, Request, max_proposal};
 
 /// A server inside this process, shared by all clients that connect to it.
 pub struct MemoryServer {
     clock: Arc<dyn Clock>,
     /// How far Unix time was ahead of `clock` when the server began. From then on its own clock never steps, and all
     /// that a server tells by its clock goes by one that runs as keys expire.
-    ahead_micros: u64,
+    unix_offset_micros: u64,
     run_id: String,
     inner: Mutex<Inner>,
 }
@@ -45,7 +45,7 @@ impl MemoryServer {
         let ahead_micros = clock.wall_micros().saturating_sub(elapsed_micros(&*clock));
         Arc::new(MemoryServer {
             clock,
-            ahead_micros,
+            unix_offset_micros: ahead_micros,
             run_id,
             inner: Mutex::default(),
         })
@@ -104,7 +104,7 @@ impl MemoryServer {
                 > 0
         };
         let now_micros = self.now_micros();
-        let mut can = ABILITIES;
+        let mut can = CAPABILITIES;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
             keys,
@@ -113,11 +113,11 @@ impl MemoryServer {
         {
             // A script cuts a proposal from the future, and counts nothing where somebody has the lock: so the counter
             // shows the holder's token, whoever tried meanwhile.
-            can.plain &= *proposal <= proposals_max(now_micros, Duration::ZERO)
+            can.plain &= *proposal <= max_proposal(now_micros, Duration::ZERO)
                 && store.is_free(keys, now_micros);
         }
         let mut result = store.run(now_micros, request, &can, &mut publish);
-        if let Ok(Reply::Facts(facts)) = &mut result {
+        if let Ok(Reply::Info(facts)) = &mut result {
             facts.run_id = Some(self.run_id.clone());
         }
         Some(result)
@@ -135,7 +135,7 @@ impl MemoryServer {
     }
 
     fn now_micros(&self) -> u64 {
-        self.ahead_micros
+        self.unix_offset_micros
             .saturating_add(elapsed_micros(&*self.clock))
     }
 

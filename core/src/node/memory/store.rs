@@ -1,12 +1,12 @@
 //! A server's data and what is said to it, in the words that a real server gets. No clock and no randomness: time
 //! is an argument.
 
-use crate::config::{Keys, Planted, PlantedBug};
+use crate::config::{InjectedBug, InjectedBugs, Keys};
 use crate::error::Fault;
 use crate::node::memory::commands::{Commands, Publish};
 use crate::node::memory::keyspace::Keyspace;
 use crate::node::memory::lua::{self, Value};
-use crate::protocol::{Abilities, Line, Raw, Reply, Request, Speech, parse};
+use crate::protocol::{Capabilities, Encoded, Frame, Reply, Request, RespValue, parse};
 
 #[cfg(any(test, feature = "testing"))]
 use crate::config::is_own_format;
@@ -18,7 +18,7 @@ use crate::node::memory::keyspace::Data;
 pub struct MemoryStore {
     keys: Keyspace,
     /// Safety rules of the scripts broken on purpose, in tests.
-    planted: Planted,
+    planted: InjectedBugs,
 }
 
 impl MemoryStore {
@@ -31,12 +31,12 @@ impl MemoryStore {
         &mut self,
         now_micros: u64,
         request: &Request,
-        can: &Abilities,
+        can: &Capabilities,
         publish: &mut dyn FnMut(&crate::protocol::ClientId, u64) -> bool,
     ) -> Result<Reply, Fault> {
-        let said = request.spell(can, |speech| {
-            let lines = speech.lines();
-            let said = lines.map(|line| self.run_line(now_micros, speech, line, publish));
+        let said = request.encode(can, |speech| {
+            let lines = speech.frames();
+            let said = lines.map(|line| self.run_frame(now_micros, speech, line, publish));
             said.collect::<Vec<_>>()
         });
         parse(request, can, said?)
@@ -49,26 +49,26 @@ impl MemoryStore {
     }
 
     /// Runs one line of a command, which is a command of its own for a server.
-    pub fn run_line(
+    pub fn run_frame(
         &mut self,
         now_micros: u64,
-        speech: &Speech,
-        line: Line,
+        speech: &Encoded,
+        line: Frame,
         publish: Publish<'_>,
-    ) -> Raw {
+    ) -> RespValue {
         let mut commands = Commands {
             keys: &mut self.keys,
             now_micros,
             publish,
         };
-        let mut words = speech.words_of(line);
+        let mut words = speech.args_of(line);
         let Some(script) = line.script else {
-            if self.planted.has(PlantedBug::RenewalShortens) && words.last() == Some(&&b"GT"[..]) {
+            if self.planted.has(InjectedBug::RenewalShortens) && words.last() == Some(&&b"GT"[..]) {
                 words.pop();
             }
             return commands
                 .run(&words)
-                .map_or_else(|error| *error, Value::into_raw);
+                .map_or_else(|error| *error, Value::into_resp);
         };
         // As the protocol has it: the number of keys, the keys, and the arguments.
         let keys = words
@@ -99,7 +99,7 @@ pub struct LiveLock {
 #[cfg(any(test, feature = "testing"))]
 impl MemoryStore {
     /// A server without data whose scripts break a rule.
-    pub fn planted(planted: Planted) -> Self {
+    pub fn planted(planted: InjectedBugs) -> Self {
         MemoryStore {
             planted,
             ..MemoryStore::default()

@@ -7,7 +7,7 @@ use crate::node::redis::send_queue::SendQueue;
 
 thread_local! {
     /// The batch that this thread is collecting.
-    static OPEN: RefCell<Option<Batch>> = const { RefCell::new(None) };
+    static CURRENT_BATCH: RefCell<Option<Batch>> = const { RefCell::new(None) };
 }
 
 /// The duty to send what waits in some send queues, which dropping it fulfils.
@@ -25,7 +25,12 @@ impl Batch {
     /// `size_max` of them. With 1, the caller vouches that the process still has the engine's descriptors.
     pub fn collect<T>(size_max: usize, work: impl FnOnce() -> T) -> (T, Batch) {
         // A thread that is ending has none, and sends one by one.
-        let open = |batch| OPEN.try_with(|open| open.replace(batch)).ok().flatten();
+        let open = |batch| {
+            CURRENT_BATCH
+                .try_with(|open| open.replace(batch))
+                .ok()
+                .flatten()
+        };
         let outer = open(Some(Batch {
             queues: Vec::new(),
             size_max,
@@ -41,13 +46,14 @@ impl Batch {
 
     /// How many commands may wait for a node; `None` outside [`Batch::collect`].
     pub(super) fn size_max() -> Option<usize> {
-        OPEN.try_with(|open| Some(open.borrow().as_ref()?.size_max))
+        CURRENT_BATCH
+            .try_with(|open| Some(open.borrow().as_ref()?.size_max))
             .ok()?
     }
 
     /// Leaves `queue` to the batch that is open.
     pub(super) fn add(queue: &Arc<SendQueue>) {
-        OPEN.with_borrow_mut(|open| {
+        CURRENT_BATCH.with_borrow_mut(|open| {
             if let Some(batch) = open {
                 batch.queues.push(Arc::clone(queue));
             }

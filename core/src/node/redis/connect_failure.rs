@@ -2,7 +2,7 @@
 
 use crate::config::{Endpoint, Target};
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::owner::Plan;
+use crate::node::redis::owner::Dialer;
 
 pub(super) fn slow_lookup() -> Fault {
     let why = "the DNS lookup of the host name took too long. Check the name servers, or increase connect_timeout";
@@ -39,7 +39,7 @@ fn announced(who: &str, at: &Endpoint, advice: &str, fault: Fault) -> Fault {
     }
 }
 
-impl Plan {
+impl Dialer {
     /// Names the server in an error if a cluster announced its address.
     pub(super) fn name_cluster_member(&self, fault: Fault) -> Fault {
         match (&self.settings.shard, &self.address.target) {

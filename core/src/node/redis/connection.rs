@@ -17,7 +17,7 @@ use crate::config::Login;
 use crate::error::{Fault, FaultClass};
 use crate::node::limits::{Scanner, Violation};
 use crate::node::redis::tls::complaint;
-use crate::protocol::{Line, Raw, Speech, classify};
+use crate::protocol::{Encoded, Frame, RespValue, classify};
 
 /// A byte stream of any kind.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -30,7 +30,7 @@ pub(super) type OnMessage = Box<dyn Fn(&[u8]) + Send>;
 /// The most that is read at a time.
 const READ_BYTES: usize = 16 * 1024;
 /// A buffer that once was larger is not kept.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
+const BUFFER_CAPACITY_MAX: usize = 64 * 1024;
 
 /// A connection to a server. Whoever owns it moves its bytes, by [`Connection::poll_replies`].
 pub(super) struct Connection {
@@ -41,11 +41,11 @@ pub(super) struct Connection {
     scanner: Scanner,
     parser: Parser,
     /// What has come of the next value.
-    value: Vec<u8>,
+    partial_value: Vec<u8>,
     /// Replies that were asked for and have not come. One that nobody asked for would be taken for
     /// the answer to the next command.
-    owed: usize,
-    replies: VecDeque<Raw>,
+    expected_replies: usize,
+    replies: VecDeque<RespValue>,
     /// A subscription was asked for: a push confirms it.
     subscribing: bool,
     channel: String,
@@ -53,7 +53,7 @@ pub(super) struct Connection {
     has_all_channels: bool,
     on_message: OnMessage,
     /// Why nothing can be sent any more; what has come may still be read.
-    broken: Option<Fault>,
+    write_error: Option<Fault>,
 }
 
 impl Connection {
@@ -65,14 +65,14 @@ impl Connection {
             written: 0,
             scanner: Scanner::new(),
             parser: Parser::new(),
-            value: Vec::new(),
-            owed: 0,
+            partial_value: Vec::new(),
+            expected_replies: 0,
             replies: VecDeque::new(),
             subscribing: false,
             channel,
             has_all_channels: false,
             on_message,
-            broken: None,
+            write_error: None,
         }
     }
 
@@ -85,15 +85,15 @@ impl Connection {
     }
 
     /// Logs in, and so makes the server speak RESP3. Gives what it tells of itself.
-    pub(super) async fn log_in(&mut self, login: &Login) -> Result<Raw, Fault> {
+    pub(super) async fn log_in(&mut self, login: &Login) -> Result<RespValue, Fault> {
         let mut hello = vec!["HELLO", "3"];
         if *login != Login::default() {
-            let (user, password) = login.words();
+            let (user, password) = login.user_and_password();
             hello.extend(["AUTH", user, password]);
         }
-        let answers = self.exchange(&[Speech::plain(&hello)]).await;
+        let answers = self.exchange(&[Encoded::plain(&hello)]).await;
         match answers.map_err(hello_failed)?.pop() {
-            Some(Raw::Error(code, text)) => {
+            Some(RespValue::Error(code, text)) => {
                 let too_old = code == "ERR" && text.starts_with("unknown command");
                 let is_login = matches!(&*code, "WRONGPASS" | "NOAUTH");
                 let fault = if too_old {
@@ -106,43 +106,46 @@ impl Connection {
                 };
                 Err(fault)
             }
-            answer => Ok(answer.unwrap_or(Raw::Other)),
+            answer => Ok(answer.unwrap_or(RespValue::Other)),
         }
     }
 
     /// Asks for the messages of the channel: the next reply tells whether they will come.
-    pub(super) fn will_subscribe(&mut self) {
+    pub(super) fn expect_subscription(&mut self) {
         self.subscribing = true;
     }
 
     /// Puts a command behind all earlier ones; its bytes go as [`Connection::poll_replies`] is called.
-    pub(super) fn say(&mut self, speech: &Speech, line: Line, with_text: bool) {
+    pub(super) fn enqueue(&mut self, speech: &Encoded, line: Frame, with_text: bool) {
         speech.write(line, with_text, &mut self.out);
-        self.owed += 1;
+        self.expected_replies += 1;
     }
 
     /// How many bytes wait to be sent.
-    pub(super) fn unsent(&self) -> usize {
+    pub(super) fn unsent_bytes(&self) -> usize {
         self.out.len() - self.written
     }
 
     /// The next reply that has come.
-    pub(super) fn reply(&mut self) -> Option<Raw> {
+    pub(super) fn next_reply(&mut self) -> Option<RespValue> {
         self.replies.pop_front()
     }
 
     /// Asks and waits for all answers; for the handshake, before anything else is said.
-    pub(super) async fn exchange(&mut self, questions: &[Speech]) -> Result<Vec<Raw>, Fault> {
+    pub(super) async fn exchange(
+        &mut self,
+        questions: &[Encoded],
+    ) -> Result<Vec<RespValue>, Fault> {
         let mut count = 0;
         for speech in questions {
-            for line in speech.lines() {
-                self.say(speech, line, true);
+            for line in speech.frames() {
+                self.enqueue(speech, line, true);
                 count += 1;
             }
         }
         let mut answers = Vec::with_capacity(count);
         while answers.len() < count {
-            match self.reply() {
+            match self.next_reply() {
                 Some(answer) => answers.push(answer),
                 None => poll_fn(|cx| self.poll_replies(cx)).await?,
             }
@@ -152,13 +155,13 @@ impl Connection {
     }
 
     /// Sends what can be sent; true where that is all there is.
-    pub(super) fn send(&mut self, cx: &mut Context<'_>) -> bool {
-        let sent = match self.broken {
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>) -> bool {
+        let sent = match self.write_error {
             None => self.poll_write(cx),
             Some(_) => Poll::Pending,
         };
         if let Poll::Ready(Err(_)) = sent {
-            self.broken = Some(ended());
+            self.write_error = Some(disconnected());
         }
         matches!(sent, Poll::Ready(Ok(())))
     }
@@ -166,17 +169,17 @@ impl Connection {
     /// Sends what can be sent and reads what has come: ready once there are replies or messages, or
     /// with what ended the connection once all that came before it is read.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
-        self.send(cx);
+        self.flush(cx);
         loop {
             match self.poll_read(cx) {
-                Poll::Ready(Ok(None)) => return Poll::Ready(Err(ended())),
+                Poll::Ready(Ok(None)) => return Poll::Ready(Err(disconnected())),
                 // A part of a value is none yet.
                 Poll::Ready(Ok(Some(0))) => {}
                 Poll::Ready(Ok(Some(_))) => return Poll::Ready(Ok(())),
                 Poll::Ready(Err(fault)) => return Poll::Ready(Err(fault)),
                 // What cannot be sent will never be answered.
                 Poll::Pending => {
-                    return match &self.broken {
+                    return match &self.write_error {
                         Some(fault) => Poll::Ready(Err(fault.clone())),
                         None => Poll::Pending,
                     };
@@ -196,7 +199,7 @@ impl Connection {
             }
             self.written = 0;
             self.out.clear();
-            self.out.shrink_to(KEPT_BYTES_MAX);
+            self.out.shrink_to(BUFFER_CAPACITY_MAX);
         }
         // A layer below may keep bytes back, as TLS does.
         Pin::new(&mut self.stream).poll_flush(cx)
@@ -209,28 +212,32 @@ impl Connection {
         match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room)) {
             Ok(()) if room.filled().is_empty() => Poll::Ready(Ok(None)),
             Ok(()) => {
-                let values = self.take(room.filled());
-                Poll::Ready(values.map(Some).map_err(|_| misbehaved()))
+                let values = self.consume(room.filled());
+                Poll::Ready(values.map(Some).map_err(|_| protocol_violation()))
             }
             Err(error) => Poll::Ready(Err(match complaint(&error) {
                 Some(detail) => Fault::unresolved(FaultClass::Tls, detail),
-                None => ended(),
+                None => disconnected(),
             })),
         }
     }
 
     /// Takes what has come: how many values became complete.
-    fn take(&mut self, mut bytes: &[u8]) -> Result<usize, Violation> {
+    fn consume(&mut self, mut bytes: &[u8]) -> Result<usize, Violation> {
         let mut values = 0;
         while !bytes.is_empty() {
-            let short = self.scanner.is_between().then(|| short(bytes)).flatten();
+            let short = self
+                .scanner
+                .is_at_reply_start()
+                .then(|| parse_common_reply(bytes))
+                .flatten();
             if let Some((answer, length)) = short {
-                self.answered(answer)?;
+                self.push_reply(answer)?;
                 (values, bytes) = (values + 1, &bytes[length..]);
                 continue;
             }
             // Before the parser sees them: it makes room for what they announce.
-            let (taken, ended) = self.scanner.feed(bytes, &mut self.value)?;
+            let (taken, ended) = self.scanner.feed(bytes, &mut self.partial_value)?;
             bytes = &bytes[taken..];
             if ended {
                 values += 1;
@@ -242,10 +249,10 @@ impl Connection {
 
     /// Takes one value, which has come in whole.
     fn parse(&mut self) -> Result<(), Violation> {
-        let value = self.parser.parse_value(&self.value[..]);
-        self.value.clear();
-        self.value.shrink_to(KEPT_BYTES_MAX);
-        match value.map_err(|_| Violation::UNREADABLE)? {
+        let value = self.parser.parse_value(&self.partial_value[..]);
+        self.partial_value.clear();
+        self.partial_value.shrink_to(BUFFER_CAPACITY_MAX);
+        match value.map_err(|_| Violation::UNPARSABLE)? {
             Value::Push { kind, data } => match (kind, &data[..]) {
                 (PushKind::Message, [Value::BulkString(from), Value::BulkString(payload)])
                     if self.has_all_channels || from == self.channel.as_bytes() =>
@@ -253,47 +260,54 @@ impl Connection {
                     (self.on_message)(payload);
                 }
                 (PushKind::Subscribe, _) if !self.subscribing => {
-                    return Err(Violation::UNASKED);
+                    return Err(Violation::UNSOLICITED);
                 }
                 (PushKind::Subscribe | PushKind::Unsubscribe, _) if self.subscribing => {
                     self.subscribing = false;
-                    self.answered(Raw::Okay)?;
+                    self.push_reply(RespValue::Okay)?;
                 }
                 _ => {}
             },
             // As servers say it that know no pushes.
-            Value::Array(items) if self.owed == 0 && !self.channel.is_empty() => match &items[..] {
-                [
-                    Value::BulkString(kind),
-                    Value::BulkString(from),
-                    Value::BulkString(payload),
-                ] if kind == b"message" && from == self.channel.as_bytes() => {
-                    (self.on_message)(payload);
+            Value::Array(items) if self.expected_replies == 0 && !self.channel.is_empty() => {
+                match &items[..] {
+                    [
+                        Value::BulkString(kind),
+                        Value::BulkString(from),
+                        Value::BulkString(payload),
+                    ] if kind == b"message" && from == self.channel.as_bytes() => {
+                        (self.on_message)(payload);
+                    }
+                    _ => return Err(Violation::UNSOLICITED),
                 }
-                _ => return Err(Violation::UNASKED),
-            },
-            value => self.answered(raw(value))?,
+            }
+            value => self.push_reply(convert(value))?,
         }
         Ok(())
     }
 
-    fn answered(&mut self, answer: Raw) -> Result<(), Violation> {
-        self.owed = self.owed.checked_sub(1).ok_or(Violation::UNASKED)?;
+    fn push_reply(&mut self, answer: RespValue) -> Result<(), Violation> {
+        self.expected_replies = self
+            .expected_replies
+            .checked_sub(1)
+            .ok_or(Violation::UNSOLICITED)?;
         self.replies.push_back(answer);
         Ok(())
     }
 }
 
 /// The value that `bytes` begin with, and its length, where it is one of the few that nearly all answers are.
-fn short(bytes: &[u8]) -> Option<(Raw, usize)> {
+fn parse_common_reply(bytes: &[u8]) -> Option<(RespValue, usize)> {
     match bytes {
-        [b':', digit @ b'0'..=b'9', b'\r', b'\n', ..] => Some((Raw::Int((digit - b'0').into()), 4)),
+        [b':', digit @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((RespValue::Int((digit - b'0').into()), 4))
+        }
         [b':', ten @ b'0'..=b'9', one @ b'0'..=b'9', b'\r', b'\n', ..] => {
             let number = 10 * (ten - b'0') + (one - b'0');
-            Some((Raw::Int(number.into()), 5))
+            Some((RespValue::Int(number.into()), 5))
         }
-        [b'_', b'\r', b'\n', ..] => Some((Raw::Nil, 3)),
-        [b'+', b'O', b'K', b'\r', b'\n', ..] => Some((Raw::Okay, 5)),
+        [b'_', b'\r', b'\n', ..] => Some((RespValue::Nil, 3)),
+        [b'+', b'O', b'K', b'\r', b'\n', ..] => Some((RespValue::Okay, 5)),
         _ => None,
     }
 }
@@ -320,38 +334,38 @@ fn hello_failed(fault: Fault) -> Fault {
     }
 }
 
-fn ended() -> Fault {
+fn disconnected() -> Fault {
     Fault::unresolved(FaultClass::Disconnected, "the server closed the connection")
 }
 
-fn misbehaved() -> Fault {
+fn protocol_violation() -> Fault {
     Fault::unresolved(
         FaultClass::Protocol,
         "the server sent what no server may send",
     )
 }
 
-fn raw(value: Value) -> Raw {
+fn convert(value: Value) -> RespValue {
     match value {
-        Value::Nil => Raw::Nil,
-        Value::Okay => Raw::Okay,
-        Value::Int(number) => Raw::Int(number),
-        Value::BulkString(bytes) => Raw::Bytes(bytes),
-        Value::VerbatimString { text, .. } => Raw::Bytes(text.into_bytes()),
+        Value::Nil => RespValue::Nil,
+        Value::Okay => RespValue::Okay,
+        Value::Int(number) => RespValue::Int(number),
+        Value::BulkString(bytes) => RespValue::Bytes(bytes),
+        Value::VerbatimString { text, .. } => RespValue::Bytes(text.into_bytes()),
         Value::Array(values) | Value::Set(values) => {
-            Raw::List(values.into_iter().map(raw).collect())
+            RespValue::List(values.into_iter().map(convert).collect())
         }
-        Value::Map(pairs) => Raw::List(
+        Value::Map(pairs) => RespValue::List(
             pairs
                 .into_iter()
-                .flat_map(|(key, value)| [raw(key), raw(value)])
+                .flat_map(|(key, value)| [convert(key), convert(value)])
                 .collect(),
         ),
-        Value::ServerError(error) => Raw::Error(
+        Value::ServerError(error) => RespValue::Error(
             error.code().to_owned(),
             error.details().unwrap_or_default().to_owned(),
         ),
-        _ => Raw::Other,
+        _ => RespValue::Other,
     }
 }
 
@@ -364,17 +378,17 @@ mod tests {
     #[tokio::test]
     async fn answers_are_the_same_in_whatever_pieces_they_come() {
         let text = b"+OK\r\n:1\r\n:12\r\n_\r\n$2\r\nab\r\n*2\r\n:1\r\n_\r\n$-1\r\n:0\r\n";
-        let bytes = || Raw::Bytes(b"ab".to_vec());
-        let list = || Raw::List(vec![Raw::Int(1), Raw::Nil]);
+        let bytes = || RespValue::Bytes(b"ab".to_vec());
+        let list = || RespValue::List(vec![RespValue::Int(1), RespValue::Nil]);
         for piece in [1, 2, 3, 4, 5, 7, text.len()] {
             let (near, mut far) = tokio::io::duplex(text.len());
             let mut connection = Connection::new(Box::new(near), String::new(), Box::new(|_| {}));
-            connection.owed = 8;
+            connection.expected_replies = 8;
             for piece in text.chunks(piece) {
                 far.write_all(piece).await.expect("room");
                 let _ = poll_fn(|cx| Poll::Ready(connection.poll_replies(cx))).await;
             }
-            let (okay, nil, int) = (Raw::Okay, Raw::Nil, Raw::Int);
+            let (okay, nil, int) = (RespValue::Okay, RespValue::Nil, RespValue::Int);
             let expected = [
                 okay,
                 int(1),
@@ -385,11 +399,11 @@ mod tests {
                 nil,
                 int(0),
             ];
-            let told: Vec<Raw> = std::iter::from_fn(|| connection.reply()).collect();
+            let told: Vec<RespValue> = std::iter::from_fn(|| connection.next_reply()).collect();
             assert_eq!(told, expected, "in pieces of {piece}");
             far.write_all(b":1\r\n").await.expect("room");
             let unasked = poll_fn(|cx| connection.poll_replies(cx)).await;
-            assert_eq!(unasked, Err(misbehaved()), "nobody asked for it");
+            assert_eq!(unasked, Err(protocol_violation()), "nobody asked for it");
         }
     }
 }

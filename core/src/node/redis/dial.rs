@@ -12,74 +12,79 @@ use crate::config::{Endpoint, Login, Target};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::connect_failure::{connect_timed_out, of_primary, slow_lookup};
 use crate::node::redis::connection::{Connection, Stream};
-use crate::node::redis::ear::Ear;
-use crate::node::redis::handshake::{Grouping, Handshake, HandshakeOutcome, shake_hands};
+use crate::node::redis::ear::Subscriber;
+use crate::node::redis::handshake::{ClusterKind, Handshake, HandshakeOutcome, run_handshake};
 use crate::node::redis::identity::Identity;
-use crate::node::redis::owner::Plan;
-use crate::node::redis::peer::Peer;
-use crate::node::redis::promises::check as check_promises;
-use crate::node::redis::run::OwnEnd;
-use crate::node::redis::scheme::{with_tls, without_tls};
+use crate::node::redis::owner::Dialer;
+use crate::node::redis::peer::ClientInfo;
+use crate::node::redis::promises::check_wait_allowed as check_promises;
+use crate::node::redis::run::LocalAddr;
+use crate::node::redis::scheme::{probe_for_plain_text, probe_for_tls};
 use crate::node::redis::sentinel::{Primary, find_primary};
 use crate::node::redis::tcp::{TcpStream, connect};
 use crate::node::redis::tls::Tls;
 use crate::node::redis::tls_failure::TlsFailure;
 use crate::platform::connect_to_path;
-use crate::protocol::{Raw, Speech, classify, waiter_number};
+use crate::protocol::{Encoded, RespValue, classify, waiter_number};
 
 /// A connection ready for commands.
 pub(super) struct Session {
     pub(super) connection: Connection,
     pub(super) handshake: Handshake,
     /// Where the channel has a connection of its own.
-    pub(super) ear: Option<Ear>,
+    pub(super) subscriber: Option<Subscriber>,
     /// When the login runs out.
-    pub(super) until: Option<Instant>,
+    pub(super) credentials_expire_at: Option<Instant>,
     /// Set if sentinels named the server.
     pub(super) primary: Option<Primary>,
 }
 
 /// What was reached.
-pub(super) enum Reached {
+pub(super) enum Opened {
     Server(Box<Session>),
     /// Several servers, to each of which there has to be a connection.
-    Group(Grouping),
+    Cluster(ClusterKind),
 }
 
 /// Connects and logs in. `previous` is our earlier connection, which the server may still serve.
-pub(super) async fn dial(plan: &Arc<Plan>, previous: Option<Peer>) -> Result<Reached, Fault> {
+pub(super) async fn open_session(
+    plan: &Arc<Dialer>,
+    previous: Option<ClientInfo>,
+) -> Result<Opened, Fault> {
     let identity = plan.identity(&plan.address).await?;
     let (stream, own_end, primary) = reach_node(plan, &identity).await?;
     let is_first = previous.is_none();
     let late = "timed out waiting for the replies to HELLO 3 and the handshake";
-    let logged_in = login(plan, stream, previous, &own_end, &identity, primary);
+    let logged_in = establish(plan, stream, previous, &own_end, &identity, primary);
     let session = within(plan.settings.connect_timeout, late, logged_in).await;
     match (session, &plan.address.target) {
         // A server that once was spoken to is down, and no other than was thought.
         (Err(fault), Target::Tcp { at, tls: false }) if is_first => {
-            Err(with_tls(plan, at, fault).await)
+            Err(probe_for_tls(plan, at, fault).await)
         }
-        (Ok(Reached::Server(mut session)), _) if session.handshake.abilities.apart => {
-            let ear = Ear::open(plan).await;
-            session.handshake.abilities.wake = ear.is_listening();
-            session.ear = Some(ear);
-            Ok(Reached::Server(session))
+        (Ok(Opened::Server(mut session)), _)
+            if session.handshake.capabilities.dedicated_subscriber =>
+        {
+            let ear = Subscriber::open(plan).await;
+            session.handshake.capabilities.wake = ear.is_listening();
+            session.subscriber = Some(ear);
+            Ok(Opened::Server(session))
         }
         (session, _) => session,
     }
 }
 
 /// A connection for the client's channel alone.
-pub(super) async fn listen(plan: &Plan) -> Result<Connection, Fault> {
+pub(super) async fn listen(plan: &Dialer) -> Result<Connection, Fault> {
     let identity = plan.identity(&plan.address).await?;
     let (stream, ..) = reach_node(plan, &identity).await?;
     let subscribed = async {
         let mut connection = connection(plan, stream);
         connection.log_in(&identity.login).await?;
-        connection.will_subscribe();
-        let subscribe = Speech::plain(&["SUBSCRIBE", &plan.settings.wake_channel]);
+        connection.expect_subscription();
+        let subscribe = Encoded::plain(&["SUBSCRIBE", &plan.settings.wake_channel]);
         match connection.exchange(&[subscribe]).await?.pop() {
-            Some(Raw::Error(code, text)) => Err(classify(&code, &text)),
+            Some(RespValue::Error(code, text)) => Err(classify(&code, &text)),
             _ => Ok(connection),
         }
     };
@@ -90,9 +95,9 @@ pub(super) async fn listen(plan: &Plan) -> Result<Connection, Fault> {
 /// Connects to the server that the address currently refers to. Returns the stream, its local end, and the primary
 /// if sentinels named the server.
 async fn reach_node(
-    plan: &Plan,
+    plan: &Dialer,
     identity: &Identity,
-) -> Result<(Box<dyn Stream>, OwnEnd, Option<Primary>), Fault> {
+) -> Result<(Box<dyn Stream>, LocalAddr, Option<Primary>), Fault> {
     let bound = plan.settings.connect_timeout;
     let tls = identity.tls.as_ref();
     let (stream, own_end) = match &plan.address.target {
@@ -108,7 +113,7 @@ async fn reach_node(
             let stream = within(bound, "no connection in time", connected).await?;
             (
                 Box::new(stream) as Box<dyn Stream>,
-                OwnEnd::Unix(path.clone()),
+                LocalAddr::Unix(path.clone()),
             )
         }
         Target::Memory { .. } | Target::Cluster { .. } => {
@@ -123,13 +128,13 @@ async fn reach_node(
 
 /// A stream to a server, with TLS or without, and our end of it.
 pub(super) async fn reach(
-    plan: &Plan,
+    plan: &Dialer,
     at: &Endpoint,
     tls: Option<&Tls>,
-) -> Result<(Box<dyn Stream>, OwnEnd), Fault> {
+) -> Result<(Box<dyn Stream>, LocalAddr), Fault> {
     let bound = plan.settings.connect_timeout;
     let stream = tcp(plan, at).await?;
-    let own_end = OwnEnd::Tcp(stream.local_addr().ok());
+    let own_end = LocalAddr::Tcp(stream.local_addr().ok());
     let Some(tls) = tls else {
         return Ok((Box::new(stream), own_end));
     };
@@ -139,19 +144,19 @@ pub(super) async fn reach(
     // A server without TLS may wait for the end of what it takes for a command.
     let secured = match timeout(bound / 4, &mut handshake).await {
         Ok(secured) => secured,
-        Err(_) => match without_tls(plan, at).await {
+        Err(_) => match probe_for_plain_text(plan, at).await {
             Some(fault) => Err(fault),
             None => handshake.await,
         },
     };
     match secured {
         Ok(secured) => Ok((Box::new(secured), own_end)),
-        Err(fault) if fault.detail == TlsFailure::NoTls.words() => {
-            Err(without_tls(plan, at).await.unwrap_or(fault))
+        Err(fault) if fault.detail == TlsFailure::NoTls.message() => {
+            Err(probe_for_plain_text(plan, at).await.unwrap_or(fault))
         }
         Err(mut fault) => {
-            if fault.detail == TlsFailure::Unknown.words()
-                && let Some(problems) = plan.settings.sources.machine.problems()
+            if fault.detail == TlsFailure::Unknown.message()
+                && let Some(problems) = plan.settings.sources.machine_cas.problems()
             {
                 fault.detail = format!("{} ({problems})", fault.detail).into();
             }
@@ -162,22 +167,22 @@ pub(super) async fn reach(
 
 /// Asks one question of a server that is not the node itself, over a connection made for it.
 pub(super) async fn ask(
-    plan: &Plan,
+    plan: &Dialer,
     at: &Endpoint,
     tls: Option<&Tls>,
     login: &Login,
-    question: &Speech,
-) -> Result<Raw, Fault> {
+    question: &Encoded,
+) -> Result<RespValue, Fault> {
     let (stream, _) = reach(plan, at, tls).await?;
     let mut connection = Connection::new(stream, String::new(), Box::new(|_| {}));
     let asked = async {
         connection.log_in(login).await?;
         let mut answers = connection.exchange(std::slice::from_ref(question)).await?;
-        Ok(answers.pop().unwrap_or(Raw::Other))
+        Ok(answers.pop().unwrap_or(RespValue::Other))
     };
     let answer = within(plan.settings.connect_timeout, "no answer in time", asked).await;
     match answer {
-        Err(fault) if tls.is_none() => Err(with_tls(plan, at, fault).await),
+        Err(fault) if tls.is_none() => Err(probe_for_tls(plan, at, fault).await),
         answer => answer,
     }
 }
@@ -195,7 +200,7 @@ pub(super) async fn within<T>(
 
 /// Resolves the name, afresh every time, and tries its addresses in turn; none may take more than
 /// its share of the time.
-pub(super) async fn tcp(plan: &Plan, at: &Endpoint) -> Result<TcpStream, Fault> {
+pub(super) async fn tcp(plan: &Dialer, at: &Endpoint) -> Result<TcpStream, Fault> {
     let deadline = Instant::now() + plan.settings.connect_timeout;
     let unknown = |detail| Fault::refused(FaultClass::Unreachable, detail);
     let addresses = timeout_at(deadline, plan.resolver.addresses(at)).await;
@@ -234,7 +239,7 @@ fn unreachable(error: &io::Error) -> Fault {
 }
 
 /// A connection before any word, whose messages are for the waiters.
-fn connection(plan: &Plan, stream: Box<dyn Stream>) -> Connection {
+fn connection(plan: &Dialer, stream: Box<dyn Stream>) -> Connection {
     let (channel, wake) = (plan.settings.wake_channel.clone(), plan.wake.clone());
     let on_message = move |payload: &[u8]| {
         if let Some(number) = waiter_number(payload) {
@@ -245,23 +250,25 @@ fn connection(plan: &Plan, stream: Box<dyn Stream>) -> Connection {
     Connection::new(stream, channel, Box::new(on_message))
 }
 
-async fn login(
-    plan: &Plan,
+async fn establish(
+    plan: &Dialer,
     stream: Box<dyn Stream>,
-    previous: Option<Peer>,
-    own_end: &OwnEnd,
+    previous: Option<ClientInfo>,
+    own_end: &LocalAddr,
     identity: &Identity,
     primary: Option<Primary>,
-) -> Result<Reached, Fault> {
+) -> Result<Opened, Fault> {
     let mut connection = connection(plan, stream);
     let outcome = async {
         let logged_in = connection.log_in(&identity.login).await;
-        let told = plan.logins.judge(logged_in, &plan.settings.sources)?;
-        let outcome = shake_hands(&mut connection, plan, &told, previous, own_end).await?;
+        let told = plan
+            .logins
+            .record_login(logged_in, &plan.settings.sources)?;
+        let outcome = run_handshake(&mut connection, plan, &told, previous, own_end).await?;
         // The sentinels may know of a failover later than the server, or earlier.
         if let HandshakeOutcome::Server(handshake) = &outcome
             && plan.address.is_group()
-            && handshake.facts.role.as_deref() == Some("slave")
+            && handshake.info.role.as_deref() == Some("slave")
         {
             let why = "the server that should be the primary is a replica";
             return Err(Fault::refused(FaultClass::Transient, why));
@@ -278,16 +285,16 @@ async fn login(
     })?;
     Ok(match outcome {
         HandshakeOutcome::Server(mut handshake) => {
-            handshake.abilities.hides_failovers =
+            handshake.capabilities.hides_failovers =
                 primary.as_ref().is_some_and(Primary::hides_failovers);
-            Reached::Server(Box::new(Session {
+            Opened::Server(Box::new(Session {
                 connection,
                 handshake: *handshake,
-                ear: None,
-                until: identity.until,
+                subscriber: None,
+                credentials_expire_at: identity.expires_at,
                 primary,
             }))
         }
-        HandshakeOutcome::Group(grouping) => Reached::Group(grouping),
+        HandshakeOutcome::Cluster(grouping) => Opened::Cluster(grouping),
     })
 }

@@ -14,41 +14,41 @@ use crate::error::Fault;
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::connection::Connection;
 use crate::node::redis::dial::listen;
-use crate::node::redis::owner::Plan;
+use crate::node::redis::owner::Dialer;
 
 /// One that held so long worked: it is made again at once.
-const STEADY_MIN: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A subscribed connection, or the next on its way.
-pub(super) struct Ear {
-    plan: Arc<Plan>,
+pub(super) struct Subscriber {
+    dialer: Arc<Dialer>,
     state: State,
-    since: Instant,
+    connected_at: Instant,
     backoff: Backoff,
 }
 
 enum State {
     Listening(Box<Connection>),
-    Dialling(Dialling),
+    Connecting(Dialling),
 }
 
 type Dialling = Pin<Box<dyn Future<Output = Result<Connection, Fault>> + Send>>;
 
-impl Ear {
+impl Subscriber {
     /// Begins to dial, and waits for the end of that for a moment: who waits for a lock is to know at once whether it
     /// will be called.
-    pub(super) async fn open(plan: &Arc<Plan>) -> Self {
-        let mut first = dialling(plan, Duration::ZERO);
+    pub(super) async fn open(plan: &Arc<Dialer>) -> Self {
+        let mut first = connect_after(plan, Duration::ZERO);
         let heard = timeout(plan.settings.connect_timeout / 4, &mut first).await;
-        let mut ear = Ear {
-            plan: Arc::clone(plan),
-            state: State::Dialling(first),
-            since: Instant::now(),
+        let mut ear = Subscriber {
+            dialer: Arc::clone(plan),
+            state: State::Connecting(first),
+            connected_at: Instant::now(),
             backoff: Backoff::new(Arc::clone(&plan.settings.entropy)),
         };
         match heard {
             Ok(Ok(connection)) => ear.state = State::Listening(Box::new(connection)),
-            Ok(Err(_)) => ear.state = ear.again(),
+            Ok(Err(_)) => ear.state = ear.reconnect(),
             Err(_) => {}
         }
         ear
@@ -66,15 +66,15 @@ impl Ear {
             let next = match &mut self.state {
                 State::Listening(connection) => match connection.poll_replies(cx) {
                     Poll::Ready(Ok(())) => continue,
-                    Poll::Ready(Err(_)) => self.again(),
+                    Poll::Ready(Err(_)) => self.reconnect(),
                     Poll::Pending => break,
                 },
-                State::Dialling(dialling) => match dialling.as_mut().poll(cx) {
+                State::Connecting(dialling) => match dialling.as_mut().poll(cx) {
                     Poll::Ready(Ok(connection)) => {
-                        self.since = Instant::now();
+                        self.connected_at = Instant::now();
                         State::Listening(Box::new(connection))
                     }
-                    Poll::Ready(Err(_)) => self.again(),
+                    Poll::Ready(Err(_)) => self.reconnect(),
                     Poll::Pending => break,
                 },
             };
@@ -83,16 +83,16 @@ impl Ear {
         was_listening != self.is_listening()
     }
 
-    fn again(&mut self) -> State {
-        if self.is_listening() && self.since.elapsed() >= STEADY_MIN {
+    fn reconnect(&mut self) -> State {
+        if self.is_listening() && self.connected_at.elapsed() >= STABLE_AFTER {
             self.backoff.reset();
         }
         let (Pause::Short(pause) | Pause::Long(pause)) = self.backoff.next();
-        State::Dialling(dialling(&self.plan, pause))
+        State::Connecting(connect_after(&self.dialer, pause))
     }
 }
 
-fn dialling(plan: &Arc<Plan>, pause: Duration) -> Dialling {
+fn connect_after(plan: &Arc<Dialer>, pause: Duration) -> Dialling {
     let plan = Arc::clone(plan);
     Box::pin(async move {
         sleep(pause).await;

@@ -36,7 +36,7 @@ pub(super) fn replaced() -> Fault {
 }
 
 /// The caller gave up first.
-pub(super) fn given_up() -> Fault {
+pub(super) fn cancelled() -> Fault {
     Fault::refused(FaultClass::Timeout, "given up before it was sent")
 }
 
@@ -46,6 +46,6 @@ pub(super) fn stalled() -> Fault {
 }
 
 /// The server was given up.
-pub(super) fn silent() -> Fault {
+pub(super) fn unresponsive() -> Fault {
     Fault::unresolved(FaultClass::Timeout, "the server fell silent")
 }

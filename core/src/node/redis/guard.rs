@@ -12,51 +12,59 @@ use tokio::time::Instant;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::faults::replaced;
 use crate::node::redis::handshake::Handshake;
-use crate::node::redis::owner::{Owner, Plan};
-use crate::node::redis::run::ServerRun;
-use crate::node::{Answer, Answered, Link, Listener, Standing, Submission, Trouble, Void, Watch};
+use crate::node::redis::owner::{Dialer, Driver};
+use crate::node::redis::run::ServerId;
+use crate::node::{
+    CancelFlag, ConnectionState, Degradation, LastMarkerCheck, Listener, Responder, Response,
+    Submission, VoteStatus,
+};
 use crate::protocol::{
-    Abilities, Command, Mark, MarkWord, Marker, MarkerState, Raw, Reply, Request, Speech, parse,
+    Capabilities, Command, Encoded, Marker, MarkerOp, MarkerState, MarkerUpdate, Reply, Request,
+    RespValue, parse,
 };
 
 /// The mark that a connection begins with; nothing where there is no guard or the user may not keep a
 /// marker.
-pub(super) fn first_mark(plan: &Plan, run: &ServerRun, can: &Abilities) -> Option<Mark> {
-    let terms = plan.settings.guard.as_ref()?;
-    let mark = terms.mark(MarkWord::Look, &*plan.settings.entropy);
-    (can.scripts && can.time).then(|| run.on(mark))
+pub(super) fn first_mark(
+    plan: &Dialer,
+    run: &ServerId,
+    can: &Capabilities,
+) -> Option<MarkerUpdate> {
+    let terms = plan.settings.restart_guard.as_ref()?;
+    let mark = terms.mark(MarkerOp::Refresh, &*plan.settings.entropy);
+    (can.scripts && can.time).then(|| run.apply_to(mark))
 }
 
 /// A mark in words.
-pub(super) fn said(mark: &Mark) -> Speech {
-    let can = Abilities {
+pub(super) fn encode_mark(mark: &MarkerUpdate) -> Encoded {
+    let can = Capabilities {
         scripts: true,
         time: true,
-        ..Abilities::default()
+        ..Capabilities::default()
     };
     // With these abilities there are words for it.
-    let said = Request::from(Command::Mark(mark.clone())).spell(&can, Speech::clone);
+    let said = Request::from(Command::Marker(mark.clone())).encode(&can, Encoded::clone);
     said.unwrap_or_default()
 }
 
 /// Where the node stands by the answer to a mark.
-pub(super) fn standing_of(
-    mark: &Mark,
-    run: &ServerRun,
-    can: &Abilities,
-    answer: Option<Raw>,
-) -> Standing {
-    let is_error = matches!(answer, Some(Raw::Error(..)));
-    match parse(&Command::Mark(mark.clone()), can, answer) {
-        Ok(Reply::Marker(marker)) => Standing::Marked(Arc::new(run.seen(*marker))),
+pub(super) fn parse_vote_status(
+    mark: &MarkerUpdate,
+    run: &ServerId,
+    can: &Capabilities,
+    answer: Option<RespValue>,
+) -> VoteStatus {
+    let is_error = matches!(answer, Some(RespValue::Error(..)));
+    match parse(&Command::Marker(mark.clone()), can, answer) {
+        Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::new(run.adjust_marker(*marker))),
         // Its rights do not suffice.
         Err(fault)
             if is_error && fault.class.is_permanent() && fault.class != FaultClass::Topology =>
         {
-            Standing::Blind
+            VoteStatus::MarkerDenied
         }
-        Err(fault) => Standing::Unread(fault),
-        Ok(_) => Standing::Unread(Fault::refused(
+        Err(fault) => VoteStatus::MarkerUnreadable(fault),
+        Ok(_) => VoteStatus::MarkerUnreadable(Fault::refused(
             FaultClass::Protocol,
             "the reply is no marker",
         )),
@@ -64,47 +72,47 @@ pub(super) fn standing_of(
 }
 
 /// What the owner asked for itself, it has heard already.
-struct Nobody;
+struct IgnoreResponse;
 
-impl Listener for Nobody {
-    fn answered(&self, _: Answered) {}
+impl Listener for IgnoreResponse {
+    fn on_response(&self, _: Response) {}
 }
 
 /// A command of the owner's own.
-fn own(command: Command, now: Instant) -> Submission {
+fn internal_submission(command: Command, now: Instant) -> Submission {
     Submission {
         command: command.into(),
         connect_by: now,
-        void: Void::never(),
-        answer: Answer::new(0, Arc::new(Nobody)),
+        cancelled: CancelFlag::never(),
+        responder: Responder::new(0, Arc::new(IgnoreResponse)),
     }
 }
 
-impl Plan {
+impl Dialer {
     /// A look at the marker, where `command` needs one whose answer comes before its own.
-    pub(super) fn due_look(
+    pub(super) fn due_marker_check(
         &self,
-        watch: &mut Option<Watch>,
+        watch: &mut Option<LastMarkerCheck>,
         handshake: &Handshake,
         command: &Command,
         now: Instant,
     ) -> Option<Submission> {
-        let (terms, watch) = self.settings.guard.as_ref().zip(watch.as_mut())?;
+        let (terms, watch) = self.settings.restart_guard.as_ref().zip(watch.as_mut())?;
         let entropy = &*self.settings.entropy;
-        let mark = terms.look_ahead(watch, &handshake.standing, command, now, entropy)?;
-        Some(own(Command::Mark(mark), now))
+        let mark = terms.check_before(watch, &handshake.vote_status, command, now, entropy)?;
+        Some(internal_submission(Command::Marker(mark), now))
     }
 
     /// A question to a server that nobody has asked anything for a while: one that hangs is noticed by it.
     pub(super) fn ping(&self) -> Submission {
         let key = self.probe_key().into();
-        own(Command::Ping { key }, Instant::now())
+        internal_submission(Command::Ping { key }, Instant::now())
     }
 }
 
-impl Owner {
+impl Driver {
     /// Takes in a marker, or that it could not be read. A fault where another connection has to compare it.
-    pub(super) fn hear(
+    pub(super) fn apply_marker_reply(
         &mut self,
         handshake: &mut Handshake,
         command: &Command,
@@ -112,37 +120,38 @@ impl Owner {
     ) -> Option<Fault> {
         match result {
             Ok(Reply::Marker(marker))
-                if marker.state == MarkerState::Open && handshake.run.is_outdated_by(marker) =>
+                if marker.state == MarkerState::Open
+                    && handshake.server_id.is_outdated_by(marker) =>
             {
-                self.stand(handshake, Standing::Unread(replaced()));
+                self.set_vote_status(handshake, VoteStatus::MarkerUnreadable(replaced()));
                 return Some(replaced());
             }
             Ok(Reply::Marker(marker)) => {
-                let marker = handshake.run.seen(Marker::clone(marker));
-                self.stand(handshake, Standing::Marked(Arc::new(marker)));
+                let marker = handshake.server_id.adjust_marker(Marker::clone(marker));
+                self.set_vote_status(handshake, VoteStatus::Marked(Arc::new(marker)));
             }
-            Err(fault) if matches!(command, Command::Mark(_)) => {
-                self.stand(handshake, Standing::Unread(fault.clone()));
+            Err(fault) if matches!(command, Command::Marker(_)) => {
+                self.set_vote_status(handshake, VoteStatus::MarkerUnreadable(fault.clone()));
             }
             _ => {}
         }
         None
     }
 
-    fn stand(&mut self, handshake: &mut Handshake, standing: Standing) {
-        if handshake.standing != standing {
-            handshake.standing = standing;
-            self.show(handshake);
+    fn set_vote_status(&mut self, handshake: &mut Handshake, standing: VoteStatus) {
+        if handshake.vote_status != standing {
+            handshake.vote_status = standing;
+            self.publish_state(handshake);
         }
     }
 
     /// Tells everybody who watches the link how things are.
-    pub(super) fn show(&self, handshake: &Handshake) {
-        self.link.send_replace(Link::Up {
+    pub(super) fn publish_state(&self, handshake: &Handshake) {
+        self.state.send_replace(ConnectionState::Up {
             epoch: self.epoch,
-            abilities: handshake.abilities,
-            standing: handshake.standing.clone(),
-            trouble: self.pace.late().map(Trouble::Late),
+            capabilities: handshake.capabilities,
+            vote_status: handshake.vote_status.clone(),
+            degradation: self.latency.late().map(Degradation::Slow),
         });
     }
 }

@@ -2,20 +2,20 @@
 
 use tokio::time::Instant;
 
-use crate::config::{END_TAGS, Target, fence_key};
+use crate::config::{FIRST_AND_LAST_SLOT_TAGS, Target, fence_key};
 use crate::error::{Fault, FaultClass};
-use crate::node::Standing;
+use crate::node::VoteStatus;
 use crate::node::redis::connection::Connection;
 use crate::node::redis::faults::replaced;
-use crate::node::redis::guard::{first_mark, said, standing_of};
-use crate::node::redis::own_key;
-use crate::node::redis::owner::Plan;
-use crate::node::redis::peer::{Evidence, Peer};
+use crate::node::redis::guard::{encode_mark, first_mark, parse_vote_status};
+use crate::node::redis::owner::Dialer;
+use crate::node::redis::peer::{ClientInfo, KillEvidence};
 use crate::node::redis::routing;
-use crate::node::redis::run::{OwnEnd, ServerRun};
+use crate::node::redis::run::{LocalAddr, ServerId};
+use crate::node::redis::tagged_key;
 use crate::protocol::{
-    Abilities, Claim, Command, CompareDelete, DELETE, Facts, PROBE, Raw, Speech, classify,
-    proposals_max,
+    Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, PROBE, RespValue, ServerInfo,
+    classify, max_proposal,
 };
 
 /// What a handshake found behind an address.
@@ -23,32 +23,32 @@ pub(super) enum HandshakeOutcome {
     /// One server, ready for commands.
     Server(Box<Handshake>),
     /// Several: its keys are in slots, each of which is on one of them.
-    Group(Grouping),
+    Cluster(ClusterKind),
 }
 
 /// How the servers behind one address are reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Grouping {
+pub enum ClusterKind {
     /// The cluster tells where each of its servers is.
-    Cluster,
+    Announced,
     /// All by this address, which hides them.
-    OneAddress,
+    SingleEndpoint,
 }
 
 /// What the handshake found out about the server and about our user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Handshake {
-    pub(super) abilities: Abilities,
+    pub(super) capabilities: Capabilities,
     /// From the login, whose answer every user gets; `INFO` knows more but may be refused.
-    pub(super) facts: Facts,
+    pub(super) info: ServerInfo,
     /// This connection as the server knows it, if the next connection can recognize it.
-    pub(super) peer: Option<Peer>,
+    pub(super) peer: Option<ClientInfo>,
     /// The server's clock, if it may be asked.
     clock: Option<ServerClock>,
     /// Whether the node's answers count.
-    pub(super) standing: Standing,
+    pub(super) vote_status: VoteStatus,
     /// What is known of this run of the server.
-    pub(super) run: ServerRun,
+    pub(super) server_id: ServerId,
     /// True if no command of the previous connection can still run.
     pub(super) killed_previous: bool,
 }
@@ -56,28 +56,28 @@ pub(super) struct Handshake {
 /// What a server's clock said, and when it was asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ServerClock {
-    asked: Instant,
+    sent_at: Instant,
     micros: u64,
 }
 
 /// Servers keep sorted sets of up to 128 short names in one piece, where each change is a search and a move. One
 /// name of more than 64 bytes makes the set of fencing counters one that is quick to change from the start.
-const WIDE: &str =
+const LONG_MEMBER: &str =
     "a name so long that the server keeps these counters where each is found at once";
 
 /// The digest of no script: a server that may be asked for one by digest says that it has none.
-const NO_SCRIPT: &str = "0000000000000000000000000000000000000000";
+const UNKNOWN_DIGEST: &str = "0000000000000000000000000000000000000000";
 
 /// Asks all that must be known before the first command. Nothing in it is a secret, so that a
 /// server that echoes words in an error gives none away.
-pub(super) async fn shake_hands(
+pub(super) async fn run_handshake(
     connection: &mut Connection,
-    plan: &Plan,
-    login: &Raw,
-    mut previous: Option<Peer>,
-    own_end: &OwnEnd,
+    plan: &Dialer,
+    login: &RespValue,
+    mut previous: Option<ClientInfo>,
+    own_end: &LocalAddr,
 ) -> Result<HandshakeOutcome, Fault> {
-    let (facts, tag) = (hello(login)?, plan.settings.tag());
+    let (facts, tag) = (parse_hello(login)?, plan.settings.tag());
     match facts.mode.as_deref() {
         Some("sentinel") => {
             let why =
@@ -85,7 +85,7 @@ pub(super) async fn shake_hands(
             return Err(Fault::refused(FaultClass::Topology, why));
         }
         Some("cluster") if tag.is_none() => {
-            return Ok(HandshakeOutcome::Group(Grouping::of_cluster(
+            return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
                 &plan.address.target,
             )));
         }
@@ -94,105 +94,106 @@ pub(super) async fn shake_hands(
     let (key, channel) = (plan.probe_key(), &plan.settings.wake_channel);
     let mut questions = Vec::new();
     if plan.address.db != 0 {
-        questions.push(Speech::plain(&["SELECT", &plan.address.db.to_string()]));
+        questions.push(Encoded::plain(&["SELECT", &plan.address.db.to_string()]));
     }
-    let mut probe = Speech::new();
-    probe.call(&PROBE, [&key].into_iter());
-    probe.word(channel.as_bytes());
+    let mut probe = Encoded::new();
+    probe.call_script(&PROBE, [&key].into_iter());
+    probe.arg(channel.as_bytes());
     // Where shards hide behind the address, a script may not have keys of several slots. The first slot and the last
     // are never on one shard.
-    let mut across = Speech::new();
-    let ends = END_TAGS.map(|tag| own_key(&key, Some(tag)));
-    across.call(&DELETE, ends.iter());
-    across.word(b"x");
+    let mut across = Encoded::new();
+    let ends = FIRST_AND_LAST_SLOT_TAGS.map(|tag| tagged_key(&key, Some(tag)));
+    across.call_script(&DELETE, ends.iter());
+    across.arg(b"x");
     questions.push(probe);
     questions.extend(tag.is_none().then_some(across));
     questions.extend([
         // With a key: there are servers that take no script without one.
-        Speech::plain(&["EVALSHA", NO_SCRIPT, "1", &key]),
-        Speech::plain(&["CLIENT", "INFO"]),
-        Speech::plain(&["DELIFEQ", &key, "x"]),
-        Speech::plain(&["DELEX", &key, "IFEQ", "x"]),
-        Speech::plain(&["ZADD", &key, "XX", "GT", "CH", "1", "x"]),
-        Speech::plain(&["EXISTS", &key]),
-        Speech::plain(&["MSETEX", "1", &key, "x", "XX"]),
+        Encoded::plain(&["EVALSHA", UNKNOWN_DIGEST, "1", &key]),
+        Encoded::plain(&["CLIENT", "INFO"]),
+        Encoded::plain(&["DELIFEQ", &key, "x"]),
+        Encoded::plain(&["DELEX", &key, "IFEQ", "x"]),
+        Encoded::plain(&["ZADD", &key, "XX", "GT", "CH", "1", "x"]),
+        Encoded::plain(&["EXISTS", &key]),
+        Encoded::plain(&["MSETEX", "1", &key, "x", "XX"]),
         // The time is never valid, which only a server says that knows the options before it.
-        Speech::plain(&["SET", &key, "x", "NX", "GET", "PX", "0"]),
+        Encoded::plain(&["SET", &key, "x", "NX", "GET", "PX", "0"]),
         // Of servers that never shorten a key's life by it.
-        Speech::plain(&["PEXPIRE", &key, "1", "GT"]),
-        Speech::plain(&["MGET", &key]),
-        Speech::plain(&["TIME"]),
+        Encoded::plain(&["PEXPIRE", &key, "1", "GT"]),
+        Encoded::plain(&["MGET", &key]),
+        Encoded::plain(&["TIME"]),
     ]);
-    if plan.settings.guard.is_some() {
-        questions.extend(ServerRun::QUESTIONS.map(Speech::plain));
+    if plan.settings.restart_guard.is_some() {
+        questions.extend(ServerId::COMMANDS.map(Encoded::plain));
     } else {
-        questions.push(Speech::plain(&["INFO", "server"]));
+        questions.push(Encoded::plain(&["INFO", "server"]));
     }
-    questions.extend(Evidence::commands(previous.as_ref(), channel));
+    questions.extend(KillEvidence::commands(previous.as_ref(), channel));
     // Last, with a question that was answered before: some servers take nothing else on a subscribed connection.
-    questions.push(Speech::plain(&["SUBSCRIBE", channel]));
-    questions.push(Speech::plain(&["EXISTS", &key]));
+    questions.push(Encoded::plain(&["SUBSCRIBE", channel]));
+    questions.push(Encoded::plain(&["EXISTS", &key]));
     let asked = Instant::now();
-    connection.will_subscribe();
+    connection.expect_subscription();
     let mut answers = connection.exchange(&questions).await?.into_iter();
-    let mut next = || answers.next().unwrap_or(Raw::Other);
+    let mut next = || answers.next().unwrap_or(RespValue::Other);
     let chosen = (plan.address.db != 0).then(&mut next);
-    chosen.as_ref().map_or(Ok(()), selected)?;
-    let probed = probed(&next());
-    let hides_shards = tag.is_none() && is_refused(&next());
-    let knows_digests = matches!(next(), Raw::Error(code, _) if code == "NOSCRIPT");
-    let peer = Peer::read(&next(), login, plan.settings.connect_timeout);
-    let compare_delete = match (may_run(next()), may_run(next())) {
+    chosen.as_ref().map_or(Ok(()), check_select)?;
+    let probed = parse_probe(&next());
+    let hides_shards = tag.is_none() && is_rejected_permanently(&next());
+    let knows_digests = matches!(next(), RespValue::Error(code, _) if code == "NOSCRIPT");
+    let peer = ClientInfo::read(&next(), login, plan.settings.connect_timeout);
+    let compare_delete = match (is_allowed(next()), is_allowed(next())) {
         (true, _) => Some(CompareDelete::DelIfEq),
         (false, true) => Some(CompareDelete::DelEx),
         (false, false) => None,
     };
-    let (counts, looks) = (may_run(next()), may_run(next()));
+    let (counts, looks) = (is_allowed(next()), is_allowed(next()));
     let in_words = counts && looks;
     let mut abilities = match probed {
         // A cluster that does not call itself one.
         Err(fault) if tag.is_none() && fault.detail.starts_with("MOVED") => {
-            return Ok(HandshakeOutcome::Group(Grouping::of_cluster(
+            return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
                 &plan.address.target,
             )));
         }
         // It serves other commands: only scripts are refused, in words that nobody else has.
-        Err(fault) if fault.class == FaultClass::Unknown && looks => Abilities::default(),
+        Err(fault) if fault.class == FaultClass::Unknown && looks => Capabilities::default(),
         found => found?,
     };
     if hides_shards && abilities.scripts {
-        return Ok(HandshakeOutcome::Group(Grouping::OneAddress));
+        return Ok(HandshakeOutcome::Cluster(ClusterKind::SingleEndpoint));
     }
     if !knows_digests {
         // Scripts cannot be called, and with them goes all that is done by scripts only.
-        abilities = Abilities::default();
+        abilities = Capabilities::default();
     }
     abilities.sharded = tag.is_some();
     abilities.compare_delete = compare_delete;
-    abilities.together = may_run(next());
+    abilities.msetex = is_allowed(next());
     // A server that takes no writes says only that.
-    let says_so = matches!(next(), Raw::Error(_, text) if text.contains("expire"));
-    abilities.tells_owner = says_so || compare_delete.is_some();
-    let (lengthens, reads_many) = (may_run(next()), matches!(next(), Raw::List(_)));
-    abilities.reads_many = abilities.scripts && reads_many;
+    let says_so = matches!(next(), RespValue::Error(_, text) if text.contains("expire"));
+    abilities.set_nx_get = says_so || compare_delete.is_some();
+    let (lengthens, reads_many) = (is_allowed(next()), matches!(next(), RespValue::List(_)));
+    abilities.mget_in_scripts = abilities.scripts && reads_many;
     let time = next();
-    let clock = server_clock(&time, asked);
-    let is_direct = |peer: &Peer| own_end.is_seen_as(&peer.address);
+    let clock = parse_time(&time, asked);
+    let is_direct = |peer: &ClientInfo| own_end.is_seen_as(&peer.address);
     let is_direct = peer.as_ref().is_some_and(is_direct);
-    let mut run = if plan.settings.guard.is_some() {
-        ServerRun::read(ServerRun::QUESTIONS.map(|_| next()), &time, is_direct)
+    let mut run = if plan.settings.restart_guard.is_some() {
+        ServerId::read(ServerId::COMMANDS.map(|_| next()), &time, is_direct)
     } else {
-        ServerRun::default()
+        ServerId::default()
     };
-    let info = plan.settings.guard.is_none().then(&mut next);
-    plan.last_run.send_replace(run.unique_id(info.as_ref()));
+    let info = plan.settings.restart_guard.is_none().then(&mut next);
+    plan.last_server_id
+        .send_replace(run.unique_id(info.as_ref()));
     run.tag = tag;
-    run.is_one_of_several = tag.is_some() && facts.mode.as_deref() != Some("cluster");
-    let evidence = Evidence::read(previous.as_ref(), &mut next);
-    let subscribed = !matches!(next(), Raw::Error(..));
-    let is_shut = subscribed && looks && !may_run(next());
+    run.hides_shards = tag.is_some() && facts.mode.as_deref() != Some("cluster");
+    let evidence = KillEvidence::read(previous.as_ref(), &mut next);
+    let subscribed = !matches!(next(), RespValue::Error(..));
+    let is_shut = subscribed && looks && !is_allowed(next());
     let may_listen = abilities.queue && abilities.publish && subscribed;
-    abilities.apart = may_listen && is_shut;
+    abilities.dedicated_subscriber = may_listen && is_shut;
     abilities.wake = may_listen && !is_shut;
 
     // What the old connection still holds must not run behind what this one says. Claims in plain
@@ -203,38 +204,38 @@ pub(super) async fn shake_hands(
     let fence = fence_key(&plan.settings.key_prefix);
     let mut questions = Vec::new();
     if is_shut {
-        connection.will_subscribe();
-        questions.push(Speech::plain(&["UNSUBSCRIBE", channel]));
+        connection.expect_subscription();
+        questions.push(Encoded::plain(&["UNSUBSCRIBE", channel]));
     }
     // In a cluster there are few counters in each slot. Without it they are slower, no more.
     if tag.is_none() {
-        questions.push(Speech::plain(&["ZADD", &fence, "NX", "1", WIDE]));
+        questions.push(Encoded::plain(&["ZADD", &fence, "NX", "1", LONG_MEMBER]));
     }
     let routing_from = questions.len();
     if tag.is_none() && abilities.scripts && !is_direct {
-        questions.extend(routing::commands(&key, &fence, WIDE));
+        questions.extend(routing::routing_probe(&key, &fence, LONG_MEMBER));
     }
     let unread = questions.len();
     questions.push(end_old);
-    questions.extend(mark.iter().map(said));
+    questions.extend(mark.iter().map(encode_mark));
     // The marker was compared with this run only where it is still there.
-    questions.extend(run.questions());
+    questions.extend(run.recheck_commands());
     let mut ended = connection.exchange(&questions).await?;
-    if is_shut && matches!(ended.first(), Some(Raw::Error(..))) {
+    if is_shut && matches!(ended.first(), Some(RespValue::Error(..))) {
         let why = "the server takes nothing else on a subscribed connection, and the user may not leave the channel: add \
                    +unsubscribe to its rules";
         return Err(Fault::refused(FaultClass::Permission, why));
     }
-    routing::check(&ended[routing_from..unread])?;
+    routing::check_routing(&ended[routing_from..unread])?;
     ended.drain(..unread);
     let behind = ended.split_off(1 + usize::from(mark.is_some()));
-    if !behind.is_empty() && !run.is_still(&behind) {
+    if !behind.is_empty() && !run.is_unchanged(&behind) {
         return Err(replaced());
     }
     let standing = match &mark {
-        Some(mark) => standing_of(mark, &run, &abilities, ended.pop()),
-        None if plan.settings.guard.is_some() => Standing::Blind,
-        None => Standing::Unasked,
+        Some(mark) => parse_vote_status(mark, &run, &abilities, ended.pop()),
+        None if plan.settings.restart_guard.is_some() => VoteStatus::MarkerDenied,
+        None => VoteStatus::Unguarded,
     };
     abilities.plain = plan.settings.plain_claims
         && abilities.scripts
@@ -242,24 +243,24 @@ pub(super) async fn shake_hands(
         && in_words
         && peer.is_some()
         && clock.is_some()
-        && matches!(ended[..], [Raw::Int(_)]);
+        && matches!(ended[..], [RespValue::Int(_)]);
     // Nothing of the lease may come between the commands, which one from an earlier connection could.
-    abilities.lengthens = abilities.plain && lengthens && reads_many;
+    abilities.pexpire_gt = abilities.plain && lengthens && reads_many;
     Ok(HandshakeOutcome::Server(Box::new(Handshake {
-        abilities,
-        facts,
+        capabilities: abilities,
+        info: facts,
         peer,
         clock,
-        standing,
-        run,
-        killed_previous: previous.is_some() && matches!(ended[..], [Raw::Int(_)]),
+        vote_status: standing,
+        server_id: run,
+        killed_previous: previous.is_some() && matches!(ended[..], [RespValue::Int(_)]),
     })))
 }
 
 /// True where the server did not do it and never will; each has words of its own for keys of several slots.
-fn is_refused(answer: &Raw) -> bool {
+fn is_rejected_permanently(answer: &RespValue) -> bool {
     match answer {
-        Raw::Error(code, text) => {
+        RespValue::Error(code, text) => {
             use FaultClass::{Operator, Permission, Transient};
             !matches!(
                 classify(code, text).class,
@@ -270,53 +271,56 @@ fn is_refused(answer: &Raw) -> bool {
     }
 }
 
-impl Grouping {
+impl ClusterKind {
     /// How the servers of the cluster are reached that was found at `target`.
     fn of_cluster(target: &Target) -> Self {
         match target {
-            Target::Tcp { .. } => Grouping::Cluster,
+            Target::Tcp { .. } => ClusterKind::Announced,
             // Of a server behind a socket or a sentinel it is not known how the others are reached.
-            _ => Grouping::OneAddress,
+            _ => ClusterKind::SingleEndpoint,
         }
     }
 }
 
 /// True where the user may run the command that was answered so. A server that refuses all writes for the moment
 /// has looked at that before.
-fn may_run(answer: Raw) -> bool {
+fn is_allowed(answer: RespValue) -> bool {
     match answer {
-        Raw::Int(_) => true,
-        Raw::Error(code, text) => classify(&code, &text).class == FaultClass::Operator,
+        RespValue::Int(_) => true,
+        RespValue::Error(code, text) => classify(&code, &text).class == FaultClass::Operator,
         _ => false,
     }
 }
 
 /// The server's clock as it was when we asked.
-fn server_clock(answer: &Raw, asked: Instant) -> Option<ServerClock> {
-    let Raw::List(parts) = answer else {
+fn parse_time(answer: &RespValue, asked: Instant) -> Option<ServerClock> {
+    let RespValue::List(parts) = answer else {
         return None;
     };
-    let [Raw::Bytes(seconds), Raw::Bytes(micros)] = &parts[..] else {
+    let [RespValue::Bytes(seconds), RespValue::Bytes(micros)] = &parts[..] else {
         return None;
     };
     let number = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.parse::<u64>().ok();
     let micros = number(seconds)?
         .checked_mul(1_000_000)?
         .checked_add(number(micros)?)?;
-    Some(ServerClock { asked, micros })
+    Some(ServerClock {
+        sent_at: asked,
+        micros,
+    })
 }
 
 impl Handshake {
     /// A time before which nothing but the login was said.
-    pub(super) fn began(&self) -> Instant {
-        let asked = self.clock.as_ref().map(|clock| clock.asked);
+    pub(super) fn started_at(&self) -> Instant {
+        let asked = self.clock.as_ref().map(|clock| clock.sent_at);
         asked.unwrap_or_else(Instant::now)
     }
 
     /// What can be done with `command`: a claim whose proposal is too far ahead of the server's clock
     /// goes to a script, which cuts it.
-    pub(super) fn abilities_for(&self, command: &Command) -> Abilities {
-        let mut can = self.abilities;
+    pub(super) fn capabilities_for(&self, command: &Command) -> Capabilities {
+        let mut can = self.capabilities;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
             ..
@@ -333,41 +337,41 @@ impl ServerClock {
     /// The largest proposal of a fencing token at this time: a second ahead of the server, and as
     /// much more as the clocks may have run apart.
     fn proposals_max(&self) -> u64 {
-        proposals_max(self.micros, self.asked.elapsed())
+        max_proposal(self.micros, self.sent_at.elapsed())
     }
 }
 
-fn selected(answer: &Raw) -> Result<(), Fault> {
+fn check_select(answer: &RespValue) -> Result<(), Fault> {
     match answer {
-        Raw::Okay => Ok(()),
-        Raw::Error(code, _) if code == "NOPERM" => {
+        RespValue::Okay => Ok(()),
+        RespValue::Error(code, _) if code == "NOPERM" => {
             let why = "NOPERM: the URL names a database, which takes +select in the user's rules";
             Err(Fault::refused(FaultClass::Permission, why))
         }
-        Raw::Error(code, text) => Err(never_ran(classify(code, text))),
-        _ => Err(nonsense()),
+        RespValue::Error(code, text) => Err(never_ran(classify(code, text))),
+        _ => Err(invalid_reply()),
     }
 }
 
 /// What `HELLO` tells.
-fn hello(answer: &Raw) -> Result<Facts, Fault> {
+fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
     let list = match answer {
-        Raw::List(list) => list,
-        Raw::Error(code, text) => return Err(never_ran(classify(code, text))),
-        _ => return Err(nonsense()),
+        RespValue::List(list) => list,
+        RespValue::Error(code, text) => return Err(never_ran(classify(code, text))),
+        _ => return Err(invalid_reply()),
     };
     let field = |name: &str| {
         list.chunks_exact(2).find_map(|pair| match pair {
-            [Raw::Bytes(key), Raw::Bytes(value)] if key == name.as_bytes() => {
+            [RespValue::Bytes(key), RespValue::Bytes(value)] if key == name.as_bytes() => {
                 let graphic = value.iter().copied().filter(u8::is_ascii_graphic);
                 Some(graphic.take(64).map(char::from).collect::<String>())
             }
             _ => None,
         })
     };
-    Ok(Facts {
+    Ok(ServerInfo {
         server: field("server"),
-        version: Some(field("version").ok_or_else(nonsense)?),
+        version: Some(field("version").ok_or_else(invalid_reply)?),
         mode: field("mode"),
         // `INFO` has the older word for it.
         role: field("role").map(|role| {
@@ -377,35 +381,35 @@ fn hello(answer: &Raw) -> Result<Facts, Fault> {
                 role
             }
         }),
-        ..Facts::default()
+        ..ServerInfo::default()
     })
 }
 
 /// What the probe script found, or what its refusal means.
-fn probed(answer: &Raw) -> Result<Abilities, Fault> {
+fn parse_probe(answer: &RespValue) -> Result<Capabilities, Fault> {
     match answer {
-        Raw::List(flags) => {
+        RespValue::List(flags) => {
             let [
-                Raw::Int(time),
-                Raw::Int(fencing),
-                Raw::Int(queue),
-                Raw::Int(locks),
-                Raw::Int(publish),
+                RespValue::Int(time),
+                RespValue::Int(fencing),
+                RespValue::Int(queue),
+                RespValue::Int(locks),
+                RespValue::Int(publish),
                 ..,
             ] = flags[..]
             else {
-                return Err(nonsense());
+                return Err(invalid_reply());
             };
-            Ok(Abilities {
+            Ok(Capabilities {
                 scripts: locks == 1,
                 time: time == 1,
                 fencing: fencing == 1,
                 queue: queue == 1,
                 publish: publish == 1,
-                ..Abilities::default()
+                ..Capabilities::default()
             })
         }
-        Raw::Error(code, text) => {
+        RespValue::Error(code, text) => {
             let fault = never_ran(classify(code, text));
             let by_command = text.contains("permissions to run");
             if code == "NOPERM" && text.contains("key") && !by_command {
@@ -414,11 +418,11 @@ fn probed(answer: &Raw) -> Result<Abilities, Fault> {
             }
             match fault.class {
                 // No scripts; whether plain commands may serve instead is asked next.
-                FaultClass::Permission | FaultClass::Unsupported => Ok(Abilities::default()),
+                FaultClass::Permission | FaultClass::Unsupported => Ok(Capabilities::default()),
                 _ => Err(fault),
             }
         }
-        _ => Err(nonsense()),
+        _ => Err(invalid_reply()),
     }
 }
 
@@ -430,7 +434,7 @@ fn never_ran(fault: Fault) -> Fault {
     }
 }
 
-fn nonsense() -> Fault {
+fn invalid_reply() -> Fault {
     Fault::refused(
         FaultClass::Protocol,
         "invalid reply to HELLO 3 or the handshake. The server and any proxy must support HELLO and RESP3",
@@ -441,8 +445,8 @@ fn nonsense() -> Fault {
 mod tests {
     use super::*;
 
-    fn error(code: &str, text: &str) -> Raw {
-        Raw::Error(code.to_owned(), text.to_owned())
+    fn error(code: &str, text: &str) -> RespValue {
+        RespValue::Error(code.to_owned(), text.to_owned())
     }
 
     #[test]
@@ -476,33 +480,36 @@ mod tests {
             ),
             (error("MOVED", "1 127.0.0.1:1"), Some(FaultClass::Topology)),
             (error("WAT", ""), Some(FaultClass::Unknown)),
-            (Raw::Okay, Some(FaultClass::Protocol)),
-            (Raw::List(vec![Raw::Nil]), Some(FaultClass::Protocol)),
+            (RespValue::Okay, Some(FaultClass::Protocol)),
+            (
+                RespValue::List(vec![RespValue::Nil]),
+                Some(FaultClass::Protocol),
+            ),
         ];
         for (answer, class) in cases {
-            match (probed(&answer), class) {
-                (Ok(can), None) => assert_eq!(can, Abilities::default()),
+            match (parse_probe(&answer), class) {
+                (Ok(can), None) => assert_eq!(can, Capabilities::default()),
                 (Err(fault), Some(class)) => {
                     assert_eq!((fault.class, fault.may_have_run), (class, false));
                 }
                 (got, _) => panic!("{answer:?}: {got:?}"),
             }
         }
-        let flags = [1, 1, 0, 1, 1].map(Raw::Int);
-        let can = probed(&Raw::List(flags.to_vec())).expect("well formed");
+        let flags = [1, 1, 0, 1, 1].map(RespValue::Int);
+        let can = parse_probe(&RespValue::List(flags.to_vec())).expect("well formed");
         assert!(can.scripts && can.time && can.fencing && !can.queue);
     }
 
     #[test]
     fn reads_what_servers_tell_and_keeps_nothing_unprintable() {
-        let bytes = |text: &str| Raw::Bytes(text.as_bytes().to_vec());
-        let facts = hello(&Raw::List(vec![
+        let bytes = |text: &str| RespValue::Bytes(text.as_bytes().to_vec());
+        let facts = parse_hello(&RespValue::List(vec![
             bytes("server"),
             bytes("valkey"),
             bytes("version"),
             bytes("9.1\r\n\u{1b}[2J"),
             bytes("id"),
-            Raw::Int(7),
+            RespValue::Int(7),
             bytes("role"),
             bytes("replica"),
         ]));

@@ -9,26 +9,27 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{
-    Credentials, CredentialsRequest, Login, NodeAddress, Provider, Sources, TlsSettings,
+    Credentials, CredentialsProvider, CredentialsRequest, Login, NodeAddress, SecretSources,
+    TlsSettings,
 };
 use crate::error::{Error, Fault, FaultClass, Result};
-use crate::node::aside;
 use crate::node::redis::RedisSettings;
-use crate::node::redis::owner::Plan;
+use crate::node::redis::owner::Dialer;
 use crate::node::redis::tls::{Tls, check_tls, preload};
+use crate::node::run_on_thread;
 
 /// So long may whoever is asked for credentials take: a service that gives tokens can be slow to wake.
-const ASKED_MAX: Duration = Duration::from_secs(10);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After so long without an answer it is asked once more, beside the first time.
-const ASK_AGAIN: Duration = Duration::from_secs(3);
+const PROVIDER_RETRY_AFTER: Duration = Duration::from_secs(3);
 
 /// The pause after the first call that gave nothing, and the longest after more of them.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PROVIDER_PAUSE_MIN: Duration = Duration::from_millis(200);
+const PROVIDER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// A login that has never worked may be one that is being written for so long.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
+const FIRST_LOGIN_GRACE: Duration = Duration::from_secs(1);
 
 /// Stack of a thread that reads files.
 const STACK_BYTES: usize = 256 * 1024;
@@ -47,7 +48,7 @@ pub(super) struct Identity {
     /// Nothing where the address asks for no TLS.
     pub(super) tls: Option<Tls>,
     /// When the login runs out.
-    pub(super) until: Option<Instant>,
+    pub(super) expires_at: Option<Instant>,
 }
 
 impl Identity {
@@ -64,13 +65,13 @@ impl Identity {
             if address.tls_server_name.is_some() || address.sentinel_tls_server_name.is_some() {
                 hosts.clear();
             }
-            Tls::new(tls, &settings.sources.machine, &hosts)
+            Tls::new(tls, &settings.sources.machine_cas, &hosts)
         });
         let tls = tls.transpose()?;
         Ok(Identity {
             login,
             tls,
-            until: None,
+            expires_at: None,
         })
     }
 
@@ -80,7 +81,7 @@ impl Identity {
     }
 }
 
-impl Plan {
+impl Dialer {
     /// What a connection to the server at `address` has that is made now.
     pub(super) async fn identity(&self, address: &NodeAddress) -> Result<Identity, Fault> {
         let sources = &self.settings.sources;
@@ -90,78 +91,88 @@ impl Plan {
         let (mut login, mut tls) = (address.login.clone(), self.settings.tls.clone());
         if !sources.files.is_empty() {
             let (mut read, files) = ((login, tls), sources.clone());
-            let reading = aside("quorlock-files", STACK_BYTES, move || {
-                fill_in(&files, &mut read.0, &mut read.1).map(|()| read)
+            let reading = run_on_thread("quorlock-files", STACK_BYTES, move || {
+                apply_files(&files, &mut read.0, &mut read.1).map(|()| read)
             });
-            let late = || unfit("the files of logins and certificates cannot be read in time");
+            let late = || {
+                credentials_unavailable(
+                    "the files of logins and certificates cannot be read in time",
+                )
+            };
             let read = timeout(self.settings.connect_timeout, reading).await;
             let read = read.ok().flatten().ok_or_else(late)?;
-            (login, tls) = read.map_err(|error| unfit(error.to_string()))?;
+            (login, tls) = read.map_err(|error| credentials_unavailable(error.to_string()))?;
         }
         let Some(provider) = &sources.credentials else {
             return Identity::new(login, address, &self.settings, &tls);
         };
         sleep(self.logins.pause()).await;
         let asked = Instant::now();
-        let request = CredentialsRequest::new(address.to_string(), self.logins.was_refused());
-        let given = timeout(ASKED_MAX, ask(provider, &request)).await;
-        let is_given = matches!(&given, Ok(Some(given)) if given.missing.is_none());
-        self.logins.note_asked(is_given);
+        let request = CredentialsRequest::new(address.to_string(), self.logins.was_rejected());
+        let given = timeout(PROVIDER_TIMEOUT, call_provider(provider, &request)).await;
+        let is_given = matches!(&given, Ok(Some(given)) if given.failure.is_none());
+        self.logins.record_provider_call(is_given);
         let given = match given {
             Ok(Some(given)) => given,
             Ok(None) => {
-                return Err(unfit(
+                return Err(credentials_unavailable(
                     "credentials: none were given: the function failed, or has none now",
                 ));
             }
-            Err(_) => return Err(unfit("credentials: no answer in 10 s")),
+            Err(_) => return Err(credentials_unavailable("credentials: no answer in 10 s")),
         };
-        if let Some(why) = given.missing {
-            return Err(unfit(format!("credentials: {why}")));
+        if let Some(why) = given.failure {
+            return Err(credentials_unavailable(format!("credentials: {why}")));
         }
         if given.login.password.as_deref() == Some("") {
-            return Err(unfit("credentials: an empty password was given"));
+            return Err(credentials_unavailable(
+                "credentials: an empty password was given",
+            ));
         }
-        if given.login.password.is_none() && given.identity.is_none() {
-            return Err(unfit(
+        if given.login.password.is_none() && given.client_certificate.is_none() {
+            return Err(credentials_unavailable(
                 "credentials: neither password nor certificate was given",
             ));
         }
         login.user = given.login.user.or(login.user);
         login.password = given.login.password.or(login.password);
-        if let Some((cert, key)) = given.identity {
+        if let Some((cert, key)) = given.client_certificate {
             (tls.cert_pem, tls.key_pem) = (Some(cert), Some(key));
-            check_tls(&tls).map_err(|error| unfit(format!("credentials: {error}")))?;
+            check_tls(&tls)
+                .map_err(|error| credentials_unavailable(format!("credentials: {error}")))?;
         }
         Ok(Identity {
-            until: given.valid_for.and_then(|time| asked.checked_add(time)),
+            expires_at: given.valid_for.and_then(|time| asked.checked_add(time)),
             ..Identity::new(login, address, &self.settings, &tls)?
         })
     }
 }
 
 /// Asks once more beside a call that hangs: the next may answer at once, and locks run out meanwhile.
-async fn ask(provider: &Provider, request: &CredentialsRequest) -> Option<Credentials> {
+async fn call_provider(
+    provider: &CredentialsProvider,
+    request: &CredentialsRequest,
+) -> Option<Credentials> {
     let mut calls = FuturesUnordered::new();
     loop {
-        calls.push(provider.ask(request.clone()));
+        calls.push(provider.fetch(request.clone()));
         tokio::select! {
             biased;
             Some(given) = calls.next() => return given,
-            () = sleep(ASK_AGAIN) => {}
+            () = sleep(PROVIDER_RETRY_AFTER) => {}
         }
     }
 }
 
 /// The fault of a node whose login or certificate cannot be had for now.
-fn unfit(why: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
+fn credentials_unavailable(why: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
     Fault::refused(FaultClass::Operator, why)
 }
 
 /// Checks logins and certificates without connecting, and reads each file for the first time; the error names the
 /// option that is wrong.
 pub fn check_identity(
-    sources: &mut Sources,
+    sources: &mut SecretSources,
     tls: &TlsSettings,
     nodes: &[NodeAddress],
 ) -> Result<()> {
@@ -184,17 +195,17 @@ pub fn check_identity(
     }
     check_urls(sources, nodes)?;
     if tls.verify && nodes.iter().any(|node| node.target.is_tls()) {
-        preload(&sources.machine);
+        preload(&sources.machine_cas);
     }
     for file in &mut sources.files {
         file.open()?;
     }
     let (mut login, mut tls) = (Login::default(), tls.clone());
-    fill_in(sources, &mut login, &mut tls)
+    apply_files(sources, &mut login, &mut tls)
 }
 
 /// An error where the URL of a node names a login that an option stands for.
-pub fn check_urls(sources: &Sources, nodes: &[NodeAddress]) -> Result<()> {
+pub fn check_urls(sources: &SecretSources, nodes: &[NodeAddress]) -> Result<()> {
     let password = match sources.credentials {
         Some(_) => Some("credentials"),
         None => sources.file("password_file").map(|file| file.option),
@@ -218,7 +229,7 @@ pub fn check_urls(sources: &Sources, nodes: &[NodeAddress]) -> Result<()> {
 }
 
 /// Puts in what the files say now.
-fn fill_in(sources: &Sources, login: &mut Login, tls: &mut TlsSettings) -> Result<()> {
+fn apply_files(sources: &SecretSources, login: &mut Login, tls: &mut TlsSettings) -> Result<()> {
     if let Some(file) = sources.file("user_file") {
         login.user = Some(file.line()?);
     }
@@ -231,11 +242,11 @@ fn fill_in(sources: &Sources, login: &mut Login, tls: &mut TlsSettings) -> Resul
             *place = Some(file.text()?);
         }
     }
-    check_tls(tls).map_err(|error| in_files(sources, error))
+    check_tls(tls).map_err(|error| name_file_options(sources, error))
 }
 
 /// An error over a text in PEM in the words of whoever named a file instead.
-fn in_files(sources: &Sources, error: Error) -> Error {
+fn name_file_options(sources: &SecretSources, error: Error) -> Error {
     let is_named = |option| sources.file(option).is_some();
     // Where one of the two is missing, the other one tells how the user names them.
     let is_pair = is_named("tls_cert_file") || is_named("tls_key_file");
@@ -246,7 +257,7 @@ fn in_files(sources: &Sources, error: Error) -> Error {
     let field = error.field().unwrap_or_default();
     match PEM_FILES.iter().find(|(pem, _)| *pem == field) {
         Some((_, option)) => match sources.file(option) {
-            Some(file) => file.wrong(&message),
+            Some(file) => file.error(&message),
             None if is_pair && *option != "tls_ca_file" => Error::config(*option, message),
             None => Error::config(field, message),
         },
@@ -256,62 +267,72 @@ fn in_files(sources: &Sources, error: Error) -> Error {
 
 /// What became of the logins at one node.
 #[derive(Default)]
-pub(super) struct Logins(Mutex<Record>);
+pub(super) struct LoginHistory(Mutex<LoginState>);
 
 #[derive(Default)]
-struct Record {
+struct LoginState {
     /// Since when all were refused.
-    refused_since: Option<Instant>,
+    rejected_since: Option<Instant>,
     /// One was taken once.
     has_worked: bool,
     /// How often in a row nobody gave any.
-    missing: u32,
+    provider_failures: u32,
 }
 
-impl Logins {
-    fn was_refused(&self) -> bool {
-        self.record(|record| record.refused_since.is_some())
+impl LoginHistory {
+    fn was_rejected(&self) -> bool {
+        self.with_state(|record| record.rejected_since.is_some())
     }
 
     /// How long to leave alone who gave no credentials: each call may be a command, or a request that costs.
     fn pause(&self) -> Duration {
-        let missing = self.record(|record| record.missing);
-        let pause = PAUSE_MIN * 2u32.saturating_pow(missing.saturating_sub(1).min(8));
+        let missing = self.with_state(|record| record.provider_failures);
+        let pause = PROVIDER_PAUSE_MIN * 2u32.saturating_pow(missing.saturating_sub(1).min(8));
         if missing == 0 {
             Duration::ZERO
         } else {
-            pause.min(PAUSE_MAX)
+            pause.min(PROVIDER_PAUSE_MAX)
         }
     }
 
     /// Takes note of a call for credentials.
-    fn note_asked(&self, is_given: bool) {
-        self.record(|record| record.missing = if is_given { 0 } else { record.missing + 1 });
+    fn record_provider_call(&self, is_given: bool) {
+        self.with_state(|record| {
+            record.provider_failures = if is_given {
+                0
+            } else {
+                record.provider_failures + 1
+            }
+        });
     }
 
-    fn record<T>(&self, with: impl FnOnce(&mut Record) -> T) -> T {
+    fn with_state<T>(&self, with: impl FnOnce(&mut LoginState) -> T) -> T {
         with(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Takes note of how a login ended. One that comes from where it changes may be another the next time, and then
     /// its refusal is no reason to give up.
-    pub(super) fn judge<T>(&self, ended: Result<T, Fault>, sources: &Sources) -> Result<T, Fault> {
+    pub(super) fn record_login<T>(
+        &self,
+        ended: Result<T, Fault>,
+        sources: &SecretSources,
+    ) -> Result<T, Fault> {
         let Err(fault) = ended else {
-            self.record(|record| {
-                *record = Record {
-                    refused_since: None,
+            self.with_state(|record| {
+                *record = LoginState {
+                    rejected_since: None,
                     has_worked: true,
-                    missing: 0,
+                    provider_failures: 0,
                 }
             });
             return ended;
         };
-        if fault.class != FaultClass::Permission || !sources.change_logins() {
+        if fault.class != FaultClass::Permission || !sources.can_rotate_login() {
             return Err(fault);
         }
-        let may_change = self.record(|record| {
-            let since = record.refused_since.get_or_insert_with(Instant::now);
-            record.has_worked || since.elapsed() < WRITTEN_WITHIN
+        let may_change = self.with_state(|record| {
+            let since = record.rejected_since.get_or_insert_with(Instant::now);
+            record.has_worked || since.elapsed() < FIRST_LOGIN_GRACE
         });
         let class = if may_change {
             FaultClass::Transient

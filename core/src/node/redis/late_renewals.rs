@@ -6,8 +6,8 @@
 
 use crate::config::{OwnerToken, Ttl};
 use crate::error::Fault;
-use crate::node::redis::pipe::Pipe;
-use crate::protocol::{Command, LeaseWord, Reply};
+use crate::node::redis::pipe::InFlight;
+use crate::protocol::{Command, RenewStatus, Reply};
 
 /// The unanswered renewals of one node.
 #[derive(Default)]
@@ -22,8 +22,8 @@ struct Unanswered {
 
 impl LateRenewals {
     /// Records the renewals that are still unanswered when the connection numbered `epoch` closes.
-    pub(super) fn record(&mut self, pipe: &Pipe, epoch: u64) {
-        for entry in pipe.sent.iter().filter(|entry| !entry.can.scripts) {
+    pub(super) fn record(&mut self, pipe: &InFlight, epoch: u64) {
+        for entry in pipe.sent.iter().filter(|entry| !entry.capabilities.scripts) {
             if let Command::Extend { leases, .. } = &**entry.submission.command {
                 self.0.extend(leases.iter().map(|lease| Unanswered {
                     owner: lease.token.clone(),
@@ -51,7 +51,7 @@ impl LateRenewals {
                     let shortens =
                         |late: &Unanswered| late.owner == lease.token && late.ttl < lease.ttl;
                     if self.0.iter().any(shortens) {
-                        *word = LeaseWord::Unheard;
+                        *word = RenewStatus::Unconfirmed;
                     }
                 }
             }

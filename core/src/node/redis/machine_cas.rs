@@ -62,8 +62,8 @@ fn system_files() -> Vec<CertificateDer<'static>> {
 }
 
 fn add_file(cas: &mut LoadedCas, variable: &str, path: &Path) {
-    if read(cas, variable, path) == Some(0) {
-        note(cas, variable, path, "it contains no PEM certificate");
+    if read_certificates(cas, variable, path) == Some(0) {
+        record_problem(cas, variable, path, "it contains no PEM certificate");
     }
 }
 
@@ -73,15 +73,15 @@ fn add_directory(cas: &mut LoadedCas, variable: &str, path: &Path) {
         Ok(entries) => {
             let paths = entries.flatten().map(|entry| entry.path());
             for path in paths.filter(|path| path.is_file()) {
-                read(cas, variable, &path);
+                read_certificates(cas, variable, &path);
             }
         }
-        Err(error) => note(cas, variable, path, &error.to_string()),
+        Err(error) => record_problem(cas, variable, path, &error.to_string()),
     }
 }
 
 /// Adds the certificates of a file. Returns their number, or `None` after noting a problem.
-fn read(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option<usize> {
+fn read_certificates(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option<usize> {
     let before = cas.certificates.len();
     let mut failure = None;
     match fs::File::open(path).and_then(|file| read_limited(file, PEM_BYTES_MAX)) {
@@ -96,13 +96,13 @@ fn read(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option<usize> {
         Err(error) => failure = Some(error.to_string()),
     }
     if let Some(why) = failure {
-        note(cas, variable, path, &why);
+        record_problem(cas, variable, path, &why);
         return None;
     }
     Some(cas.certificates.len() - before)
 }
 
-fn note(cas: &mut LoadedCas, variable: &str, path: &Path, why: &str) {
+fn record_problem(cas: &mut LoadedCas, variable: &str, path: &Path, why: &str) {
     // A value with PEM text instead of a path may contain a private key.
     let problem = match path.to_string_lossy().contains("-----") {
         true => format!("{variable} must be a path, not PEM text"),

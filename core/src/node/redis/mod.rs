@@ -48,15 +48,15 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::config::{Entropy, NodeAddress, Sources, TlsSettings};
+use crate::config::{Entropy, NodeAddress, SecretSources, TlsSettings};
 use crate::error::{Fault, FaultClass};
-use crate::node::{Link, MarkerTerms, Node, Submission};
-use crate::protocol::Abilities;
+use crate::node::{ConnectionState, MarkerConfig, Node, Submission};
+use crate::protocol::Capabilities;
 
 pub use batch::Batch;
 pub use cluster::ClusterNode;
 pub use identity::{check_identity, check_urls};
-use owner::{Owner, Plan};
+use owner::{Dialer, Driver};
 use send_queue::SendQueue;
 #[cfg(target_family = "wasm")]
 pub use tls_failure::TlsFailure;
@@ -71,7 +71,7 @@ pub struct RedisSettings {
     /// Whom to trust, and what to show, where the server speaks TLS.
     pub tls: TlsSettings,
     /// Logins and certificates that change.
-    pub sources: Sources,
+    pub sources: SecretSources,
     /// The channel that wake-ups of this client's waiters come on.
     pub wake_channel: String,
     /// What every key of this client begins with.
@@ -79,16 +79,16 @@ pub struct RedisSettings {
     /// False puts every claim to a script, as users get it whose rights do not suffice for more.
     pub plain_claims: bool,
     /// What keeps this node from voting once it lost data; `None` lets it vote whatever happens.
-    pub guard: Option<MarkerTerms>,
+    pub restart_guard: Option<MarkerConfig>,
     /// What is special about a server that is one of a cluster's.
-    pub shard: Option<Shard>,
+    pub shard: Option<ShardSettings>,
     /// Where the jitter of reconnects comes from.
     pub entropy: Arc<dyn Entropy>,
 }
 
 /// One server of a cluster.
 #[derive(Clone)]
-pub struct Shard {
+pub struct ShardSettings {
     /// The tag of its own keys: a number whose digits are in one of its slots.
     tag: Arc<AtomicU32>,
     /// The hosts that the cluster's URL names. A server may be named by address elsewhere, and its certificate be for
@@ -107,7 +107,7 @@ impl RedisSettings {
 }
 
 /// The name of one of a server's own keys.
-fn own_key(key: &str, tag: Option<u32>) -> String {
+fn tagged_key(key: &str, tag: Option<u32>) -> String {
     match tag {
         Some(tag) => format!("{key}:{{{tag}}}"),
         None => key.to_owned(),
@@ -129,10 +129,10 @@ impl Default for RedisPipeline {
 
 /// One Redis or Valkey server.
 pub struct RedisNode {
-    shown: String,
+    display_address: String,
     send_queue: Arc<SendQueue>,
-    link: watch::Receiver<Link>,
-    last_run: watch::Receiver<Option<Arc<str>>>,
+    state: watch::Receiver<ConnectionState>,
+    last_server_id: watch::Receiver<Option<Arc<str>>>,
 }
 
 impl RedisNode {
@@ -156,17 +156,17 @@ impl RedisNode {
         pipeline: RedisPipeline,
     ) -> (RedisNode, impl Future<Output = ()> + Send + 'static) {
         let shown = address.to_string();
-        let (link_tx, link) = watch::channel(Link::Connecting);
-        let plan = Arc::new(Plan::new(address, settings, wake, pipeline));
+        let (link_tx, link) = watch::channel(ConnectionState::Connecting);
+        let plan = Arc::new(Dialer::new(address, settings, wake, pipeline));
         let send_queue = Arc::new(SendQueue::new(Arc::clone(&plan)));
-        let last_run = plan.last_run.subscribe();
-        let driver = Owner::new(plan, Arc::clone(&send_queue), link_tx).run();
+        let last_run = plan.last_server_id.subscribe();
+        let driver = Driver::new(plan, Arc::clone(&send_queue), link_tx).run();
         (
             RedisNode {
-                shown,
+                display_address: shown,
                 send_queue,
-                link,
-                last_run,
+                state: link,
+                last_server_id: last_run,
             },
             driver,
         )
@@ -175,34 +175,34 @@ impl RedisNode {
 
 impl Node for RedisNode {
     fn address(&self) -> &str {
-        &self.shown
+        &self.display_address
     }
 
     fn submit(&self, submission: Submission) {
         self.send_queue.submit(submission);
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
-        self.link.clone()
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
+        self.state.clone()
     }
 
     fn epoch(&self) -> Option<u64> {
         match self.send_queue.group() {
             Some(group) => group.epoch(),
-            None => self.link.borrow().epoch(),
+            None => self.state.borrow().epoch(),
         }
     }
 
-    fn abilities(&self) -> Option<Abilities> {
-        self.link.borrow().abilities()
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.state.borrow().capabilities()
     }
 
     fn votes(&self) -> bool {
-        self.link.borrow().votes()
+        self.state.borrow().votes()
     }
 
-    fn last_run(&self) -> Option<Arc<str>> {
-        self.last_run.borrow().clone()
+    fn last_server_id(&self) -> Option<Arc<str>> {
+        self.last_server_id.borrow().clone()
     }
 
     fn close(&self) {

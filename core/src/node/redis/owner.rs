@@ -10,42 +10,42 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::NodeAddress;
 use crate::error::Fault;
-use crate::node::Link;
+use crate::node::ConnectionState;
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::cluster::ClusterNode;
-use crate::node::redis::dial::{Reached, Session, dial};
-use crate::node::redis::handshake::Grouping;
-use crate::node::redis::identity::{Identity, Logins};
+use crate::node::redis::dial::{Opened, Session, open_session};
+use crate::node::redis::handshake::ClusterKind;
+use crate::node::redis::identity::{Identity, LoginHistory};
 use crate::node::redis::late_renewals::LateRenewals;
-use crate::node::redis::pace::Pace;
-use crate::node::redis::peer::Peer;
+use crate::node::redis::pace::LatencyTracker;
+use crate::node::redis::peer::ClientInfo;
 use crate::node::redis::resolver::Resolver;
-use crate::node::redis::scheme::Scheme;
-use crate::node::redis::send_queue::{SendQueue, Told};
+use crate::node::redis::scheme::TlsProbe;
+use crate::node::redis::send_queue::{Completions, SendQueue};
 use crate::node::redis::sentinel::{Sentinels, watch_sentinels};
-use crate::node::redis::{RedisPipeline, RedisSettings, closed, own_key};
+use crate::node::redis::{RedisPipeline, RedisSettings, closed, tagged_key};
 
 /// A connection that held so long worked, even if nobody asked anything of it.
-const STEADY_MIN: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// What stays the same over all connections.
-pub(super) struct Plan {
+pub(super) struct Dialer {
     pub(super) address: NodeAddress,
-    pub(super) shown: String,
+    pub(super) display_address: String,
     pub(super) settings: RedisSettings,
     pub(super) pipeline: RedisPipeline,
     /// What every connection has where nothing changes.
     pub(super) identity: Result<Identity, Fault>,
-    pub(super) logins: Logins,
+    pub(super) logins: LoginHistory,
     pub(super) wake: mpsc::UnboundedSender<u64>,
     pub(super) resolver: Resolver,
-    pub(super) scheme: Scheme,
+    pub(super) tls_probe: TlsProbe,
     pub(super) sentinels: Sentinels,
     /// See [`crate::node::Node::last_run`].
-    pub(super) last_run: watch::Sender<Option<Arc<str>>>,
+    pub(super) last_server_id: watch::Sender<Option<Arc<str>>>,
 }
 
-impl Plan {
+impl Dialer {
     pub(super) fn new(
         address: NodeAddress,
         settings: RedisSettings,
@@ -54,57 +54,57 @@ impl Plan {
     ) -> Self {
         let shown = address.to_string();
         let identity = Identity::fixed(&address, &settings);
-        Plan {
+        Dialer {
             sentinels: Sentinels::new(&address.target),
             address,
-            shown,
+            display_address: shown,
             settings,
             pipeline,
             identity,
-            logins: Logins::default(),
+            logins: LoginHistory::default(),
             wake,
             resolver: Resolver::default(),
-            scheme: Scheme::default(),
-            last_run: watch::Sender::default(),
+            tls_probe: TlsProbe::default(),
+            last_server_id: watch::Sender::default(),
         }
     }
 
     /// A key that never exists, behind the client's prefix.
     pub(super) fn probe_key(&self) -> String {
         let key = format!("{}quorlock:probe", self.settings.key_prefix);
-        own_key(&key, self.settings.tag())
+        tagged_key(&key, self.settings.tag())
     }
 }
 
 /// The state that outlives a connection.
-pub(super) struct Owner {
-    pub(super) plan: Arc<Plan>,
+pub(super) struct Driver {
+    pub(super) dialer: Arc<Dialer>,
     pub(super) send_queue: Arc<SendQueue>,
-    pub(super) link: watch::Sender<Link>,
+    pub(super) state: watch::Sender<ConnectionState>,
     /// Set once the node is to end: by when it must have.
-    pub(super) closing: Option<Instant>,
+    pub(super) close_deadline: Option<Instant>,
     pub(super) backoff: Backoff,
-    pub(super) pace: Pace,
+    pub(super) latency: LatencyTracker,
     pub(super) epoch: u64,
     pub(super) late_renewals: LateRenewals,
-    previous: Option<Peer>,
+    previous: Option<ClientInfo>,
 }
 
-impl Owner {
+impl Driver {
     pub(super) fn new(
-        plan: Arc<Plan>,
+        plan: Arc<Dialer>,
         send_queue: Arc<SendQueue>,
-        link: watch::Sender<Link>,
+        link: watch::Sender<ConnectionState>,
     ) -> Self {
         let backoff = Backoff::new(Arc::clone(&plan.settings.entropy));
-        let pace = Pace::new(plan.settings.stall_after);
-        Owner {
-            plan,
+        let pace = LatencyTracker::new(plan.settings.stall_after);
+        Driver {
+            dialer: plan,
             send_queue,
-            link,
-            closing: None,
+            state: link,
+            close_deadline: None,
             backoff,
-            pace,
+            latency: pace,
             epoch: 0,
             late_renewals: LateRenewals::default(),
             previous: None,
@@ -113,7 +113,7 @@ impl Owner {
 
     /// Runs the node until it is closed.
     pub(super) async fn run(self) {
-        let plan = Arc::clone(&self.plan);
+        let plan = Arc::clone(&self.dialer);
         tokio::select! {
             biased;
             () = watch_sentinels(&plan) => {}
@@ -130,12 +130,12 @@ impl Owner {
                 Connected::Session(session) => {
                     let since = Instant::now();
                     let fault = self.serve(*session).await;
-                    if since.elapsed() >= STEADY_MIN {
+                    if since.elapsed() >= STABLE_AFTER {
                         self.backoff.reset();
                     }
                     if let Some(fault) = &fault {
                         tracing::info!(
-                            target: "quorlock::node", node = %self.plan.shown,
+                            target: "quorlock::node", node = %self.dialer.display_address,
                             epoch = self.epoch, class = fault.class.name(), "disconnected"
                         );
                     }
@@ -143,7 +143,7 @@ impl Owner {
                 }
                 Connected::Failed(fault) => Some(fault),
                 Connected::Group(group) => {
-                    self.send_queue.give_way(group.node);
+                    self.send_queue.forward_to(group.node);
                     return group.driver.await;
                 }
                 Connected::Closed => None,
@@ -154,19 +154,20 @@ impl Owner {
                 ..fault
             });
             let Some(fault) = fault else { break };
-            self.link.send_replace(Link::Down(fault.clone()));
+            self.state
+                .send_replace(ConnectionState::Down(fault.clone()));
             pause = match self.backoff.next() {
                 Pause::Short(pause) => pause,
                 Pause::Long(pause) => {
                     tracing::debug!(
-                        target: "quorlock::node", node = %self.plan.shown,
+                        target: "quorlock::node", node = %self.dialer.display_address,
                         class = fault.class.name(), delay = ?pause, "next dial"
                     );
-                    self.rest(pause, &fault).await;
+                    self.wait_to_reconnect(pause, &fault).await;
                     Duration::ZERO
                 }
             };
-            if self.closing.is_some() && self.send_queue.lock().queue.is_empty() {
+            if self.close_deadline.is_some() && self.send_queue.lock().queue.is_empty() {
                 break;
             }
         }
@@ -174,92 +175,92 @@ impl Owner {
 
     /// Dials after `pause`. Commands wait meanwhile, each until its own limit.
     async fn connect(&mut self, pause: Duration) -> Connected {
-        let (plan, previous) = (Arc::clone(&self.plan), self.previous.clone());
-        let link = self.link.clone();
+        let (plan, previous) = (Arc::clone(&self.dialer), self.previous.clone());
+        let link = self.state.clone();
         let mut dialling = Box::pin(async move {
             sleep(pause).await;
-            Ok(match dial(&plan, previous).await? {
-                Reached::Server(session) => Connected::Session(session),
-                Reached::Group(grouping) => {
+            Ok(match open_session(&plan, previous).await? {
+                Opened::Server(session) => Connected::Session(session),
+                Opened::Cluster(grouping) => {
                     let group = Group::connected(&plan, grouping, link).await;
                     Connected::Group(Box::new(group))
                 }
             })
         });
-        let mut earliest = self.refuse_late();
+        let mut earliest = self.reject_expired();
         loop {
-            let limit = earliest.into_iter().chain(self.closing).min();
+            let limit = earliest.into_iter().chain(self.close_deadline).min();
             tokio::select! {
                 biased;
                 dialled = &mut dialling => {
                     return match dialled {
-                        Ok(Connected::Session(session)) => self.session_began(session),
+                        Ok(Connected::Session(session)) => self.on_connected(session),
                         Ok(group) => group,
-                        Err(fault) => Connected::Failed(self.plan.name_cluster_member(fault)),
+                        Err(fault) => Connected::Failed(self.dialer.name_cluster_member(fault)),
                     };
                 }
                 () = sleep_until(limit.unwrap_or_else(Instant::now)), if limit.is_some() => {
-                    if self.closing.is_some_and(|end| end <= Instant::now()) {
+                    if self.close_deadline.is_some_and(|end| end <= Instant::now()) {
                         return Connected::Closed;
                     }
-                    earliest = self.refuse_late();
+                    earliest = self.reject_expired();
                 }
-                fresh = self.arrivals(), if self.closing.is_none() => {
+                fresh = self.wait_for_submissions(), if self.close_deadline.is_none() => {
                     let send_queue = self.send_queue.lock();
                     let limits = send_queue.queue.iter().rev().take(fresh);
                     earliest = earliest.into_iter().chain(limits.map(|one| one.connect_by)).min();
                 }
             }
-            if self.closing.is_some() && self.send_queue.lock().queue.is_empty() {
+            if self.close_deadline.is_some() && self.send_queue.lock().queue.is_empty() {
                 return Connected::Closed;
             }
         }
     }
 
-    fn session_began(&mut self, session: Box<Session>) -> Connected {
+    fn on_connected(&mut self, session: Box<Session>) -> Connected {
         if session.handshake.killed_previous {
             self.late_renewals.connection_killed(self.epoch);
         }
         self.epoch += 1;
         self.previous.clone_from(&session.handshake.peer);
-        let facts = &session.handshake.facts;
+        let facts = &session.handshake.info;
         tracing::info!(
-            target: "quorlock::node", node = %self.plan.shown, epoch = self.epoch,
+            target: "quorlock::node", node = %self.dialer.display_address, epoch = self.epoch,
             server = facts.server.as_deref().unwrap_or_default(),
             version = facts.version.as_deref().unwrap_or_default(), "connected"
         );
-        self.show(&session.handshake);
+        self.publish_state(&session.handshake);
         Connected::Session(session)
     }
 
     /// Waits for the next dial. Whoever comes meanwhile is told at once what happened to the last.
-    async fn rest(&mut self, pause: Duration, fault: &Fault) {
+    async fn wait_to_reconnect(&mut self, pause: Duration, fault: &Fault) {
         let mut over = std::pin::pin!(sleep(pause));
         loop {
-            self.refuse_all(fault);
-            if self.closing.is_some() {
+            self.reject_all(fault);
+            if self.close_deadline.is_some() {
                 return;
             }
             tokio::select! {
                 biased;
-                _ = self.arrivals() => {}
+                _ = self.wait_for_submissions() => {}
                 () = &mut over => return,
             }
         }
     }
 
     /// Answers those whose limit for a connection has passed; gives the earliest that has not.
-    fn refuse_late(&mut self) -> Option<Instant> {
-        let (now, mut told) = (Instant::now(), Told::default());
-        let late = || match &*self.link.borrow() {
+    fn reject_expired(&mut self) -> Option<Instant> {
+        let (now, mut told) = (Instant::now(), Completions::default());
+        let late = || match &*self.state.borrow() {
             // What kept the last connection from being made says more than that this one takes long.
-            Link::Down(fault) => fault.clone(),
-            _ => self.plan.still_connecting(),
+            ConnectionState::Down(fault) => fault.clone(),
+            _ => self.dialer.still_connecting(),
         };
         let mut send_queue = self.send_queue.lock();
         for submission in std::mem::take(&mut send_queue.queue) {
             if submission.connect_by <= now {
-                told.add(submission.answer, Err(late()));
+                told.add(submission.responder, Err(late()));
             } else {
                 send_queue.queue.push_back(submission);
             }
@@ -272,17 +273,17 @@ impl Owner {
     }
 
     /// Answers everybody in the queue.
-    fn refuse_all(&self, fault: &Fault) {
-        let mut told = Told::default();
+    fn reject_all(&self, fault: &Fault) {
+        let mut told = Completions::default();
         for submission in self.send_queue.lock().queue.drain(..) {
-            told.add(submission.answer, Err(fault.clone()));
+            told.add(submission.responder, Err(fault.clone()));
         }
     }
 
     /// Waits for submissions; gives how many joined the queue since the last time. Not to be called once
     /// closing.
-    async fn arrivals(&mut self) -> usize {
-        let fresh = poll_fn(|cx| self.send_queue.lock().poll_fresh(cx)).await;
+    async fn wait_for_submissions(&mut self) -> usize {
+        let fresh = poll_fn(|cx| self.send_queue.lock().poll_unseen(cx)).await;
         let is_closed = self.send_queue.lock().is_closed;
         self.begin_closing(is_closed);
         fresh
@@ -290,25 +291,25 @@ impl Owner {
 
     /// Sets by when it must have ended, once the node is closed. True the first time.
     pub(super) fn begin_closing(&mut self, is_closed: bool) -> bool {
-        let is_news = is_closed && self.closing.is_none();
+        let is_news = is_closed && self.close_deadline.is_none();
         if is_news {
-            self.closing = Some(Instant::now() + self.plan.settings.connect_timeout);
+            self.close_deadline = Some(Instant::now() + self.dialer.settings.connect_timeout);
         }
         is_news
     }
 }
 
-impl Drop for Owner {
+impl Drop for Driver {
     /// Answers everybody left and says good-bye, also where the runtime ends that it ran on.
     fn drop(&mut self) {
-        let mut told = Told::default();
+        let mut told = Completions::default();
         let mut send_queue = self.send_queue.lock();
         send_queue.is_closed = true;
-        send_queue.hand_over(&mut told);
-        send_queue.end_pipe(&None, &mut told);
+        send_queue.take_rejected(&mut told);
+        send_queue.end_connection(&None, &mut told);
         drop(send_queue);
-        self.refuse_all(&closed());
-        self.link.send_replace(Link::Down(closed()));
+        self.reject_all(&closed());
+        self.state.send_replace(ConnectionState::Down(closed()));
     }
 }
 
@@ -327,19 +328,23 @@ struct Group {
 
 impl Group {
     /// Finds them, and connects to them if that is possible.
-    async fn connected(plan: &Plan, grouping: Grouping, link: watch::Sender<Link>) -> Self {
-        tracing::info!(target: "quorlock::node", node = %plan.shown, ?grouping, "several servers");
-        link.send_replace(Link::Connecting);
+    async fn connected(
+        plan: &Dialer,
+        grouping: ClusterKind,
+        link: watch::Sender<ConnectionState>,
+    ) -> Self {
+        tracing::info!(target: "quorlock::node", node = %plan.display_address, ?grouping, "several servers");
+        link.send_replace(ConnectionState::Connecting);
         let mut known = link.subscribe();
         let (address, settings) = (plan.address.clone(), plan.settings.clone());
         let (node, driver) =
-            ClusterNode::found(address, grouping, settings, plan.wake.clone(), link);
+            ClusterNode::discovered(address, grouping, settings, plan.wake.clone(), link);
         // Each of its servers has an owner of its own, with such a group in its type.
         let mut driver: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(driver);
         tokio::select! {
             biased;
             () = &mut driver => {}
-            _ = known.wait_for(|link| *link != Link::Connecting) => {}
+            _ = known.wait_for(|link| *link != ConnectionState::Connecting) => {}
         }
         Group { node, driver }
     }

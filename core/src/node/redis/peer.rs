@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
-use crate::node::redis::run::{OwnEnd, run_id};
-use crate::protocol::{Raw, Speech};
+use crate::node::redis::run::{LocalAddr, run_id};
+use crate::protocol::{Encoded, RespValue};
 
 /// An id that no server gives to a connection.
 const UNUSED_ID: &str = "9223372036854775807";
 
 /// A connection as its server knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Peer {
+pub(super) struct ClientInfo {
     id: u64,
     pub(super) address: String,
     /// The server's `run_id`. A server never reuses a connection id within one run.
@@ -25,39 +25,39 @@ pub(super) struct Peer {
 }
 
 /// What a new connection found out about its server and about the previous connection.
-pub(super) struct Evidence {
+pub(super) struct KillEvidence {
     run_id: Option<String>,
     /// How many connections were subscribed to the client's channel before the new one subscribed.
     subscribers: Option<i64>,
 }
 
-impl Evidence {
+impl KillEvidence {
     /// Returns the commands to send before the new connection subscribes to `channel`.
-    pub(super) fn commands(previous: Option<&Peer>, channel: &str) -> Vec<Speech> {
-        let mut commands = vec![Speech::plain(&["INFO", "server"])];
+    pub(super) fn commands(previous: Option<&ClientInfo>, channel: &str) -> Vec<Encoded> {
+        let mut commands = vec![Encoded::plain(&["INFO", "server"])];
         if previous.is_some_and(|old| old.is_checked_by_channel) {
             // Subscribers ignore this message, because it names no waiter.
-            commands.push(Speech::plain(&["PUBLISH", channel, "probe"]));
+            commands.push(Encoded::plain(&["PUBLISH", channel, "probe"]));
         }
         commands
     }
 
     /// Reads the replies to [`Evidence::commands`].
-    pub(super) fn read(previous: Option<&Peer>, mut next: impl FnMut() -> Raw) -> Self {
+    pub(super) fn read(previous: Option<&ClientInfo>, mut next: impl FnMut() -> RespValue) -> Self {
         let run_id = run_id(&next()).map(str::to_owned);
         let published = previous.filter(|old| old.is_checked_by_channel);
         let subscribers = published.and_then(|_| match next() {
-            Raw::Int(count) => Some(count),
+            RespValue::Int(count) => Some(count),
             _ => None,
         });
-        Evidence {
+        KillEvidence {
             run_id,
             subscribers,
         }
     }
 
     /// Returns whether `old` may still be open on this server and is the client's own, or `None` if that is unknown.
-    fn shows_open(&self, old: &Peer) -> Option<bool> {
+    fn shows_open(&self, old: &ClientInfo) -> Option<bool> {
         let runs = old.run_id.as_ref().zip(self.run_id.as_ref());
         match runs.map(|(then, now)| then == now) {
             Some(false) => Some(false),
@@ -71,25 +71,29 @@ impl Evidence {
     /// connection and only tests the permission.
     ///
     /// Clears `previous` if the connection can be neither killed nor shown to be closed.
-    pub(super) fn kill_command(&self, previous: &mut Option<Peer>) -> Speech {
+    pub(super) fn kill_command(&self, previous: &mut Option<ClientInfo>) -> Encoded {
         let is_open = previous.as_ref().and_then(|old| self.shows_open(old));
         previous.take_if(|_| is_open.is_none());
         match previous.as_ref().filter(|_| is_open == Some(true)) {
             // A server never kills the connection that sends this command.
             Some(old) => {
                 let id = old.id.to_string();
-                Speech::plain(&["CLIENT", "KILL", "ID", &id, "ADDR", &old.address])
+                Encoded::plain(&["CLIENT", "KILL", "ID", &id, "ADDR", &old.address])
             }
-            None => Speech::plain(&["CLIENT", "KILL", "ID", UNUSED_ID]),
+            None => Encoded::plain(&["CLIENT", "KILL", "ID", UNUSED_ID]),
         }
     }
 }
 
-impl Peer {
+impl ClientInfo {
     /// Parses the reply to `CLIENT INFO`. Returns `None` if the reply describes a connection of a proxy's pool: its id
     /// differs from the one in `hello`, or it is older than the client's connection can be.
-    pub(super) fn read(info: &Raw, hello: &Raw, connect_timeout: Duration) -> Option<Peer> {
-        let Raw::Bytes(bytes) = info else {
+    pub(super) fn read(
+        info: &RespValue,
+        hello: &RespValue,
+        connect_timeout: Duration,
+    ) -> Option<ClientInfo> {
+        let RespValue::Bytes(bytes) = info else {
             return None;
         };
         let text = std::str::from_utf8(bytes).ok()?;
@@ -105,7 +109,7 @@ impl Peer {
         if is_older || hello_id(hello).is_some_and(|other| other != id) {
             return None;
         }
-        Some(Peer {
+        Some(ClientInfo {
             id,
             address: field("addr=")?.to_owned(),
             run_id: None,
@@ -116,10 +120,10 @@ impl Peer {
     /// Records how a later connection can recognize this one. Returns `None` if it cannot.
     pub(super) fn identified(
         mut self,
-        evidence: &Evidence,
-        own_end: &OwnEnd,
+        evidence: &KillEvidence,
+        own_end: &LocalAddr,
         is_subscribed: bool,
-    ) -> Option<Peer> {
+    ) -> Option<ClientInfo> {
         self.run_id.clone_from(&evidence.run_id);
         let is_certain = self.run_id.is_some() && own_end.is_seen_as(&self.address);
         self.is_checked_by_channel = is_subscribed && !is_certain;
@@ -133,12 +137,12 @@ impl Peer {
     }
 }
 
-fn hello_id(hello: &Raw) -> Option<u64> {
-    let Raw::List(fields) = hello else {
+fn hello_id(hello: &RespValue) -> Option<u64> {
+    let RespValue::List(fields) = hello else {
         return None;
     };
     fields.chunks_exact(2).find_map(|pair| match pair {
-        [Raw::Bytes(key), Raw::Int(id)] if key == b"id" => u64::try_from(*id).ok(),
+        [RespValue::Bytes(key), RespValue::Int(id)] if key == b"id" => u64::try_from(*id).ok(),
         _ => None,
     })
 }
@@ -150,13 +154,17 @@ mod tests {
     const TCP: &str = "10.0.0.1:5";
     const UNIX: &str = "/run/redis:0";
 
-    fn read(info: &str) -> Option<Peer> {
-        let hello = Raw::List(vec![Raw::Bytes(b"id".to_vec()), Raw::Int(12)]);
-        Peer::read(&Raw::Bytes(info.into()), &hello, Duration::from_secs(1))
+    fn read(info: &str) -> Option<ClientInfo> {
+        let hello = RespValue::List(vec![RespValue::Bytes(b"id".to_vec()), RespValue::Int(12)]);
+        ClientInfo::read(
+            &RespValue::Bytes(info.into()),
+            &hello,
+            Duration::from_secs(1),
+        )
     }
 
-    fn evidence(run_id: Option<&str>, subscribers: Option<i64>) -> Evidence {
-        Evidence {
+    fn evidence(run_id: Option<&str>, subscribers: Option<i64>) -> KillEvidence {
+        KillEvidence {
             run_id: run_id.map(str::to_owned),
             subscribers,
         }
@@ -164,8 +172,8 @@ mod tests {
 
     /// Returns a connection that the server sees at `address`. The client's own end is a Unix socket, so a TCP
     /// address is that of a proxy.
-    fn peer(address: &str, run_id: Option<&str>, is_subscribed: bool) -> Option<Peer> {
-        let own_end = OwnEnd::Unix("/run/redis".to_owned());
+    fn peer(address: &str, run_id: Option<&str>, is_subscribed: bool) -> Option<ClientInfo> {
+        let own_end = LocalAddr::Unix("/run/redis".to_owned());
         let peer = read(&format!("id=12 addr={address}"))?;
         peer.identified(&evidence(run_id, None), &own_end, is_subscribed)
     }

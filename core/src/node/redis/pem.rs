@@ -3,14 +3,14 @@
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::config::{TlsSettings, pem_of};
+use crate::config::{TlsSettings, normalize_pem};
 use crate::error::{Error, Result};
 
 /// The certificates that a client shows of itself, and the private key of the first.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// What the client has to show, if anything.
-pub(super) fn identity(settings: &TlsSettings) -> Result<Option<Identity>> {
+pub(super) fn client_identity(settings: &TlsSettings) -> Result<Option<Identity>> {
     let (cert, key) = match (&settings.cert_pem, &settings.key_pem) {
         (None, None) => return Ok(None),
         (Some(cert), Some(key)) => (cert, key),
@@ -24,7 +24,7 @@ pub(super) fn identity(settings: &TlsSettings) -> Result<Option<Identity>> {
         }
     };
     let chain = certificates("tls_cert_pem", cert)?;
-    let key = PrivateKeyDer::from_pem_slice(pem_of(key).as_bytes()).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(normalize_pem(key).as_bytes()).map_err(|_| {
         let detail =
             "holds no private key that can be read; an encrypted one has to be decrypted first";
         Error::config("tls_key_pem", detail)
@@ -34,7 +34,8 @@ pub(super) fn identity(settings: &TlsSettings) -> Result<Option<Identity>> {
 
 /// The certificates in the text of an option: at least one, and nothing that cannot be read.
 pub(super) fn certificates(field: &'static str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem_of(pem).as_bytes()).collect();
+    let all: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(normalize_pem(pem).as_bytes()).collect();
     match all {
         Ok(all) if all.is_empty() => Err(Error::config(field, "holds no certificate")),
         Ok(all) => Ok(all),
@@ -46,7 +47,7 @@ pub(super) fn unusable(field: &'static str) -> Error {
     Error::config(field, "holds a certificate that cannot be used")
 }
 
-pub(super) fn another_key() -> Error {
+pub(super) fn mismatched_key() -> Error {
     let detail = "is not the key of the first certificate in tls_cert_pem";
     Error::config("tls_key_pem", detail)
 }

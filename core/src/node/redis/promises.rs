@@ -17,147 +17,155 @@ use tokio::time::Instant;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::connection::Connection;
 use crate::node::redis::faults::replaced;
-use crate::node::redis::run::ServerRun;
-use crate::node::redis::send_queue::Told;
-use crate::node::{Answer, Submission};
-use crate::protocol::{Command, Raw, Reply, Speech, classify};
+use crate::node::redis::run::ServerId;
+use crate::node::redis::send_queue::Completions;
+use crate::node::{Responder, Submission};
+use crate::protocol::{Command, Encoded, Reply, RespValue, classify};
 
 /// What the server of one connection has promised.
-pub(super) struct Promises {
+pub(super) struct Confirmations {
     /// How many replicas must have a promise; with 0 nobody is asked.
-    wanted: u8,
+    min_replicas: u8,
     /// After so long without an answer they did not have it in time.
-    patience: Duration,
+    replica_timeout: Duration,
     /// All that is said behind promises.
-    questions: Vec<Speech>,
+    questions: Vec<Encoded>,
     /// Something was promised since that was asked last.
-    due: bool,
+    is_due: bool,
     /// How often it was asked and not answered, and when for the last time.
-    asked: usize,
+    outstanding: usize,
     asked_at: Instant,
     /// True where the next words are the answers.
-    pub(super) are_next: bool,
+    pub(super) is_next: bool,
     /// Those that have come.
-    words: Vec<Raw>,
+    replies: Vec<RespValue>,
     /// Promises that the server gave and that are not confirmed.
-    open: Vec<(Answer, Reply)>,
+    held: Vec<(Responder, Reply)>,
 }
 
-impl Promises {
+impl Confirmations {
     /// Half of the node timeout is the replicas', so that whoever waits still hears what is missing.
-    pub(super) fn new(wanted: u8, node_timeout: Duration, run: &ServerRun) -> Self {
+    pub(super) fn new(wanted: u8, node_timeout: Duration, run: &ServerId) -> Self {
         let ms = u64::try_from(node_timeout.as_millis() / 2).unwrap_or(u64::MAX);
         // For ever is 0.
         let ms = ms.max(1).to_string();
-        let wait = Speech::plain(&["WAIT", &wanted.to_string(), &ms]);
+        let wait = Encoded::plain(&["WAIT", &wanted.to_string(), &ms]);
         let wait = (wanted > 0).then_some(wait);
-        Promises {
-            wanted,
-            patience: node_timeout * 3 / 4,
-            questions: wait.into_iter().chain(run.questions()).collect(),
-            due: false,
-            asked: 0,
+        Confirmations {
+            min_replicas: wanted,
+            replica_timeout: node_timeout * 3 / 4,
+            questions: wait.into_iter().chain(run.recheck_commands()).collect(),
+            is_due: false,
+            outstanding: 0,
             asked_at: Instant::now(),
-            are_next: false,
-            words: Vec::new(),
-            open: Vec::new(),
+            is_next: false,
+            replies: Vec::new(),
+            held: Vec::new(),
         }
     }
 
     /// Takes note of a command that was just said.
-    pub(super) fn note(&mut self, command: &Command) {
-        self.due |= !self.questions.is_empty() && promises(command);
+    pub(super) fn record_sent(&mut self, command: &Command) {
+        self.is_due |= !self.questions.is_empty() && needs_confirmation(command);
     }
 
     /// What to say behind the commands noted since the last time.
-    pub(super) fn questions(&mut self) -> &[Speech] {
-        if !std::mem::take(&mut self.due) {
+    pub(super) fn questions(&mut self) -> &[Encoded] {
+        if !std::mem::take(&mut self.is_due) {
             return &[];
         }
-        self.asked += 1;
+        self.outstanding += 1;
         self.asked_at = Instant::now();
         &self.questions
     }
 
     /// Gives an answer, or keeps it until it is confirmed.
-    pub(super) fn give(
+    pub(super) fn complete_or_hold(
         &mut self,
         submission: Submission,
         result: Result<Reply, Fault>,
-        told: &mut Told,
+        told: &mut Completions,
     ) {
         match result {
             // What was refused is no promise.
             Ok(reply)
                 if !self.questions.is_empty()
-                    && promises(&submission.command)
+                    && needs_confirmation(&submission.command)
                     && !matches!(reply, Reply::Refused(_)) =>
             {
-                self.open.push((submission.answer, reply));
+                self.held.push((submission.responder, reply));
             }
-            result => told.add(submission.answer, result),
+            result => told.add(submission.responder, result),
         }
     }
 
     /// When it was asked that is not answered.
     pub(super) fn asked_at(&self) -> Option<Instant> {
-        (self.asked > 0).then_some(self.asked_at)
+        (self.outstanding > 0).then_some(self.asked_at)
     }
 
     /// True while the server waits for its replicas and runs nothing else.
-    pub(super) fn hold_up(&self) -> bool {
-        self.wanted > 0 && self.asked > 0
+    pub(super) fn is_blocking(&self) -> bool {
+        self.min_replicas > 0 && self.outstanding > 0
     }
 
     /// When replicas that were asked will be late.
-    pub(super) fn late_at(&self) -> Option<Instant> {
-        self.hold_up().then(|| self.asked_at + self.patience)
+    pub(super) fn replica_deadline(&self) -> Option<Instant> {
+        self.is_blocking()
+            .then(|| self.asked_at + self.replica_timeout)
     }
 
     /// How often to look whether they are late, where there are any.
-    pub(super) fn look_every(&self) -> Option<Duration> {
-        (self.wanted > 0).then_some(self.patience / 4)
+    pub(super) fn check_interval(&self) -> Option<Duration> {
+        (self.min_replicas > 0).then_some(self.replica_timeout / 4)
     }
 
     /// The fault of all that is to wait for them, where they are late.
-    pub(super) fn lateness(&self, now: Instant) -> Option<Fault> {
-        self.late_at().filter(|late_at| *late_at <= now).map(|_| {
-            let why = format!(
-                "fewer than {} replicas had it in time (min_replicas)",
-                self.wanted
-            );
-            Fault::unresolved(FaultClass::Operator, why)
-        })
+    pub(super) fn timeout_fault(&self, now: Instant) -> Option<Fault> {
+        self.replica_deadline()
+            .filter(|late_at| *late_at <= now)
+            .map(|_| {
+                let why = format!(
+                    "fewer than {} replicas had it in time (min_replicas)",
+                    self.min_replicas
+                );
+                Fault::unresolved(FaultClass::Operator, why)
+            })
     }
 
     /// Takes in the next answer to what was asked behind promises; a fault where the connection is of no more use.
-    pub(super) fn hear(&mut self, word: Raw, run: &ServerRun, told: &mut Told) -> Option<Fault> {
-        self.words.push(word);
-        if self.words.len() < self.questions.len() {
+    pub(super) fn on_reply(
+        &mut self,
+        word: RespValue,
+        run: &ServerId,
+        told: &mut Completions,
+    ) -> Option<Fault> {
+        self.replies.push(word);
+        if self.replies.len() < self.questions.len() {
             return None;
         }
-        (self.are_next, self.asked) = (false, self.asked.saturating_sub(1));
-        let mut words = std::mem::take(&mut self.words);
-        let behind = words.split_off(usize::from(self.wanted > 0));
-        let end = (!run.is_still(&behind)).then(replaced);
-        let missing = words.pop().and_then(|word| self.shortage(word));
+        (self.is_next, self.outstanding) = (false, self.outstanding.saturating_sub(1));
+        let mut words = std::mem::take(&mut self.replies);
+        let behind = words.split_off(usize::from(self.min_replicas > 0));
+        let end = (!run.is_unchanged(&behind)).then(replaced);
+        let missing = words.pop().and_then(|word| self.wait_fault(word));
         let fault = end.clone().or(missing);
-        for (answer, reply) in self.open.drain(..) {
+        for (answer, reply) in self.held.drain(..) {
             told.add(answer, fault.clone().map_or(Ok(reply), Err));
         }
         end
     }
 
     /// Why the answer to `WAIT` does not do.
-    fn shortage(&self, word: Raw) -> Option<Fault> {
-        let wanted = i64::from(self.wanted);
+    fn wait_fault(&self, word: RespValue) -> Option<Fault> {
+        let wanted = i64::from(self.min_replicas);
         match word {
-            Raw::Int(count) if count >= wanted => None,
-            Raw::Int(count) => {
+            RespValue::Int(count) if count >= wanted => None,
+            RespValue::Int(count) => {
                 let why = format!("{count} of {wanted} replicas had it in time (min_replicas)");
                 Some(Fault::unresolved(FaultClass::Operator, why))
             }
-            Raw::Error(code, text) => Some(Fault {
+            RespValue::Error(code, text) => Some(Fault {
                 may_have_run: true,
                 ..classify(&code, &text)
             }),
@@ -169,8 +177,8 @@ impl Promises {
     }
 
     /// They will not be confirmed in time, or the connection ended before.
-    pub(super) fn fail(&mut self, fault: &Fault, told: &mut Told) {
-        for (answer, _) in self.open.drain(..) {
+    pub(super) fn fail(&mut self, fault: &Fault, told: &mut Completions) {
+        for (answer, _) in self.held.drain(..) {
             told.add(answer, Err(fault.clone()));
         }
     }
@@ -178,15 +186,18 @@ impl Promises {
 
 /// A fault where the server cannot be asked for its replicas, though votes are to wait for them: told when a
 /// connection begins, and not by a lock that is lost.
-pub(super) async fn check(connection: &mut Connection, wanted: u8) -> Result<(), Fault> {
+pub(super) async fn check_wait_allowed(
+    connection: &mut Connection,
+    wanted: u8,
+) -> Result<(), Fault> {
     if wanted == 0 {
         return Ok(());
     }
     // Nobody is waited for.
     let mut answers = connection
-        .exchange(&[Speech::plain(&["WAIT", "0", "1"])])
+        .exchange(&[Encoded::plain(&["WAIT", "0", "1"])])
         .await?;
-    let Some(Raw::Error(code, text)) = answers.pop() else {
+    let Some(RespValue::Error(code, text)) = answers.pop() else {
         return Ok(());
     };
     let fault = classify(&code, &text);
@@ -204,8 +215,8 @@ pub(super) async fn check(connection: &mut Connection, wanted: u8) -> Result<(),
 }
 
 /// True where the answer is relied on later: votes, and that a job is done.
-fn promises(command: &Command) -> bool {
-    match command.bare() {
+fn needs_confirmation(command: &Command) -> bool {
+    match command.inner() {
         Command::Release(release) => release.spent.is_some(),
         Command::Trial { .. } => true,
         _ => command.votes(),

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 
 use crate::config::Endpoint;
-use crate::node::aside::aside;
+use crate::node::aside::run_on_thread;
 
 /// What a name stands for, or why that is not known.
 type Addresses = Result<Vec<SocketAddr>, &'static str>;
@@ -30,7 +30,7 @@ impl Resolver {
         if let Ok(ip) = of.host.parse() {
             return Ok(vec![SocketAddr::new(ip, of.port)]);
         }
-        self.answer(of, ask_the_system(of.clone(), STACK_BYTES))
+        self.shared_lookup(of, system_lookup(of.clone(), STACK_BYTES))
             .await
     }
 
@@ -40,7 +40,7 @@ impl Resolver {
         !lookups.is_empty()
     }
 
-    async fn answer(
+    async fn shared_lookup(
         &self,
         of: &Endpoint,
         lookup: impl Future<Output = Addresses> + Send + 'static,
@@ -54,16 +54,16 @@ impl Resolver {
     }
 }
 
-async fn ask_the_system(of: Endpoint, stack_bytes: usize) -> Addresses {
+async fn system_lookup(of: Endpoint, stack_bytes: usize) -> Addresses {
     let ask = move || (&*of.host, of.port).to_socket_addrs();
-    match aside("quorlock-names", stack_bytes, ask).await {
+    match run_on_thread("quorlock-names", stack_bytes, ask).await {
         Some(Ok(found)) => Ok(found.collect()),
-        Some(Err(error)) => Err(why(&error)),
+        Some(Err(error)) => Err(describe_lookup_error(&error)),
         None => Err("the system has no thread to look up the host's name"),
     }
 }
 
-fn why(error: &io::Error) -> &'static str {
+fn describe_lookup_error(error: &io::Error) -> &'static str {
     // The texts of EAI_AGAIN in glibc and musl. The standard library does not expose the code.
     let text = error.to_string();
     let is_temporary = text.contains("Temporary failure") || text.contains("Try again");
@@ -87,7 +87,7 @@ mod tests {
     use crate::config::{Entropy, NodeAddress};
     use crate::node::redis::RedisSettings;
     use crate::node::redis::dial::tcp;
-    use crate::node::redis::owner::Plan;
+    use crate::node::redis::owner::Dialer;
 
     #[tokio::test(start_paused = true)]
     async fn a_resolver_that_hangs_is_asked_once_and_heard_late() {
@@ -105,7 +105,7 @@ mod tests {
                 Ok(vec![address])
             };
             let resolver = &resolver;
-            async move { resolver.answer(&at(host), lookup).await }
+            async move { resolver.shared_lookup(&at(host), lookup).await }
         };
         for _ in 0..10 {
             let given_up = timeout(Duration::from_secs(1), ask("a")).await;
@@ -127,15 +127,18 @@ mod tests {
             wake_channel: String::new(),
             key_prefix: String::new(),
             plain_claims: false,
-            guard: None,
+            restart_guard: None,
             shard: None,
             entropy: Arc::new(Zeros),
         };
         let address = NodeAddress::parse("node", "redis://localhost").expect("valid");
-        let (at, wake) = (address.itself(), tokio::sync::mpsc::unbounded_channel().0);
-        let plan = Plan::new(address, settings, wake, Default::default());
+        let (at, wake) = (
+            address.own_endpoint(),
+            tokio::sync::mpsc::unbounded_channel().0,
+        );
+        let plan = Dialer::new(address, settings, wake, Default::default());
         assert!(!plan.still_connecting().detail.contains("DNS"));
-        let hangs = plan.resolver.answer(&at, std::future::pending());
+        let hangs = plan.resolver.shared_lookup(&at, std::future::pending());
         assert!(timeout(Duration::ZERO, hangs).await.is_err());
         let fault = tcp(&plan, &at).await.expect_err("no address");
         for fault in [fault, plan.still_connecting()] {
@@ -165,7 +168,7 @@ mod tests {
         let unknown = resolver.addresses(&at("no.such.invalid")).await;
         assert!(unknown.is_err());
         // No system has so much room for a stack.
-        let refused = ask_the_system(at("localhost"), usize::MAX / 4).await;
+        let refused = system_lookup(at("localhost"), usize::MAX / 4).await;
         let told = "the system has no thread to look up the host's name";
         assert_eq!(refused, Err(told));
     }

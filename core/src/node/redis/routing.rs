@@ -8,21 +8,22 @@
 //! nothing, so it also works on a server that is out of memory.
 
 use crate::error::{Fault, FaultClass};
-use crate::protocol::{ROUTING, Raw, Speech};
+use crate::protocol::{Encoded, ROUTING, RespValue};
 
 /// The number of first keys. With two shards, the chance that all keys are routed to one shard is 1 in 65,536.
-const SAMPLES: u64 = 16;
+const ROUTING_SAMPLES: u64 = 16;
 
 /// Returns the commands of the check. `member` is a member of `fence` that only plain commands write.
-pub(super) fn commands(probe_key: &str, fence: &str, member: &str) -> Vec<Speech> {
-    let mut load = Speech::new();
-    load.call(&ROUTING, [fence, fence].into_iter());
-    load.word(member.as_bytes());
+pub(super) fn routing_probe(probe_key: &str, fence: &str, member: &str) -> Vec<Encoded> {
+    let mut load = Encoded::new();
+    load.call_script(&ROUTING, [fence, fence].into_iter());
+    load.arg(member.as_bytes());
     let call =
-        |first: &str| Speech::plain(&["EVALSHA", ROUTING.digest(), "2", first, fence, member]);
+        |first: &str| Encoded::plain(&["EVALSHA", ROUTING.digest(), "2", first, fence, member]);
     // Some hash functions send similar keys to the same shard, so the suffixes differ in every digit.
     let suffix = |sample: u64| sample.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let samples = (1..=SAMPLES).map(|sample| call(&format!("{probe_key}:{:x}", suffix(sample))));
+    let samples =
+        (1..=ROUTING_SAMPLES).map(|sample| call(&format!("{probe_key}:{:x}", suffix(sample))));
     let mut commands = vec![load];
     commands.extend(samples);
     commands.push(call(fence));
@@ -30,14 +31,14 @@ pub(super) fn commands(probe_key: &str, fence: &str, member: &str) -> Vec<Speech
 }
 
 /// Returns a fault if the replies to [`commands`] come from more than one server.
-pub(super) fn check(replies: &[Raw]) -> Result<(), Fault> {
+pub(super) fn check_routing(replies: &[RespValue]) -> Result<(), Fault> {
     // If the last call differs from the first, the script cache or the data changed during the check.
-    let [first @ Raw::Int(_), samples @ .., last] = replies else {
+    let [first @ RespValue::Int(_), samples @ .., last] = replies else {
         return Ok(());
     };
-    let is_elsewhere = |reply: &Raw| match reply {
-        Raw::Int(_) => reply != first,
-        Raw::Error(code, _) => code == "NOSCRIPT",
+    let is_elsewhere = |reply: &RespValue| match reply {
+        RespValue::Int(_) => reply != first,
+        RespValue::Error(code, _) => code == "NOSCRIPT",
         _ => false,
     };
     if first != last || !samples.iter().any(is_elsewhere) {
@@ -55,8 +56,8 @@ mod tests {
 
     #[test]
     fn only_a_difference_between_first_keys_rejects_the_node() {
-        let (found, missing) = (|| Raw::Int(1), || Raw::Int(0));
-        let error = |code: &str| Raw::Error(code.to_owned(), String::new());
+        let (found, missing) = (|| RespValue::Int(1), || RespValue::Int(0));
+        let error = |code: &str| RespValue::Error(code.to_owned(), String::new());
         for (replies, is_accepted) in [
             ([found(), found(), found()], true),
             ([missing(), missing(), missing()], true),
@@ -65,7 +66,7 @@ mod tests {
             ([found(), error("NOSCRIPT"), error("NOSCRIPT")], true),
             ([found(), error("BUSY"), found()], true),
         ] {
-            assert_eq!(check(&replies).is_ok(), is_accepted, "{replies:?}");
+            assert_eq!(check_routing(&replies).is_ok(), is_accepted, "{replies:?}");
         }
     }
 }

@@ -3,74 +3,82 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::node::redis::own_key;
-use crate::protocol::{Command, Mark, Marker, Raw, Request, START, Speech, is_same_run, setting};
+use crate::node::redis::tagged_key;
+use crate::protocol::{
+    Command, Encoded, Marker, MarkerUpdate, Request, RespValue, START_TIME_PREFIX, config_value,
+    is_same_run,
+};
 
 /// What is known of the run of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct ServerRun {
+pub(super) struct ServerId {
     /// What it is called in the marker; `None` where nothing tells it from others.
     id: Option<Arc<str>>,
-    keeps: Option<bool>,
+    is_durable: Option<bool>,
     /// See [`crate::node::RedisSettings::shard`]: as it was when the connection began.
     pub(super) tag: Option<u32>,
     /// True where other servers hide behind the address, whose runs nobody tells.
-    pub(super) is_one_of_several: bool,
+    pub(super) hides_shards: bool,
     /// True where the connection may go on with another run and nobody would say so.
     may_change: bool,
 }
 
 /// Something that is another after each start of a server, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sign {
+enum IdSource {
     RunId,
     /// A primary has a new one after each start and each promotion, and sometimes without: it then looks restarted.
     ReplicationId,
     /// When it began, by its own wall clock.
-    Start,
+    StartTime,
 }
 
-impl Sign {
-    const ALL: [Sign; 3] = [Sign::RunId, Sign::ReplicationId, Sign::Start];
+impl IdSource {
+    const ALL: [IdSource; 3] = [
+        IdSource::RunId,
+        IdSource::ReplicationId,
+        IdSource::StartTime,
+    ];
 
     /// Which sign a run was called by.
     fn of(id: &str) -> Self {
-        let is_called = |sign: &Sign| !sign.prefix().is_empty() && id.starts_with(sign.prefix());
-        let sign = Sign::ALL.into_iter().find(is_called);
-        sign.unwrap_or(Sign::RunId)
+        let is_called =
+            |sign: &IdSource| !sign.prefix().is_empty() && id.starts_with(sign.prefix());
+        let sign = IdSource::ALL.into_iter().find(is_called);
+        sign.unwrap_or(IdSource::RunId)
     }
 
     /// So that words of two kinds are never equal. A run id stands for itself, as in the first release.
     const fn prefix(self) -> &'static str {
         match self {
-            Sign::RunId => "",
-            Sign::ReplicationId => "replid:",
-            Sign::Start => START,
+            IdSource::RunId => "",
+            IdSource::ReplicationId => "replid:",
+            IdSource::StartTime => START_TIME_PREFIX,
         }
     }
 
     /// What to ask a server.
-    const fn questions(self) -> &'static [&'static [&'static str]] {
+    const fn commands(self) -> &'static [&'static [&'static str]] {
         match self {
-            Sign::RunId => &[&["INFO", "server"]],
-            Sign::ReplicationId => &[&["INFO", "replication"]],
-            Sign::Start => &[&["INFO", "server"], &["TIME"]],
+            IdSource::RunId => &[&["INFO", "server"]],
+            IdSource::ReplicationId => &[&["INFO", "replication"]],
+            IdSource::StartTime => &[&["INFO", "server"], &["TIME"]],
         }
     }
 
     /// What the answers call the run.
-    fn read(self, answers: &[&Raw]) -> Option<Arc<str>> {
+    fn read(self, answers: &[&RespValue]) -> Option<Arc<str>> {
         let word = match (self, answers) {
-            (Sign::RunId, [server]) => run_id(server)?.to_owned(),
-            (Sign::ReplicationId, [replication]) => {
-                unique(field(replication, "master_replid")?)?.to_owned()
+            (IdSource::RunId, [server]) => run_id(server)?.to_owned(),
+            (IdSource::ReplicationId, [replication]) => {
+                unless_zeroed(info_field(replication, "master_replid")?)?.to_owned()
             }
-            (Sign::Start, [server, Raw::List(time)]) => {
-                let Some(Raw::Bytes(now)) = time.first() else {
+            (IdSource::StartTime, [server, RespValue::List(time)]) => {
+                let Some(RespValue::Bytes(now)) = time.first() else {
                     return None;
                 };
                 let now: u64 = std::str::from_utf8(now).ok()?.parse().ok()?;
-                let uptime: u64 = field(server, "uptime_in_seconds")?.parse().ok()?;
+                let uptime: u64 = info_field(server, "uptime_in_seconds")?.parse().ok()?;
                 now.checked_sub(uptime)?.to_string()
             }
             _ => return None,
@@ -80,18 +88,18 @@ impl Sign {
 }
 
 /// Returns the `run_id` in a reply to `INFO server`, unless the service hides it.
-pub(super) fn run_id(info: &Raw) -> Option<&str> {
-    unique(field(info, "run_id")?)
+pub(super) fn run_id(info: &RespValue) -> Option<&str> {
+    unless_zeroed(info_field(info, "run_id")?)
 }
 
 /// Nothing where a service hides a number behind zeros.
-fn unique(word: &str) -> Option<&str> {
+fn unless_zeroed(word: &str) -> Option<&str> {
     word.bytes().any(|byte| byte != b'0').then_some(word)
 }
 
-impl ServerRun {
+impl ServerId {
     /// What to ask a server, besides its `TIME`.
-    pub(super) const QUESTIONS: [&'static [&'static str]; 3] = [
+    pub(super) const COMMANDS: [&'static [&'static str]; 3] = [
         &["INFO", "server"],
         &["INFO", "replication"],
         &["CONFIG", "GET", "*append*"],
@@ -99,69 +107,78 @@ impl ServerRun {
 
     /// What the answers tell. `is_direct` is true where the connection certainly ends at the server.
     pub(super) fn read(
-        [server, replication, config]: [Raw; 3],
-        time: &Raw,
+        [server, replication, config]: [RespValue; 3],
+        time: &RespValue,
         is_direct: bool,
     ) -> Self {
-        let id = Sign::RunId
+        let id = IdSource::RunId
             .read(&[&server])
-            .or_else(|| Sign::ReplicationId.read(&[&replication]))
-            .or_else(|| Sign::Start.read(&[&server, time]));
+            .or_else(|| IdSource::ReplicationId.read(&[&replication]))
+            .or_else(|| IdSource::StartTime.read(&[&server, time]));
         // A replica knows less than was acknowledged, so a server that has any, or was one, may turn
         // out to be less than it was.
-        let alone = field(&replication, "role").map(|role| {
+        let alone = info_field(&replication, "role").map(|role| {
             role == "master"
-                && field(&replication, "connected_slaves") == Some("0")
-                && field(&replication, "second_repl_offset").is_none_or(|offset| offset == "-1")
+                && info_field(&replication, "connected_slaves") == Some("0")
+                && info_field(&replication, "second_repl_offset")
+                    .is_none_or(|offset| offset == "-1")
         });
-        let synced = setting(&config, "appendonly")
-            .zip(setting(&config, "appendfsync"))
+        let synced = config_value(&config, "appendonly")
+            .zip(config_value(&config, "appendfsync"))
             .map(|(on, fsync)| on == "yes" && fsync == "always")
             // Else nothing is synced while the file is written anew.
-            .map(|synced| synced && setting(&config, "no-appendfsync-on-rewrite") != Some("yes"));
+            .map(|synced| {
+                synced && config_value(&config, "no-appendfsync-on-rewrite") != Some("yes")
+            });
         let keeps = alone.zip(synced).map(|(alone, synced)| alone && synced);
         // Other signs than a run id may change while a server lives.
-        let lasts = is_direct && id.as_deref().is_some_and(|id| Sign::of(id) == Sign::RunId);
-        ServerRun {
+        let lasts = is_direct
+            && id
+                .as_deref()
+                .is_some_and(|id| IdSource::of(id) == IdSource::RunId);
+        ServerId {
             may_change: id.is_some() && !lasts,
             id,
-            keeps,
+            is_durable: keeps,
             tag: None,
-            is_one_of_several: false,
+            hides_shards: false,
         }
     }
 
     /// Returns an id that no other server process has. Without the restart guard, it is read from `info`, the reply to
     /// `INFO server`. A start time is not unique, and neither is a short or constant placeholder of a proxy.
-    pub(super) fn unique_id(&self, info: Option<&Raw>) -> Option<Arc<str>> {
-        let id = self.id.clone().or_else(|| Sign::RunId.read(&[info?]))?;
-        let digits = id.strip_prefix(Sign::of(&id).prefix())?.as_bytes();
+    pub(super) fn unique_id(&self, info: Option<&RespValue>) -> Option<Arc<str>> {
+        let id = self.id.clone().or_else(|| IdSource::RunId.read(&[info?]))?;
+        let digits = id.strip_prefix(IdSource::of(&id).prefix())?.as_bytes();
         let is_random = digits.len() >= 32 && digits.iter().any(|digit| *digit != digits[0]);
         is_random.then_some(id)
     }
 
     /// A marker as this client knows it: what others could tell of the run does not guard its connections.
-    pub(super) fn seen(&self, marker: Marker) -> Marker {
+    pub(super) fn adjust_marker(&self, marker: Marker) -> Marker {
         Marker {
             run: marker
                 .run
-                .filter(|_| self.id.is_some() && !self.is_one_of_several),
+                .filter(|_| self.id.is_some() && !self.hides_shards),
             ..marker
         }
     }
 
     /// What tells whether the connection still goes to this run; nothing where that is certain, or cannot be told.
-    pub(super) fn questions(&self) -> Vec<Speech> {
+    pub(super) fn recheck_commands(&self) -> Vec<Encoded> {
         let id = self.id.as_deref().filter(|_| self.may_change);
-        let questions = id.map_or(&[][..], |id| Sign::of(id).questions());
-        questions.iter().map(|words| Speech::plain(words)).collect()
+        let questions = id.map_or(&[][..], |id| IdSource::of(id).commands());
+        questions
+            .iter()
+            .map(|words| Encoded::plain(words))
+            .collect()
     }
 
     /// True where the answers to [`ServerRun::questions`] are of this run, or nothing had to be asked.
-    pub(super) fn is_still(&self, answers: &[Raw]) -> bool {
-        let answers: Vec<&Raw> = answers.iter().collect();
+    pub(super) fn is_unchanged(&self, answers: &[RespValue]) -> bool {
+        let answers: Vec<&RespValue> = answers.iter().collect();
         let same = |id: &str| {
-            let now = Sign::of(id).read(&answers);
+            let now = IdSource::of(id).read(&answers);
             now.is_some_and(|now| is_same_run(id, &now))
         };
         let asked = self.id.as_deref().filter(|_| self.may_change);
@@ -173,27 +190,27 @@ impl ServerRun {
         let is_other = |id: &str| {
             let run = marker.run.as_ref();
             // A start may be a proxy's own.
-            Sign::of(id) != Sign::Start && run.is_some_and(|run| !is_same_run(run, id))
+            IdSource::of(id) != IdSource::StartTime && run.is_some_and(|run| !is_same_run(run, id))
         };
         self.may_change && self.id.as_deref().is_some_and(is_other)
     }
 
     /// A command about the server itself with what is known of it; nothing for any other.
-    pub(super) fn completed(&self, command: &Command) -> Option<Request> {
+    pub(super) fn specialize(&self, command: &Command) -> Option<Request> {
         let completed = match command {
             // The marker may be another server's by now.
-            Command::Mark(mark) if self.may_change => Command::Mark(Mark {
-                compares: false,
-                keeps: None,
-                ..self.on(mark.clone())
+            Command::Marker(mark) if self.may_change => Command::Marker(MarkerUpdate {
+                compares_run: false,
+                is_durable: None,
+                ..self.apply_to(mark.clone())
             }),
-            Command::Mark(mark) => Command::Mark(self.on(mark.clone())),
+            Command::Marker(mark) => Command::Marker(self.apply_to(mark.clone())),
             Command::Trial {
                 key,
                 writes,
                 fencing,
             } => Command::Trial {
-                key: own_key(key, self.tag).into(),
+                key: tagged_key(key, self.tag).into(),
                 writes: *writes,
                 fencing: *fencing,
             },
@@ -203,11 +220,11 @@ impl ServerRun {
     }
 
     /// A mark that compares this run with the marker's.
-    pub(super) fn on(&self, mark: Mark) -> Mark {
-        Mark {
-            key: own_key(&mark.key, self.tag).into(),
+    pub(super) fn apply_to(&self, mark: MarkerUpdate) -> MarkerUpdate {
+        MarkerUpdate {
+            key: tagged_key(&mark.key, self.tag).into(),
             run: self.id.clone(),
-            keeps: self.keeps,
+            is_durable: self.is_durable,
             ..mark
         }
     }
@@ -215,22 +232,22 @@ impl ServerRun {
 
 /// Our end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum OwnEnd {
+pub(super) enum LocalAddr {
     Tcp(Option<SocketAddr>),
     Unix(String),
 }
 
-impl OwnEnd {
+impl LocalAddr {
     /// True where a server sees this very end: nobody stands between.
     pub(super) fn is_seen_as(&self, address: &str) -> bool {
         match self {
-            OwnEnd::Tcp(own) => {
+            LocalAddr::Tcp(own) => {
                 let plain = |address: &SocketAddr| (address.ip().to_canonical(), address.port());
                 let seen = address.parse().ok();
                 own.is_some() && own.as_ref().map(plain) == seen.as_ref().map(plain)
             }
             // Valkey takes it for an address of version 6, and puts that in brackets once more.
-            OwnEnd::Unix(path) => {
+            LocalAddr::Unix(path) => {
                 let plain = format!("{path}:0");
                 address == plain || address == format!("[{plain}]:0")
             }
@@ -239,8 +256,8 @@ impl OwnEnd {
 }
 
 /// One line of an `INFO` reply.
-fn field<'a>(answer: &'a Raw, name: &str) -> Option<&'a str> {
-    let Raw::Bytes(bytes) = answer else {
+fn info_field<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
+    let RespValue::Bytes(bytes) = answer else {
         return None;
     };
     let mut lines = std::str::from_utf8(bytes).ok()?.lines();
@@ -256,20 +273,20 @@ fn field<'a>(answer: &'a Raw, name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn bytes(text: &str) -> Raw {
-        Raw::Bytes(text.as_bytes().to_vec())
+    fn bytes(text: &str) -> RespValue {
+        RespValue::Bytes(text.as_bytes().to_vec())
     }
 
-    fn at(seconds: &str) -> Raw {
-        Raw::List([seconds, "17"].map(bytes).to_vec())
+    fn at(seconds: &str) -> RespValue {
+        RespValue::List([seconds, "17"].map(bytes).to_vec())
     }
 
-    fn answers(server: &str, replication: &str, fsync: &str) -> [Raw; 3] {
+    fn answers(server: &str, replication: &str, fsync: &str) -> [RespValue; 3] {
         let config = ["appendonly", "yes", "appendfsync", fsync];
         [
             bytes(server),
             bytes(replication),
-            Raw::List(config.map(bytes).to_vec()),
+            RespValue::List(config.map(bytes).to_vec()),
         ]
     }
 
@@ -298,16 +315,16 @@ mod tests {
             ),
         ];
         for (replication, fsync, keeps) in cases {
-            let run = ServerRun::read(answers(SERVER, replication, fsync), &Raw::Nil, true);
-            assert_eq!(run.keeps, keeps, "{replication} {fsync}");
+            let run = ServerId::read(answers(SERVER, replication, fsync), &RespValue::Nil, true);
+            assert_eq!(run.is_durable, keeps, "{replication} {fsync}");
             assert_eq!(run.id.as_deref(), Some("abc"));
         }
-        let refused = || Raw::Error("NOPERM".to_owned(), String::new());
-        let run = ServerRun::read([refused(), refused(), refused()], &at("140"), false);
-        assert_eq!(run, ServerRun::default());
+        let refused = || RespValue::Error("NOPERM".to_owned(), String::new());
+        let run = ServerId::read([refused(), refused(), refused()], &at("140"), false);
+        assert_eq!(run, ServerId::default());
         let [server, replication, _] = answers(SERVER, alone, "always");
-        let run = ServerRun::read([server, replication, refused()], &Raw::Nil, true);
-        assert_eq!(run.keeps, None, "not known");
+        let run = ServerId::read([server, replication, refused()], &RespValue::Nil, true);
+        assert_eq!(run.is_durable, None, "not known");
     }
 
     #[test]
@@ -325,10 +342,10 @@ mod tests {
             let time = at(time);
             for is_direct in [true, false] {
                 let all = answers(server, replication, "no");
-                let run = ServerRun::read(all.clone(), &time, is_direct);
+                let run = ServerId::read(all.clone(), &time, is_direct);
                 assert_eq!(run.id.as_deref(), id, "{server} {replication}");
                 let is_sure = id.is_none() || is_direct && id == Some("abc");
-                assert_eq!(run.questions().is_empty(), is_sure, "{server}");
+                assert_eq!(run.recheck_commands().is_empty(), is_sure, "{server}");
             }
         }
     }
@@ -336,16 +353,16 @@ mod tests {
     #[test]
     fn another_run_behind_the_connection_is_seen() {
         let run = |server, replication| {
-            ServerRun::read(answers(server, replication, "no"), &at("140"), false)
+            ServerId::read(answers(server, replication, "no"), &at("140"), false)
         };
         let by_id = run(SERVER, "");
-        assert!(by_id.is_still(&[bytes(SERVER)]));
-        assert!(!by_id.is_still(&[bytes("run_id:abd\r\n")]));
-        let refused = Raw::Error("NOPERM".to_owned(), String::new());
-        assert!(!by_id.is_still(&[refused]), "nobody says that it is");
+        assert!(by_id.is_unchanged(&[bytes(SERVER)]));
+        assert!(!by_id.is_unchanged(&[bytes("run_id:abd\r\n")]));
+        let refused = RespValue::Error("NOPERM".to_owned(), String::new());
+        assert!(!by_id.is_unchanged(&[refused]), "nobody says that it is");
         let by_replication = run("", "master_replid:abc\r\n");
-        assert!(by_replication.is_still(&[bytes("master_replid:abc\r\n")]));
-        assert!(!by_replication.is_still(&[bytes("master_replid:f\r\n")]));
+        assert!(by_replication.is_unchanged(&[bytes("master_replid:abc\r\n")]));
+        assert!(!by_replication.is_unchanged(&[bytes("master_replid:f\r\n")]));
         let by_start = run("uptime_in_seconds:40\r\n", "");
         for (uptime, now, is_same) in [
             ("49", "150", true),
@@ -353,13 +370,17 @@ mod tests {
             ("1", "150", false),
         ] {
             let server = bytes(&format!("uptime_in_seconds:{uptime}\r\n"));
-            assert_eq!(by_start.is_still(&[server, at(now)]), is_same, "{uptime}");
+            assert_eq!(
+                by_start.is_unchanged(&[server, at(now)]),
+                is_same,
+                "{uptime}"
+            );
         }
     }
 
     #[test]
     fn a_connection_is_direct_where_the_server_sees_our_own_end() {
-        let tcp = |own: &str| OwnEnd::Tcp(own.parse().ok());
+        let tcp = |own: &str| LocalAddr::Tcp(own.parse().ok());
         let cases = [
             (tcp("10.0.0.1:5000"), "10.0.0.1:5000", true),
             (tcp("10.0.0.1:5000"), "10.0.0.1:5001", false),
@@ -368,14 +389,22 @@ mod tests {
             (tcp("[fe80::1]:5000"), "[fe80::1]:5000", true),
             (tcp("10.0.0.1:5000"), "", false),
             (tcp("unknown"), "", false),
-            (OwnEnd::Unix("/run/a.sock".into()), "/run/a.sock:0", true),
+            (LocalAddr::Unix("/run/a.sock".into()), "/run/a.sock:0", true),
             (
-                OwnEnd::Unix("/run/a.sock".into()),
+                LocalAddr::Unix("/run/a.sock".into()),
                 "[/run/a.sock:0]:0",
                 true,
             ),
-            (OwnEnd::Unix("/run/a.sock".into()), "/run/b.sock:0", false),
-            (OwnEnd::Unix("/run/a.sock".into()), "10.0.0.1:5000", false),
+            (
+                LocalAddr::Unix("/run/a.sock".into()),
+                "/run/b.sock:0",
+                false,
+            ),
+            (
+                LocalAddr::Unix("/run/a.sock".into()),
+                "10.0.0.1:5000",
+                false,
+            ),
         ];
         for (own, seen, is_direct) in cases {
             assert_eq!(own.is_seen_as(seen), is_direct, "{own:?} {seen}");

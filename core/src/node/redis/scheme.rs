@@ -12,17 +12,17 @@ use tokio::time::timeout;
 use crate::config::{Endpoint, Target, TlsSettings};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::dial::tcp;
-use crate::node::redis::owner::Plan;
+use crate::node::redis::owner::Dialer;
 use crate::node::redis::tls::Tls;
 
 /// What is known of the ports behind one URL.
 #[derive(Default)]
-pub(super) struct Scheme {
+pub(super) struct TlsProbe {
     failures: AtomicU32,
     is_wrong: AtomicBool,
 }
 
-impl Scheme {
+impl TlsProbe {
     /// Whether the port speaks the other way, which `ask` finds out: at the first failure, the second, the fourth and
     /// so on, because a server that is down is not to be dialled twice as often.
     async fn is_wrong(&self, ask: impl Future<Output = bool>) -> bool {
@@ -35,7 +35,7 @@ impl Scheme {
 }
 
 /// The fault of a port that was asked for TLS and answers in plain text, if it does.
-pub(super) async fn without_tls(plan: &Plan, at: &Endpoint) -> Option<Fault> {
+pub(super) async fn probe_for_plain_text(plan: &Dialer, at: &Endpoint) -> Option<Fault> {
     let answers = async {
         let mut stream = tcp(plan, at).await.ok()?;
         // Every server answers it, if only that a password is needed.
@@ -46,12 +46,12 @@ pub(super) async fn without_tls(plan: &Plan, at: &Endpoint) -> Option<Fault> {
         let first = timeout(plan.settings.connect_timeout, answers).await;
         matches!(first, Ok(Some(b'+' | b'-')))
     };
-    let is_wrong = plan.scheme.is_wrong(asked).await;
-    is_wrong.then(|| named("the port speaks no TLS", plan, at, false))
+    let is_wrong = plan.tls_probe.is_wrong(asked).await;
+    is_wrong.then(|| wrong_scheme("the port speaks no TLS", plan, at, false))
 }
 
 /// The fault of a port that was asked in plain text and speaks TLS, if it does.
-pub(super) async fn with_tls(plan: &Plan, at: &Endpoint, fault: Fault) -> Fault {
+pub(super) async fn probe_for_tls(plan: &Dialer, at: &Endpoint, fault: Fault) -> Fault {
     // An answer that makes sense is no sign of it.
     if !matches!(fault.class, FaultClass::Disconnected | FaultClass::Protocol) {
         return fault;
@@ -62,7 +62,7 @@ pub(super) async fn with_tls(plan: &Plan, at: &Endpoint, fault: Fault) -> Fault 
             verify: false,
             ..TlsSettings::default()
         };
-        let tls = Tls::new(&settings, &plan.settings.sources.machine, &[]);
+        let tls = Tls::new(&settings, &plan.settings.sources.machine_cas, &[]);
         tls.ok()?
             .is_spoken(&at.host, tcp(plan, at).await.ok()?)
             .await
@@ -71,13 +71,13 @@ pub(super) async fn with_tls(plan: &Plan, at: &Endpoint, fault: Fault) -> Fault 
         let spoken = timeout(plan.settings.connect_timeout, answers).await;
         matches!(spoken, Ok(Some(true)))
     };
-    match plan.scheme.is_wrong(asked).await {
-        true => named("the port speaks TLS", plan, at, true),
+    match plan.tls_probe.is_wrong(asked).await {
+        true => wrong_scheme("the port speaks TLS", plan, at, true),
         false => fault,
     }
 }
 
-fn named(what: &str, plan: &Plan, at: &Endpoint, tls: bool) -> Fault {
+fn wrong_scheme(what: &str, plan: &Dialer, at: &Endpoint, tls: bool) -> Fault {
     let scheme = match (&plan.address.target, tls) {
         // The sentinels do as the URL says, and the primary that they name does not.
         (Target::Sentinel { sentinels, .. }, _) if !sentinels.contains(at) => {

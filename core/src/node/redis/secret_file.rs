@@ -4,20 +4,20 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{SourceFile, is_blank};
+use crate::config::{SecretFile, is_padding};
 use crate::error::Error;
 use crate::node::redis::limited_read::{LOGIN_BYTES_MAX, PEM_BYTES_MAX, read_limited};
 
-impl SourceFile {
+impl SecretFile {
     /// Reads it for the first time. What can be read only once, as a shell's `<(command)`, is kept.
     pub(super) fn open(&mut self) -> Result<(), Error> {
         // A daemon goes to another folder later.
         if let Ok(path) = std::path::absolute(&self.path) {
             self.path = path;
         }
-        let (bytes, is_regular) = self.bytes()?;
+        let (bytes, is_regular) = self.read_from_disk()?;
         if !is_regular {
-            self.kept = Some(bytes);
+            self.cached = Some(bytes);
         }
         Ok(())
     }
@@ -26,15 +26,15 @@ impl SourceFile {
     /// line breaks, quotation marks.
     pub(super) fn line(&self) -> Result<String, Error> {
         let text = match &*self.read()? {
-            wide @ ([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => text_of(wide),
-            bytes => String::from_utf8(bytes.to_vec()).map_err(|_| self.wrong("is not UTF-8"))?,
+            wide @ ([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => decode_text(wide),
+            bytes => String::from_utf8(bytes.to_vec()).map_err(|_| self.error("is not UTF-8"))?,
         };
-        let line = text.trim_matches(is_blank);
+        let line = text.trim_matches(is_padding);
         if line.is_empty() {
-            return Err(self.wrong("is empty"));
+            return Err(self.error("is empty"));
         }
         if line.contains(['\n', '\r']) {
-            return Err(self.wrong("holds more than one line"));
+            return Err(self.error("holds more than one line"));
         }
         let within = |mark: char| line.strip_prefix(mark)?.strip_suffix(mark);
         let line = within('"').or_else(|| within('\'')).unwrap_or(line);
@@ -43,21 +43,21 @@ impl SourceFile {
 
     /// The whole text in it. What is no text in a comment does not matter.
     pub(super) fn text(&self) -> Result<String, Error> {
-        self.read().map(|bytes| text_of(&bytes))
+        self.read().map(|bytes| decode_text(&bytes))
     }
 
     fn read(&self) -> Result<Arc<[u8]>, Error> {
-        match &self.kept {
+        match &self.cached {
             Some(kept) => Ok(Arc::clone(kept)),
             None => {
-                let read = self.bytes()?;
+                let read = self.read_from_disk()?;
                 Ok(read.0)
             }
         }
     }
 
     /// What is in it now, and whether it can be read once more.
-    fn bytes(&self) -> Result<(Arc<[u8]>, bool), Error> {
+    fn read_from_disk(&self) -> Result<(Arc<[u8]>, bool), Error> {
         let bytes_max = match self.option {
             "user_file" | "password_file" => LOGIN_BYTES_MAX,
             _ => PEM_BYTES_MAX,
@@ -68,16 +68,16 @@ impl SourceFile {
             Ok((read_limited(file, bytes_max)?.into(), is_regular))
         };
         read().map_err(|error| match error.kind() {
-            io::ErrorKind::PermissionDenied => self.wrong("may not be read by this user"),
-            io::ErrorKind::IsADirectory => self.wrong("is a folder"),
-            io::ErrorKind::FileTooLarge => self.wrong(&format!("cannot be used: {error}")),
-            kind if self.path.exists() => self.wrong(&format!("cannot be read: {kind}")),
+            io::ErrorKind::PermissionDenied => self.error("may not be read by this user"),
+            io::ErrorKind::IsADirectory => self.error("is a folder"),
+            io::ErrorKind::FileTooLarge => self.error(&format!("cannot be used: {error}")),
+            kind if self.path.exists() => self.error(&format!("cannot be read: {kind}")),
             _ if self.may_be_secret() => {
                 let why =
                     "is no path of a file that is there: give the path, not what is in the file";
                 Error::config(self.option, why)
             }
-            _ => self.wrong("does not exist"),
+            _ => self.error("does not exist"),
         })
     }
 
@@ -88,13 +88,13 @@ impl SourceFile {
     }
 
     /// An error that names the option and the file, and holds nothing of what is in it.
-    pub(super) fn wrong(&self, why: &str) -> Error {
+    pub(super) fn error(&self, why: &str) -> Error {
         Error::config(self.option, format!("{:?} {why}", self.path))
     }
 }
 
 /// In UTF-16 where it begins so, as some editors and PowerShell write it.
-fn text_of(bytes: &[u8]) -> String {
+fn decode_text(bytes: &[u8]) -> String {
     let wide = |order: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| order([pair[0], pair[1]]));
         String::from_utf16_lossy(&units.collect::<Vec<_>>())

@@ -12,37 +12,37 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use crate::error::Fault;
 use crate::node::Submission;
 use crate::node::redis::dial::Session;
-use crate::node::redis::faults::{ends_connection, given_up, silent, stalled};
-use crate::node::redis::owner::Owner;
-use crate::node::redis::pipe::{Entry, Pipe, is_given_up, shown};
-use crate::node::redis::send_queue::{State, Told};
-use crate::protocol::{Raw, Redirect, Reply, parse};
+use crate::node::redis::faults::{cancelled, ends_connection, stalled, unresponsive};
+use crate::node::redis::owner::Driver;
+use crate::node::redis::pipe::{Entry, InFlight, is_cancelled, with_info_fallback};
+use crate::node::redis::send_queue::{Completions, QueueState};
+use crate::protocol::{Redirect, Reply, RespValue, parse};
 
 /// However short the node timeout, a server is given this long before its connection is given up.
-const GIVE_UP_MIN: Duration = Duration::from_secs(1);
+const DISCONNECT_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// A stall of no length would make the watch spin.
 const STALL_MIN: Duration = Duration::from_millis(1);
 
-impl Owner {
+impl Driver {
     /// Serves until the connection ends, and says why; `None` where the node was closed.
     pub(super) async fn serve(&mut self, session: Session) -> Option<Fault> {
         let send_queue = Arc::clone(&self.send_queue);
-        send_queue.lock().pipe = Some(Pipe::new(session, &self.plan));
+        send_queue.lock().in_flight = Some(InFlight::new(session, &self.dialer));
         let mut alarm = std::pin::pin!(sleep_until(Instant::now()));
         // Its memory is kept from one time to the next.
-        let mut told = Told::default();
+        let mut told = Completions::default();
         poll_fn(|cx| {
             let mut state = send_queue.lock();
             let end = self.poll_serve(&mut state, alarm.as_mut(), cx, &mut told);
             if let Poll::Ready(end) = &end {
-                if let Some(pipe) = &state.pipe {
+                if let Some(pipe) = &state.in_flight {
                     self.late_renewals.record(pipe, self.epoch);
                 }
-                state.end_pipe(end, &mut told);
+                state.end_connection(end, &mut told);
             }
             drop(state);
-            told.give();
+            told.deliver();
             end
         })
         .await
@@ -51,98 +51,100 @@ impl Owner {
     /// Moves bytes until there is nothing to do. What was answered before the connection ended is told first.
     fn poll_serve(
         &mut self,
-        state: &mut State,
+        state: &mut QueueState,
         mut alarm: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
-        told: &mut Told,
+        told: &mut Completions,
     ) -> Poll<Option<Fault>> {
-        state.listen(cx);
-        state.hand_over(told);
+        state.register_waker(cx);
+        state.take_rejected(told);
         if self.begin_closing(state.is_closed) {
             alarm.as_mut().reset(Instant::now());
         }
-        let (queue, fresh) = match state.is_collected {
+        let (queue, fresh) = match state.is_batched {
             true => (&mut VecDeque::new(), 0),
-            false => (&mut state.queue, std::mem::take(&mut state.fresh)),
+            false => (&mut state.queue, std::mem::take(&mut state.unseen)),
         };
-        let Some(pipe) = &mut state.pipe else {
+        let Some(pipe) = &mut state.in_flight else {
             return Poll::Ready(None);
         };
-        if let Some(ear) = &mut pipe.ear
+        if let Some(ear) = &mut pipe.subscriber
             && ear.poll(cx)
         {
-            pipe.handshake.abilities.wake = ear.is_listening();
-            self.show(&pipe.handshake);
+            pipe.handshake.capabilities.wake = ear.is_listening();
+            self.publish_state(&pipe.handshake);
         }
         if pipe.stalled {
-            refuse_stalled(queue, fresh, pipe, told);
+            reject_stalled(queue, fresh, pipe, told);
         }
         loop {
             if let Some(primary) = &pipe.primary {
                 // Replies that are still unread must not count, so the connection is not drained.
-                if let Err(fault) = self.plan.sentinels.check(primary) {
+                if let Err(fault) = self.dialer.sentinels.check(primary) {
                     return Poll::Ready(Some(fault));
                 }
-                if self.plan.sentinels.is_stale() {
+                if self.dialer.sentinels.is_stale() {
                     return Poll::Pending;
                 }
             }
-            pipe.log_in_anew(cx);
-            pipe.fill(queue, &self.plan, told);
-            if pipe.is_done() && (pipe.outdated.is_some() || self.closing.is_some()) {
+            pipe.refresh_auth(cx);
+            pipe.fill(queue, &self.dialer, told);
+            if pipe.is_drained() && (pipe.outdated.is_some() || self.close_deadline.is_some()) {
                 // What waits is for the next connection, also where the node is being closed.
                 return Poll::Ready(pipe.outdated.take());
             }
             if let Poll::Ready(replies) = pipe.connection.poll_replies(cx) {
-                let end = replies.err().or_else(|| self.settle(pipe, told));
+                let end = replies.err().or_else(|| self.process_replies(pipe, told));
                 if end.is_some() {
                     return Poll::Ready(end);
                 }
                 continue;
             }
-            let looks = pipe.is_watched || !pipe.is_done() || self.closing.is_some();
-            if !looks && self.pace.poll_ping(cx, pipe.last_reply).is_ready() {
-                queue.push_back(self.plan.ping());
+            let looks = pipe.is_timer_armed || !pipe.is_drained() || self.close_deadline.is_some();
+            if !looks && self.latency.poll_ping(cx, pipe.last_reply).is_ready() {
+                queue.push_back(self.dialer.ping());
                 continue;
             }
             if !looks || alarm.as_mut().poll(cx).is_pending() {
-                pipe.is_watched = looks;
+                pipe.is_timer_armed = looks;
                 return Poll::Pending;
             }
-            if self.closing.is_some_and(|end| end <= Instant::now()) {
+            if self.close_deadline.is_some_and(|end| end <= Instant::now()) {
                 return Poll::Ready(None);
             }
             let was_stalled = pipe.stalled;
-            match self.watch(pipe, told) {
+            match self.check_timeouts(pipe, told) {
                 Some(next) => alarm.as_mut().reset(next),
-                None => return Poll::Ready(Some(silent())),
+                None => return Poll::Ready(Some(unresponsive())),
             }
             if pipe.stalled && !was_stalled {
                 let all = queue.len();
-                refuse_stalled(queue, all, pipe, told);
+                reject_stalled(queue, all, pipe, told);
             }
         }
     }
 
     /// Answers the commands whose replies have come; a fault where the connection is of no more use.
-    fn settle(&mut self, pipe: &mut Pipe, told: &mut Told) -> Option<Fault> {
+    fn process_replies(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
         pipe.last_reply = Instant::now();
         pipe.stalled = false;
         let mut end = None;
-        while let Some(word) = pipe.word() {
-            if pipe.promises.are_next {
-                let outdated = pipe.promises.hear(word, &pipe.handshake.run, told);
+        while let Some(word) = pipe.next_reply() {
+            if pipe.confirmations.is_next {
+                let outdated = pipe
+                    .confirmations
+                    .on_reply(word, &pipe.handshake.server_id, told);
                 pipe.outdated = pipe.outdated.take().or(outdated);
                 continue;
             }
-            if pipe.relogin.is_next() {
-                pipe.relogin.answered(&word);
+            if pipe.auth_refresh.is_next() {
+                pipe.auth_refresh.on_reply(&word);
                 continue;
             }
-            pipe.words.push(word);
-            let oldest = pipe.sent.front().map(|entry| entry.replies);
-            if oldest.is_some_and(|replies| pipe.words.len() >= replies) {
-                let fault = self.answer(pipe, told);
+            pipe.replies.push(word);
+            let oldest = pipe.sent.front().map(|entry| entry.reply_count);
+            if oldest.is_some_and(|replies| pipe.replies.len() >= replies) {
+                let fault = self.complete_oldest(pipe, told);
                 end = end.or(fault);
             }
         }
@@ -150,47 +152,48 @@ impl Owner {
     }
 
     /// Answers the oldest command, whose replies are complete.
-    fn answer(&mut self, pipe: &mut Pipe, told: &mut Told) -> Option<Fault> {
+    fn complete_oldest(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
         let entry = pipe.sent.pop_front()?;
-        pipe.relogin.count();
-        pipe.promises.are_next = entry.is_followed;
-        let lost = |word: &Raw| matches!(word, Raw::Error(code, _) if code == "NOSCRIPT");
-        if !entry.with_body && pipe.words.iter().any(lost) {
-            pipe.words.clear();
-            if is_given_up(&entry.submission) {
-                told.add(entry.submission.answer, Err(given_up()));
+        pipe.auth_refresh.on_command_completed();
+        pipe.confirmations.is_next = entry.precedes_confirmation;
+        let lost =
+            |word: &RespValue| matches!(word, RespValue::Error(code, _) if code == "NOSCRIPT");
+        if !entry.resend_script && pipe.replies.iter().any(lost) {
+            pipe.replies.clear();
+            if is_cancelled(&entry.submission) {
+                told.add(entry.submission.responder, Err(cancelled()));
             } else {
-                pipe.again.push_back(Entry {
-                    with_body: true,
-                    is_followed: false,
-                    stands_for: 0,
+                pipe.retries.push_back(Entry {
+                    resend_script: true,
+                    precedes_confirmation: false,
+                    batch_size: 0,
                     ..entry
                 });
             }
             return None;
         }
         let command = &entry.submission.command;
-        let took = pipe.last_reply.duration_since(entry.at);
-        if self.pace.note(command, took, pipe.last_reply) {
-            self.show(&pipe.handshake);
+        let took = pipe.last_reply.duration_since(entry.sent_at);
+        if self.latency.record(command, took, pipe.last_reply) {
+            self.publish_state(&pipe.handshake);
         }
-        if command.is_asking() && !pipe.words.is_empty() {
-            pipe.words.remove(0);
+        if command.is_asking() && !pipe.replies.is_empty() {
+            pipe.replies.remove(0);
         }
         let redirect = entry
-            .can
+            .capabilities
             .sharded
-            .then(|| Redirect::read(command, &pipe.words));
+            .then(|| Redirect::parse(command, &pipe.replies));
         if let Some(redirect) = redirect.flatten() {
-            pipe.words.clear();
-            told.add(entry.submission.answer, redirect.map(Reply::Elsewhere));
+            pipe.replies.clear();
+            told.add(entry.submission.responder, redirect.map(Reply::Redirected));
             return None;
         }
-        let result = parse(command, &entry.can, pipe.words.drain(..));
-        let result = shown(result, command, &pipe.handshake);
-        let outdated = self.hear(&mut pipe.handshake, command, &result);
+        let result = parse(command, &entry.capabilities, pipe.replies.drain(..));
+        let result = with_info_fallback(result, command, &pipe.handshake);
+        let outdated = self.apply_marker_reply(&mut pipe.handshake, command, &result);
         pipe.outdated = pipe.outdated.take().or(outdated);
-        let mut result = pipe.handshake.standing.counted(command, result);
+        let mut result = pipe.handshake.vote_status.filter_result(command, result);
         self.late_renewals.discount(command, &mut result);
         let end = match &result {
             Ok(_) => {
@@ -199,28 +202,29 @@ impl Owner {
             }
             Err(fault) => ends_connection(fault).then(|| fault.clone()),
         };
-        pipe.promises.give(entry.submission, result, told);
+        pipe.confirmations
+            .complete_or_hold(entry.submission, result, told);
         end
     }
 
     /// Looks at the clock: when to look again, or nothing where the connection is to be given up.
-    fn watch(&mut self, pipe: &mut Pipe, told: &mut Told) -> Option<Instant> {
+    fn check_timeouts(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Instant> {
         let now = Instant::now();
-        let stall_after = self.plan.settings.stall_after.max(STALL_MIN);
+        let stall_after = self.dialer.settings.stall_after.max(STALL_MIN);
         let was_used = std::mem::take(&mut pipe.was_used);
-        let oldest = pipe.sent.front().map(|entry| entry.at);
-        let look_every = pipe.promises.look_every().unwrap_or(stall_after);
-        let Some(oldest) = oldest.or(pipe.promises.asked_at()) else {
+        let oldest = pipe.sent.front().map(|entry| entry.sent_at);
+        let look_every = pipe.confirmations.check_interval().unwrap_or(stall_after);
+        let Some(oldest) = oldest.or(pipe.confirmations.asked_at()) else {
             // Whoever comes soon need not wake the owner for this.
-            pipe.is_watched = was_used;
-            return Some(self.closing.unwrap_or(now + look_every));
+            pipe.is_timer_armed = was_used;
+            return Some(self.close_deadline.unwrap_or(now + look_every));
         };
-        if let Some(fault) = pipe.promises.lateness(now) {
-            pipe.promises.fail(&fault, told);
+        if let Some(fault) = pipe.confirmations.timeout_fault(now) {
+            pipe.confirmations.fail(&fault, told);
             pipe.stalled = true;
         }
         let quiet_since = oldest.max(pipe.last_reply);
-        let give_up = quiet_since + GIVE_UP_MIN.max(4 * stall_after);
+        let give_up = quiet_since + DISCONNECT_AFTER_MIN.max(4 * stall_after);
         if give_up <= now {
             return None;
         }
@@ -234,23 +238,31 @@ impl Owner {
         } else {
             stall
         };
-        let late_at = pipe.promises.late_at().filter(|late_at| *late_at > now);
+        let late_at = pipe
+            .confirmations
+            .replica_deadline()
+            .filter(|late_at| *late_at > now);
         let next = late_at.map_or(next, |late_at| late_at.min(next));
         let next = next.min(now + look_every);
-        Some(self.closing.map_or(next, |end| end.min(next)))
+        Some(self.close_deadline.map_or(next, |end| end.min(next)))
     }
 }
 
 /// Answers those of the last `fresh` in the queue that must not come late.
-fn refuse_stalled(queue: &mut VecDeque<Submission>, fresh: usize, pipe: &Pipe, told: &mut Told) {
-    let lateness = pipe.promises.lateness(Instant::now());
+fn reject_stalled(
+    queue: &mut VecDeque<Submission>,
+    fresh: usize,
+    pipe: &InFlight,
+    told: &mut Completions,
+) {
+    let lateness = pipe.confirmations.timeout_fault(Instant::now());
     let fault = lateness.map_or_else(stalled, |fault| Fault {
         may_have_run: false,
         ..fault
     });
     for submission in queue.split_off(queue.len().saturating_sub(fresh)) {
         if submission.command.leaves_state() {
-            told.add(submission.answer, Err(fault.clone()));
+            told.add(submission.responder, Err(fault.clone()));
         } else {
             queue.push_back(submission);
         }

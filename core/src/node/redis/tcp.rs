@@ -12,7 +12,7 @@ use crate::platform::off_standard_streams;
 
 /// A connection that was silent for so long says that it is there: firewalls and balancers forget it after four minutes
 /// or more, without a word, and the system would wait for two hours.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
     let socket = off_standard_streams(|| match address {
@@ -20,7 +20,7 @@ pub(super) async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     })?;
     // Finds out in the end that a silent peer is gone; a busy connection has its own watch.
-    SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_MAX))?;
+    SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
     socket.set_nodelay(true)?;
     socket.connect(*address).await
 }

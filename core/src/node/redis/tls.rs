@@ -43,7 +43,7 @@ pub(super) fn preload(machine: &MachineCas) {
 pub(super) struct Tls {
     connector: TlsConnector,
     /// The connector's verifier, or `None` if certificates are not verified.
-    verifier: Option<Arc<AcceptNamed>>,
+    verifier: Option<Arc<CertVerifier>>,
 }
 
 impl Tls {
@@ -80,11 +80,11 @@ impl Tls {
                 .filter_map(|host| ServerName::try_from(host.clone()).ok());
             let given = settings.ca_pem.as_deref();
             let given = given.map(|text| pem::certificates("tls_ca_pem", text));
-            Some(Arc::new(AcceptNamed {
-                usual,
+            Some(Arc::new(CertVerifier {
+                webpki: usual,
                 checks_name: true,
                 names: names.collect(),
-                given: given.transpose().map_err(unfit)?.unwrap_or_default(),
+                user_cas: given.transpose().map_err(unfit)?.unwrap_or_default(),
                 machine,
             }))
         } else {
@@ -110,9 +110,9 @@ impl Tls {
         let Some(verifier) = &self.verifier else {
             return self.connector.clone();
         };
-        let verifier = AcceptNamed {
+        let verifier = CertVerifier {
             checks_name: false,
-            ..AcceptNamed::clone(verifier)
+            ..CertVerifier::clone(verifier)
         };
         let mut config = ClientConfig::clone(self.connector.config());
         // A resumed session is not verified again, so the other connector must not find these sessions.
@@ -128,7 +128,7 @@ impl Tls {
         &self,
         name: TlsName<'_>,
         stream: TcpStream,
-    ) -> Result<TlsStream<Unsignalled>, Fault> {
+    ) -> Result<TlsStream<NoSigpipe>, Fault> {
         let connector = match name.is_checked {
             true => self.connector.clone(),
             false => self.connector_for_any_name(),
@@ -136,7 +136,7 @@ impl Tls {
         let name = ServerName::try_from(name.host.to_owned())
             .map_err(|_| fault("the host's name cannot stand in a certificate"))?;
         connector
-            .connect(name, Unsignalled(stream))
+            .connect(name, NoSigpipe(stream))
             .await
             .map_err(|error| describe(&error))
     }
@@ -144,7 +144,7 @@ impl Tls {
     /// True where the server knows TLS, whatever it thinks of this client; nothing where the host cannot be asked.
     pub(super) async fn is_spoken(&self, host: &str, stream: TcpStream) -> Option<bool> {
         let name = ServerName::try_from(host.to_owned()).ok()?;
-        let Err(error) = self.connector.connect(name, Unsignalled(stream)).await else {
+        let Err(error) = self.connector.connect(name, NoSigpipe(stream)).await else {
             return Some(true);
         };
         let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
@@ -154,9 +154,9 @@ impl Tls {
 
 /// A socket that is written to piece by piece. What is sent so raises no SIGPIPE where the peer is gone; several
 /// pieces in one call would, and end a program that is not Rust's, Python's or Node's.
-pub(super) struct Unsignalled(TcpStream);
+pub(super) struct NoSigpipe(TcpStream);
 
-impl AsyncRead for Unsignalled {
+impl AsyncRead for NoSigpipe {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -166,7 +166,7 @@ impl AsyncRead for Unsignalled {
     }
 }
 
-impl AsyncWrite for Unsignalled {
+impl AsyncWrite for NoSigpipe {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -203,12 +203,12 @@ fn identity(
     settings: &TlsSettings,
     provider: &CryptoProvider,
 ) -> Result<Option<Arc<SingleCertAndKey>>> {
-    let Some((chain, key)) = pem::identity(settings)? else {
+    let Some((chain, key)) = pem::client_identity(settings)? else {
         return Ok(None);
     };
     match CertifiedKey::from_der(chain, key, provider) {
         Ok(certified) => Ok(Some(Arc::new(SingleCertAndKey::from(certified)))),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(pem::another_key()),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(pem::mismatched_key()),
         Err(rustls::Error::InvalidCertificate(_)) => Err(pem::unusable("tls_cert_pem")),
         Err(_) => Err(pem::unsupported_key()),
     }
@@ -224,7 +224,7 @@ fn describe(error: &io::Error) -> Fault {
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let Some(inner) = inner else {
-        return fault(TlsFailure::Ended.words());
+        return fault(TlsFailure::Ended.message());
     };
     let failure = match inner {
         rustls::Error::InvalidCertificate(why) => match why {
@@ -244,7 +244,7 @@ fn describe(error: &io::Error) -> Fault {
             }
             CertificateError::Revoked => TlsFailure::Revoked,
             CertificateError::Other(why) => match &*why.to_string() {
-                AUTHORITY => TlsFailure::Authority,
+                CA_USED_AS_LEAF => TlsFailure::Authority,
                 "UnsupportedCertVersion" => TlsFailure::OldForm,
                 _ => TlsFailure::Invalid,
             },
@@ -253,26 +253,26 @@ fn describe(error: &io::Error) -> Fault {
         rustls::Error::PeerIncompatible(_)
         | rustls::Error::AlertReceived(AlertDescription::ProtocolVersion) => TlsFailure::Version,
         rustls::Error::InvalidMessage(_) => TlsFailure::NoTls,
-        rustls::Error::AlertReceived(alert) => alerted(*alert),
+        rustls::Error::AlertReceived(alert) => alert_failure(*alert),
         _ => TlsFailure::Other,
     };
-    fault(failure.words())
+    fault(failure.message())
 }
 
 /// What the verifier calls an authority's certificate that a server shows as its own. Other libraries let that pass.
-const AUTHORITY: &str = "CaUsedAsEndEntity";
+const CA_USED_AS_LEAF: &str = "CaUsedAsEndEntity";
 
 /// What a server says that ends a session over the client's certificate. With TLS 1.3 it says so only after the
 /// client's end of the handshake, instead of its first answer.
 pub(super) fn complaint(error: &io::Error) -> Option<&'static str> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     match inner {
-        rustls::Error::AlertReceived(alert) => Some(alerted(*alert).words()),
+        rustls::Error::AlertReceived(alert) => Some(alert_failure(*alert).message()),
         _ => None,
     }
 }
 
-fn alerted(alert: AlertDescription) -> TlsFailure {
+fn alert_failure(alert: AlertDescription) -> TlsFailure {
     match alert {
         AlertDescription::CertificateRequired => TlsFailure::Wanted,
         AlertDescription::BadCertificate
@@ -290,31 +290,35 @@ fn alerted(alert: AlertDescription) -> TlsFailure {
 
 /// Accepts what the usual checks accept for the server that is asked, or for one of the names.
 #[derive(Debug, Clone)]
-struct AcceptNamed {
-    usual: Arc<WebPkiServerVerifier>,
+struct CertVerifier {
+    webpki: Arc<WebPkiServerVerifier>,
     /// False accepts a certificate whose only fault is its name.
     checks_name: bool,
     names: Vec<ServerName<'static>>,
     /// What the user gave to be trusted. A server may show just that: one that signed its certificate itself, which
     /// then often says that it is an authority's.
-    given: Vec<CertificateDer<'static>>,
+    user_cas: Vec<CertificateDer<'static>>,
     /// A server may show one of these certificates as its own, too.
     machine: Arc<LoadedCas>,
 }
 
-impl AcceptNamed {
+impl CertVerifier {
     /// True where nothing is wrong with a certificate but that it is an authority's, which the user gave.
-    fn is_given(&self, certificate: &CertificateDer<'_>, error: &rustls::Error) -> bool {
+    fn is_trusted_ca_as_leaf(
+        &self,
+        certificate: &CertificateDer<'_>,
+        error: &rustls::Error,
+    ) -> bool {
         let is_authority = matches!(
             error,
-            rustls::Error::InvalidCertificate(CertificateError::Other(why)) if why.to_string() == AUTHORITY
+            rustls::Error::InvalidCertificate(CertificateError::Other(why)) if why.to_string() == CA_USED_AS_LEAF
         );
-        let mut trusted = self.given.iter().chain(&self.machine.certificates);
+        let mut trusted = self.user_cas.iter().chain(&self.machine.certificates);
         is_authority && trusted.any(|given| given == certificate)
     }
 }
 
-impl ServerCertVerifier for AcceptNamed {
+impl ServerCertVerifier for CertVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -325,10 +329,10 @@ impl ServerCertVerifier for AcceptNamed {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verify = |name: &ServerName<'_>| {
             let usual = self
-                .usual
+                .webpki
                 .verify_server_cert(certificate, between, name, ocsp, now);
             match usual {
-                Err(error) if self.is_given(certificate, &error) => {
+                Err(error) if self.is_trusted_ca_as_leaf(certificate, &error) => {
                     let own = ParsedCertificate::try_from(certificate)?;
                     verify_server_name(&own, name).map(|()| ServerCertVerified::assertion())
                 }
@@ -357,7 +361,7 @@ impl ServerCertVerifier for AcceptNamed {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.usual
+        self.webpki
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -367,12 +371,12 @@ impl ServerCertVerifier for AcceptNamed {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.usual
+        self.webpki
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }
 
@@ -433,7 +437,7 @@ mod tests {
             .expect("a handler");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("bound")).await;
-        let mut stream = Unsignalled(stream.expect("connected"));
+        let mut stream = NoSigpipe(stream.expect("connected"));
         drop(listener.accept().await.expect("somebody"));
         let pieces = [IoSlice::new(b"a"), IoSlice::new(b"b")];
         while stream.write_vectored(&pieces).await.is_ok() {

@@ -43,7 +43,7 @@ pub enum TlsFailure {
 }
 
 impl TlsFailure {
-    pub(super) const fn words(self) -> &'static str {
+    pub(super) const fn message(self) -> &'static str {
         match self {
             TlsFailure::Ended => "the connection ended during the TLS handshake",
             TlsFailure::Expired => "the server's certificate has expired",
@@ -85,7 +85,7 @@ impl TlsFailure {
 
 impl fmt::Display for TlsFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words())
+        f.write_str(self.message())
     }
 }
 

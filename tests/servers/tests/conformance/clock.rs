@@ -3,7 +3,9 @@
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::testing::protocol::{Claim, Command, Counted, Grant, Place, Release, Reply};
+use quorlock::testing::protocol::{
+    Claim, Command, FenceStatus, Grant, QueuePosition, Release, Reply,
+};
 
 use crate::rig::{ABLE, Rig};
 use crate::step::*;
@@ -19,13 +21,13 @@ fn everything_expires() {
         ttl: ttl(BRIEF_MS),
         ..claim(name, by)
     };
-    let brief = |number| Place {
-        beat_ms: BRIEF_MS,
+    let brief = |number| QueuePosition {
+        heartbeat_ms: BRIEF_MS,
         ..place("a", number)
     };
     let mark = |release| {
         Step::Run(Command::Release(Release {
-            tomb_ms: BRIEF_MS,
+            tombstone_ms: BRIEF_MS,
             spent: Some(spent(1, 9, BRIEF_MS)),
             ..release
         }))
@@ -44,7 +46,7 @@ fn everything_expires() {
         claim: long,
         from: owner(1),
         ticket: ticket(2),
-        seen_ms: BRIEF_MS,
+        retention_ms: BRIEF_MS,
         takes_free: false,
     })]);
     // The queue is kept for a second after the last beat.
@@ -79,7 +81,7 @@ fn proposals_are_cut_by_the_servers_clock() {
     let after = wall();
     for (name, reply) in answers {
         let Reply::Granted(Grant {
-            counted: Counted::At(token),
+            fence: FenceStatus::Raised(token),
             ..
         }) = reply
         else {

@@ -13,7 +13,7 @@ mod target;
 
 use quorlock::testing::config::{FencingToken, TicketId};
 use quorlock::testing::protocol::{
-    Abilities, Claim, Command, CompareDelete, Place, Release, Renewal, Spent,
+    Capabilities, Claim, Command, CompareDelete, QueuePosition, Release, Renewal, SpentTicket,
 };
 
 use crate::random::Random;
@@ -23,7 +23,7 @@ use crate::step::*;
 /// Steps of one seed.
 const STEPS: usize = 600;
 
-fn random_steps(seed: u64, abilities: Abilities) {
+fn random_steps(seed: u64, abilities: Capabilities) {
     let mut rig = Rig::new(format!("seed {seed}"), abilities);
     let mut random = Random::new(seed);
     for _ in 0..STEPS {
@@ -43,7 +43,7 @@ fn random_commands_of_polling_clients() {
     for seed in 11..=13 {
         random_steps(
             seed,
-            Abilities {
+            Capabilities {
                 wake: false,
                 ..ABLE
             },
@@ -56,9 +56,9 @@ fn random_commands_in_plain_commands() {
     for seed in 21..=24 {
         random_steps(
             seed,
-            Abilities {
+            Capabilities {
                 plain: true,
-                lengthens: true,
+                pexpire_gt: true,
                 ..ABLE
             },
         );
@@ -70,10 +70,10 @@ fn random_commands_in_the_plain_commands_of_older_servers() {
     for seed in 25..=27 {
         random_steps(
             seed,
-            Abilities {
+            Capabilities {
                 plain: true,
-                tells_owner: false,
-                reads_many: true,
+                set_nx_get: false,
+                mget_in_scripts: true,
                 ..ABLE
             },
         );
@@ -85,10 +85,10 @@ fn random_commands_in_plain_commands_about_several_keys() {
     for seed in 31..=34 {
         random_steps(
             seed,
-            Abilities {
+            Capabilities {
                 plain: true,
-                together: true,
-                lengthens: true,
+                msetex: true,
+                pexpire_gt: true,
                 compare_delete: Some(CompareDelete::DelIfEq),
                 ..ABLE
             },
@@ -100,7 +100,7 @@ fn random_commands_in_plain_commands_about_several_keys() {
 fn claims_in_plain_commands() {
     let mut rig = Rig::new(
         "plain commands",
-        Abilities {
+        Capabilities {
             plain: true,
             ..ABLE
         },
@@ -118,11 +118,11 @@ fn claims_in_plain_commands() {
         proposing(1, 6),
         proposing(2, 6),
         proposing(2, 9),
-        Step::Run(Command::Raise {
+        Step::Run(Command::RaiseFence {
             keys: keys("door"),
             token: owner(1),
             to: 9,
-            past: true,
+            must_increase: true,
         }),
         release("door", 1),
         proposing(2, 7),
@@ -137,7 +137,7 @@ fn claims_in_plain_commands() {
         release("door", 6),
         acquire("door", 1),
         poll("door", 7, place("b", 7)),
-        Step::Run(Command::Announce {
+        Step::Run(Command::SetWaitingFlag {
             keys: keys("door"),
             ms: 60_000,
         }),
@@ -252,24 +252,24 @@ fn hand_over() {
 fn jobs_done_once() {
     let mut rig = Rig::new("jobs done once", ABLE);
     let recall = || {
-        Step::Run(Command::Recall {
+        Step::Run(Command::CheckDone {
             keys: keys("job"),
             owner: None,
         })
     };
     let remember = |ms| {
-        Step::Run(Command::Remember {
+        Step::Run(Command::MarkDone {
             keys: keys("job"),
             ms,
         })
     };
     let done = |by| {
         Step::Run(Command::Release(Release {
-            spent: Some(Spent::once(owner(by), 2 * LONG_MS)),
+            spent: Some(SpentTicket::once(owner(by), 2 * LONG_MS)),
             ..giving_back("job", by)
         }))
     };
-    let mark = keys("job").spent(&TicketId::once());
+    let mark = keys("job").ticket_mark(&TicketId::once());
     rig.run([
         recall(),
         remember(LONG_MS),
@@ -298,14 +298,14 @@ fn jobs_done_once() {
 fn queue() {
     let mut rig = Rig::new("queue", ABLE);
     let back = |score| {
-        Some(Place {
+        Some(QueuePosition {
             score,
             ..place("a", 2)
         })
     };
     let put_back = |score| {
         Step::Run(Command::Release(Release {
-            put_back: back(score),
+            requeue: back(score),
             ..giving_back("door", 2)
         }))
     };
@@ -334,7 +334,7 @@ fn queue() {
         release("door", 5),
         acquire("door", 7),
         Step::Run(Command::Release(Release {
-            tomb_ms: LONG_MS,
+            tombstone_ms: LONG_MS,
             ..giving_back("door", 8)
         })),
         release("door", 7),
@@ -346,8 +346,8 @@ fn queue() {
 #[test]
 fn dead_waiters() {
     let mut rig = Rig::new("dead waiters", ABLE);
-    let dying = |number| Place {
-        beat_ms: 0,
+    let dying = |number| QueuePosition {
+        heartbeat_ms: 0,
         ..place("a", number)
     };
     rig.run([

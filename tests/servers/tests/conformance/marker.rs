@@ -3,44 +3,49 @@
 use std::thread;
 use std::time::Duration;
 
-use quorlock::testing::protocol::{Command, Mark, MarkWord, Marker, MarkerState, Reply};
+use quorlock::testing::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, Reply};
 
 use crate::rig::{ABLE, Rig};
 use crate::step::*;
 
 const KEY: &str = "t:quorlock:marker";
 
-fn mark(fresh_id: &str, run: Option<&str>, keeps: Option<bool>, word: MarkWord) -> Mark {
-    Mark {
+fn mark(fresh_id: &str, run: Option<&str>, keeps: Option<bool>, word: MarkerOp) -> MarkerUpdate {
+    MarkerUpdate {
         key: KEY.into(),
-        word,
+        op: word,
         ttl: ttl(LONG_MS),
         ttl_max: ttl(LONG_MS),
         fresh_id: fresh_id.to_owned(),
         run: run.map(Into::into),
-        compares: true,
-        keeps,
+        compares_run: true,
+        is_durable: keeps,
     }
 }
 
 fn look(fresh_id: &str, run: Option<&str>, keeps: Option<bool>) -> Step {
-    Step::Run(Command::Mark(mark(fresh_id, run, keeps, MarkWord::Look)))
+    Step::Run(Command::Marker(mark(
+        fresh_id,
+        run,
+        keeps,
+        MarkerOp::Refresh,
+    )))
 }
 
 fn open(id: &str) -> Step {
-    let word = MarkWord::Open {
+    let word = MarkerOp::Open {
         id: id.to_owned(),
         with: vec![id.to_owned(), "z".to_owned()],
     };
-    Step::Run(Command::Mark(mark("x", None, None, word)))
+    Step::Run(Command::Marker(mark("x", None, None, word)))
 }
 
 fn not_voting(id: &str, in_use: bool) -> Step {
-    let word = MarkWord::NotVoting {
+    let word = MarkerOp::NotVoting {
         id: id.to_owned(),
         in_use,
     };
-    Step::Run(Command::Mark(mark("x", None, None, word)))
+    Step::Run(Command::Marker(mark("x", None, None, word)))
 }
 
 /// Where the node stands after a step.
@@ -63,7 +68,7 @@ fn a_new_cluster_begins_at_once() {
     );
     let opened = after(&mut rig, &open("a"));
     assert_eq!(opened.state, MarkerState::Open);
-    assert_eq!(opened.with, ["a", "z"]);
+    assert_eq!(opened.opened_with, ["a", "z"]);
     // Nothing closes it again but another run.
     rig.run([not_voting("a", true), open("a"), look("d", Some("1"), None)]);
     assert_eq!(
@@ -133,7 +138,7 @@ fn readings_of_one_start_are_one_run() {
         rig.run([look("a", Some(run), None), open("a")]);
         let found = after(&mut rig, &look("b", Some(other), None));
         assert_eq!(found.state, MarkerState::Lost, "{run} is not {other}");
-        assert!(!found.takes_turns);
+        assert!(!found.runs_alternate);
     }
 }
 
@@ -144,45 +149,54 @@ fn a_run_that_is_back_takes_turns_with_another() {
     // More than are remembered.
     for run in ["2", "3", "4", "5", "6", "7", "8", "9"] {
         let found = after(&mut rig, &look("b", Some(run), None));
-        assert_eq!((found.state, found.takes_turns), (MarkerState::Lost, false));
+        assert_eq!(
+            (found.state, found.runs_alternate),
+            (MarkerState::Lost, false)
+        );
     }
     for (run, takes_turns) in [("1", false), ("5", true), ("9", true), ("a", false)] {
         let found = after(&mut rig, &look("c", Some(run), None));
-        assert_eq!(found.takes_turns, takes_turns, "{run}");
+        assert_eq!(found.runs_alternate, takes_turns, "{run}");
         assert_eq!(found.run.as_deref(), Some(run));
         let again = after(&mut rig, &look("d", None, None));
-        assert_eq!(again.takes_turns, takes_turns, "{run}");
+        assert_eq!(again.runs_alternate, takes_turns, "{run}");
     }
     rig.run([look("e", Some("4"), None)]);
-    let admit = Step::Run(Command::Mark(mark("f", None, None, MarkWord::Admit)));
+    let admit = Step::Run(Command::Marker(mark("f", None, None, MarkerOp::Admit)));
     let found = after(&mut rig, &admit);
-    assert!(!found.takes_turns, "it votes, so nobody need be told");
+    assert!(!found.runs_alternate, "it votes, so nobody need be told");
 }
 
 #[test]
 fn a_start_that_is_back_is_a_proxys_and_tells_nothing() {
     let mut rig = Rig::new("proxies", ABLE);
     rig.run([look("a", Some("start:100"), None), open("a")]);
-    let admit = || Step::Run(Command::Mark(mark("x", None, None, MarkWord::Admit)));
+    let admit = || Step::Run(Command::Marker(mark("x", None, None, MarkerOp::Admit)));
     let other = after(&mut rig, &look("b", Some("start:200"), None));
     assert_eq!(other.state, MarkerState::Lost, "it may have been restarted");
     rig.run([admit()]);
     for run in ["start:101", "start:200", "start:100"] {
         let found = after(&mut rig, &look("c", Some(run), None));
-        assert_eq!((found.state, found.takes_turns), (MarkerState::Open, false));
+        assert_eq!(
+            (found.state, found.runs_alternate),
+            (MarkerState::Open, false)
+        );
     }
     let third = after(&mut rig, &look("d", Some("start:300"), None));
     assert_eq!(third.state, MarkerState::Lost);
     let back = after(&mut rig, &look("e", Some("start:100"), None));
-    assert_eq!((back.state, back.takes_turns), (MarkerState::Lost, false));
+    assert_eq!(
+        (back.state, back.runs_alternate),
+        (MarkerState::Lost, false)
+    );
 }
 
 #[test]
 fn a_run_in_doubt_is_not_compared_and_fills_a_gap() {
     let doubtful = |fresh_id, run| {
-        Step::Run(Command::Mark(Mark {
-            compares: false,
-            ..mark(fresh_id, run, None, MarkWord::Look)
+        Step::Run(Command::Marker(MarkerUpdate {
+            compares_run: false,
+            ..mark(fresh_id, run, None, MarkerOp::Refresh)
         }))
     };
     let mut rig = Rig::new("doubt", ABLE);
@@ -217,7 +231,7 @@ fn a_blank_node_that_others_remember_does_not_vote_and_its_operator_may_admit_it
         MarkerState::NotVoting
     );
     rig.run([open("a"), not_voting("a", false)]);
-    let admit = Step::Run(Command::Mark(mark("c", None, None, MarkWord::Admit)));
+    let admit = Step::Run(Command::Marker(mark("c", None, None, MarkerOp::Admit)));
     assert_eq!(after(&mut rig, &admit).state, MarkerState::Open);
     rig.run([
         Step::Remove(KEY.to_owned()),
@@ -236,23 +250,23 @@ fn a_blank_node_that_others_remember_does_not_vote_and_its_operator_may_admit_it
 #[test]
 fn a_guard_ends_by_the_nodes_own_clock_after_the_longest_ttl() {
     let mut rig = Rig::new("time", ABLE);
-    let brief = |word| Mark {
+    let brief = |word| MarkerUpdate {
         ttl_max: ttl(700),
         ..mark("a", Some("1"), None, word)
     };
-    let step = |word| Step::Run(Command::Mark(brief(word)));
-    let not_voting = MarkWord::NotVoting {
+    let step = |word| Step::Run(Command::Marker(brief(word)));
+    let not_voting = MarkerOp::NotVoting {
         id: "a".to_owned(),
         in_use: true,
     };
-    let longer = Step::Run(Command::Mark(Mark {
+    let longer = Step::Run(Command::Marker(MarkerUpdate {
         ttl_max: ttl(1500),
-        ..brief(MarkWord::Look)
+        ..brief(MarkerOp::Refresh)
     }));
-    rig.run([step(MarkWord::Look)]);
+    rig.run([step(MarkerOp::Refresh)]);
     thread::sleep(Duration::from_millis(720));
     assert_eq!(
-        after(&mut rig, &step(MarkWord::Look)).state,
+        after(&mut rig, &step(MarkerOp::Refresh)).state,
         MarkerState::New,
         "the others were not asked"
     );
@@ -263,7 +277,7 @@ fn a_guard_ends_by_the_nodes_own_clock_after_the_longest_ttl() {
     );
     thread::sleep(Duration::from_millis(1500));
     assert_eq!(
-        after(&mut rig, &step(MarkWord::Look)).state,
+        after(&mut rig, &step(MarkerOp::Refresh)).state,
         MarkerState::Open
     );
 }
@@ -272,13 +286,13 @@ fn a_guard_ends_by_the_nodes_own_clock_after_the_longest_ttl() {
 fn longest_after(text: &'static str) -> (u64, u64) {
     let mut rig = Rig::new(text, ABLE);
     rig.run([Step::Set(KEY.to_owned(), text, None)]);
-    let look = Mark {
+    let look = MarkerUpdate {
         ttl: ttl(30_000),
         ttl_max: ttl(90_000),
-        ..mark("x", None, None, MarkWord::Look)
+        ..mark("x", None, None, MarkerOp::Refresh)
     };
-    let found = after(&mut rig, &Step::Run(Command::Mark(look)));
-    (found.ttl_max_ms, found.told_ms)
+    let found = after(&mut rig, &Step::Run(Command::Marker(look)));
+    (found.ttl_max_ms, found.recorded_ttl_ms)
 }
 
 #[test]
@@ -334,8 +348,8 @@ fn a_marker_of_a_newer_version_is_left_alone_and_nobody_votes_by_it() {
     ] {
         let mut rig = Rig::new(text, ABLE);
         rig.run([Step::Set(KEY.to_owned(), text, None)]);
-        for word in [MarkWord::Look, MarkWord::Admit] {
-            let step = Step::Run(Command::Mark(mark("x", Some("1"), None, word)));
+        for word in [MarkerOp::Refresh, MarkerOp::Admit] {
+            let step = Step::Run(Command::Marker(mark("x", Some("1"), None, word)));
             assert_eq!(rig.step(&step), None, "{text}");
         }
     }

@@ -1,6 +1,6 @@
 //! Several keys held as one, and slots of a semaphore.
 
-use quorlock::testing::protocol::{Command, Place, Release, Renewal};
+use quorlock::testing::protocol::{Command, QueuePosition, Release, Renewal};
 
 use crate::rig::{ABLE, Rig};
 use crate::step::*;
@@ -10,8 +10,8 @@ fn several_names() {
     let mut rig = Rig::new("several names", ABLE);
     let (both, second) = (
         "door+roof",
-        Place {
-            at: 1,
+        QueuePosition {
+            index: 1,
             ..place("a", 1)
         },
     );
@@ -33,8 +33,8 @@ fn several_names() {
         poll(
             both,
             5,
-            Place {
-                at: 1,
+            QueuePosition {
+                index: 1,
                 ..place("b", 2)
             },
         ),
@@ -42,8 +42,8 @@ fn several_names() {
         poll(
             both,
             5,
-            Place {
-                at: 1,
+            QueuePosition {
+                index: 1,
                 ..place("b", 2)
             },
         ),
@@ -53,7 +53,7 @@ fn several_names() {
         poll(both, 4, second.clone()),
         acquire("door", 7),
         Step::Run(Command::Release(Release {
-            put_back: Some(Place {
+            requeue: Some(QueuePosition {
                 score: Some(OWN_SCORE),
                 ..second.clone()
             }),
@@ -114,24 +114,24 @@ fn slots_and_whose_turn_it_is() {
         poll(
             one,
             1,
-            Place {
-                at: 3,
+            QueuePosition {
+                index: 3,
                 ..place("a", 1)
             },
         ),
         poll(
             one,
             1,
-            Place {
-                at: 3,
+            QueuePosition {
+                index: 3,
                 ..place("a", 1)
             },
         ),
         poll(
             two,
             2,
-            Place {
-                at: 2,
+            QueuePosition {
+                index: 2,
                 ..place("a", 2)
             },
         ),

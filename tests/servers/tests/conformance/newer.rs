@@ -22,7 +22,7 @@ fn forms_that_are_not_known() {
             ]);
         }
     }
-    let (roof, mark) = (keys("roof"), keys("roof").spent(&ticket(1)));
+    let (roof, mark) = (keys("roof"), keys("roof").ticket_mark(&ticket(1)));
     rig.run([
         acquire("roof", 1),
         set(&mark, "taken2"),

@@ -1,7 +1,9 @@
 //! Random steps from a seed.
 
 use quorlock::testing::config::{FencingToken, Mode};
-use quorlock::testing::protocol::{Claim, Command, Place, Release, Renewal, Spent, Wake};
+use quorlock::testing::protocol::{
+    Claim, Command, QueuePosition, Release, Renewal, SpentTicket, Wake,
+};
 
 use crate::step::*;
 
@@ -45,17 +47,17 @@ impl Random {
                 let fill_in = self.one_in(2).then(|| self.ticket());
                 vec![extend(leases, fill_in)]
             }
-            75..80 => vec![Step::Run(Command::Raise {
+            75..80 => vec![Step::Run(Command::RaiseFence {
                 keys: keys(name),
                 token: owner(by),
                 to: self.number(TOKEN_MAX),
-                past: self.one_in(2),
+                must_increase: self.one_in(2),
             })],
             80..86 => vec![Step::Run(Command::Adopt {
                 claim: self.claim(name, by),
                 from: owner(other),
                 ticket: self.ticket(),
-                seen_ms: LONG_MS,
+                retention_ms: LONG_MS,
                 takes_free: false,
             })],
             86..90 => vec![unadopt(name, by, other, self.mark_ms())],
@@ -103,7 +105,7 @@ impl Random {
                 claim: self.claim(name, by),
                 from: owner(other),
                 ticket: self.ticket(),
-                seen_ms: LONG_MS,
+                retention_ms: LONG_MS,
                 takes_free: false,
             }),
             95..98 => unadopt(name, by, other, self.mark_ms()),
@@ -115,8 +117,8 @@ impl Random {
     /// A waiter whose beat ends at once, and one behind whom nobody has to hurry: a queue is kept
     /// for a second after the last beat, which on a busy machine is not long.
     fn dying_waiter(&mut self, name: &str) -> Vec<Step> {
-        let dying = Place {
-            beat_ms: 0,
+        let dying = QueuePosition {
+            heartbeat_ms: 0,
             ..self.place()
         };
         vec![
@@ -124,8 +126,8 @@ impl Random {
             poll(
                 name,
                 self.number(OWNERS),
-                Place {
-                    beat_ms: LONG_MS,
+                QueuePosition {
+                    heartbeat_ms: LONG_MS,
                     ..self.place()
                 },
             ),
@@ -141,14 +143,14 @@ impl Random {
         Claim {
             ttl: self.ttl(),
             proposal,
-            heed_queue: !self.one_in(4),
+            respects_queue: !self.one_in(4),
             queued_since: None,
             checks_flag: false,
             ..claim(name, by)
         }
     }
 
-    fn place(&mut self) -> Place {
+    fn place(&mut self) -> QueuePosition {
         let client = ["a", "b", "gone"][self.below(3)];
         let score = match self.below(6) {
             0 => Some(OWN_SCORE),
@@ -156,9 +158,9 @@ impl Random {
             _ => None,
         };
         // 9 and 10: names are ordered as text.
-        Place {
+        QueuePosition {
             score,
-            at: self.below(2),
+            index: self.below(2),
             ..place(client, 8 + self.number(2))
         }
     }
@@ -166,20 +168,20 @@ impl Random {
     fn release(&mut self, name: &'static str, by: u64) -> Release {
         Release {
             fence: self.fence(),
-            tomb_ms: self.mark_ms(),
-            spent: self.one_in(6).then(|| Spent {
+            tombstone_ms: self.mark_ms(),
+            spent: self.one_in(6).then(|| SpentTicket {
                 ticket: self.ticket(),
                 from: owner(self.number(OWNERS)),
                 retention_ms: self.mark_ms(),
             }),
             wake: [
-                Wake::Nobody,
-                Wake::First,
-                Wake::Next,
-                Wake::Look,
-                Wake::Turn,
+                Wake::Skip,
+                Wake::IfFree,
+                Wake::Always,
+                Wake::CheckQueue,
+                Wake::ReadersTurn,
             ][self.below(5)],
-            put_back: self.one_in(4).then(|| self.place()),
+            requeue: self.one_in(4).then(|| self.place()),
             ..giving_back(if self.one_in(4) { unpicked(name) } else { name }, by)
         }
     }
@@ -200,7 +202,7 @@ impl Random {
             0 => keys.fence(),
             1 => keys.queue(),
             2 => keys.tombstone(&owner(by)),
-            3 => keys.spent(&self.ticket()),
+            3 => keys.ticket_mark(&self.ticket()),
             _ => keys.lock().to_owned(),
         }
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use quorlock::FaultClass;
 use quorlock::testing::config::Keys;
-use quorlock::testing::protocol::{Abilities, Command, LeaseWord, Place, Reply, WaiterId};
+use quorlock::testing::protocol::{
+    Capabilities, Command, QueuePosition, RenewStatus, Reply, WaiterId,
+};
 use quorlock_test_support::ServerKind;
 
 use crate::step::{OWN_SCORE, PREFIX, Step};
@@ -19,19 +21,19 @@ const CLOCK_SCORE_MIN: u64 = 1_000_000_000_000;
 /// How many steps a failure shows.
 const SHOWN: usize = 15;
 
-pub(crate) const ABLE: Abilities = Abilities {
+pub(crate) const ABLE: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
     queue: true,
     publish: true,
     wake: true,
-    apart: false,
+    dedicated_subscriber: false,
     plain: false,
-    tells_owner: true,
-    together: false,
-    lengthens: false,
-    reads_many: false,
+    set_nx_get: true,
+    msetex: false,
+    pexpire_gt: false,
+    mget_in_scripts: false,
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
@@ -61,11 +63,11 @@ struct Sight {
 }
 
 impl Rig {
-    pub(crate) fn new(title: impl Into<String>, abilities: Abilities) -> Self {
+    pub(crate) fn new(title: impl Into<String>, abilities: Capabilities) -> Self {
         let memory: Box<dyn Target> = Box::new(Memory::new(abilities));
         // The oldest knows fewer words.
         let kinds = ServerKind::ALL.into_iter();
-        let is_new = abilities.plain && abilities.tells_owner || abilities.lengthens;
+        let is_new = abilities.plain && abilities.set_nx_get || abilities.pexpire_gt;
         let kinds = kinds.filter(|kind| !is_new || *kind != ServerKind::Redis62);
         let start = |kind| Real::start(kind, abilities, PREFIX);
         let mut servers: Vec<Real> = kinds.filter_map(start).collect();
@@ -159,8 +161,8 @@ impl Seat {
                 ttls.extend(sight.reply.as_mut().ok().map(blur));
                 if let Some(keys) = keys_of(&command) {
                     let keys = keys.clone();
-                    let look = if command.is_shared() {
-                        Command::Sharers { keys }
+                    let look = if command.is_rwlock() {
+                        Command::InspectRwLock { keys }
                     } else {
                         Command::Inspect { keys }
                     };
@@ -185,20 +187,19 @@ impl Seat {
     fn with_own_scores(&self, command: &Command) -> Command {
         let mut command = command.clone();
         let inner = match &mut command {
-            Command::Shared(_, inner) => &mut **inner,
+            Command::RwLock(_, inner) => &mut **inner,
             command => command,
         };
         let place = match inner {
             Command::Poll(claim, place) => Some((&claim.keys, place)),
-            Command::Release(release) => release
-                .put_back
-                .as_mut()
-                .map(|place| (&release.keys, place)),
+            Command::Release(release) => {
+                release.requeue.as_mut().map(|place| (&release.keys, place))
+            }
             _ => None,
         };
         if let Some((
             keys,
-            Place {
+            QueuePosition {
                 waiter,
                 score: score @ Some(OWN_SCORE),
                 ..
@@ -217,7 +218,7 @@ impl Seat {
             _ => None,
         };
         let command = match command {
-            Command::Shared(_, inner) => inner,
+            Command::RwLock(_, inner) => inner,
             command => command,
         };
         if let (Command::Poll(claim, place), Some(score)) = (command, score) {
@@ -235,23 +236,23 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         Command::Release(release) => Some(&release.keys),
         Command::Extend { leases, .. } => leases.first().map(|lease| &lease.keys),
         Command::Leave { keys, .. }
-        | Command::Call { keys, .. }
-        | Command::Announce { keys, .. }
-        | Command::Look { keys }
-        | Command::Raise { keys, .. }
+        | Command::NotifyNext { keys, .. }
+        | Command::SetWaitingFlag { keys, .. }
+        | Command::CheckQueue { keys }
+        | Command::RaiseFence { keys, .. }
         | Command::Unadopt { keys, .. }
-        | Command::Recall { keys, .. }
-        | Command::Remember { keys, .. } => Some(keys),
-        Command::Shared(_, inner) => keys_of(inner),
-        Command::Intend { keys, .. } | Command::Shift { keys, .. } => Some(keys),
+        | Command::CheckDone { keys, .. }
+        | Command::MarkDone { keys, .. } => Some(keys),
+        Command::RwLock(_, inner) => keys_of(inner),
+        Command::WriteIntent { keys, .. } | Command::Downgrade { keys, .. } => Some(keys),
         Command::Inspect { .. }
-        | Command::Sharers { .. }
-        | Command::Facts
-        | Command::Changes
-        | Command::Memory
+        | Command::InspectRwLock { .. }
+        | Command::Info
+        | Command::RefreshInfo
+        | Command::MemoryInfo
         | Command::Trial { .. }
         | Command::Ping { .. }
-        | Command::Mark(_) => None,
+        | Command::Marker(_) => None,
     }
 }
 
@@ -271,27 +272,29 @@ fn blur(reply: &mut Reply) -> Option<u64> {
             by_clock(&mut refusal.score);
             refusal.ttl_ms.take()
         }
-        Reply::View(view) => {
+        Reply::Inspected(view) => {
             let slots = view.slots.iter_mut().map(|slot| slot.ttl_ms.take());
             slots.flatten().max().or(view.ttl_ms.take())
         }
-        Reply::Recalled(Some(left_ms)) => Some(std::mem::take(left_ms)),
+        Reply::DoneFor(Some(left_ms)) => Some(std::mem::take(left_ms)),
         Reply::Marker(marker) => Some(std::mem::take(&mut marker.left_ms)),
-        Reply::Sharers(sharers) => {
-            let sum = sharers.held.iter().map(|sharer| sharer.ttl_ms).sum();
-            for sharer in &mut sharers.held {
+        Reply::RwLockHolders(sharers) => {
+            let sum = sharers.holders.iter().map(|sharer| sharer.ttl_ms).sum();
+            for sharer in &mut sharers.holders {
                 sharer.ttl_ms = 0;
             }
             // Readers' times may be the same microsecond here and not there.
             sharers
-                .held
+                .holders
                 .sort_by(|one, other| one.owner.cmp(&other.owner));
             Some(sum)
         }
         Reply::Extended(words) => {
             // Renewed in the same millisecond, a key has no more time than it had; not so a millisecond later.
-            let longer = words.iter_mut().filter(|word| **word == LeaseWord::Longer);
-            longer.for_each(|word| *word = LeaseWord::Renewed);
+            let longer = words
+                .iter_mut()
+                .filter(|word| **word == RenewStatus::ExpiresLater);
+            longer.for_each(|word| *word = RenewStatus::Renewed);
             None
         }
         _ => None,

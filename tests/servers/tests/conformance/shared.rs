@@ -1,7 +1,7 @@
 //! The read/write lock, command by command.
 
 use quorlock::testing::config::Mode::{self, Read, Upgradeable, Write};
-use quorlock::testing::protocol::{Abilities, Claim, Command, Place, Release, Renewal};
+use quorlock::testing::protocol::{Capabilities, Claim, Command, QueuePosition, Release, Renewal};
 
 use crate::random::Random;
 use crate::rig::{ABLE, Rig};
@@ -15,7 +15,7 @@ fn give_up(by: u64) -> Step {
     shared(Read, 1, release("door", by))
 }
 
-fn wait_for(mode: Mode, by: u64, place: Place) -> Step {
+fn wait_for(mode: Mode, by: u64, place: QueuePosition) -> Step {
     shared(mode, 1, poll("door", by, place))
 }
 
@@ -111,11 +111,11 @@ fn places_are_set_again_where_they_harm_nobody() {
             ]
             .into_iter()
             .map(|lease| Renewal {
-                stance: Some(quorlock::testing::config::Stance::first(Read)),
+                rw_state: Some(quorlock::testing::config::RwState::initial(Read)),
                 ..lease
             })
             .collect(),
-            fill_in: Some(ticket(8)),
+            restore_for: Some(ticket(8)),
         }),
         claim_in(Write, 9),
     ]);
@@ -126,7 +126,7 @@ fn phases() {
     let mut rig = Rig::new("phases", ABLE);
     let heeding = |mode, by| {
         let careless = Claim {
-            heed_queue: false,
+            respects_queue: false,
             queued_since: None,
             checks_flag: false,
             ..claim("door", by)
@@ -174,7 +174,7 @@ fn phases() {
 fn intents_and_upgrades() {
     let mut rig = Rig::new("intents", ABLE);
     let upgrader = |op| {
-        let first = Place {
+        let first = QueuePosition {
             score: Some(0),
             ..place("a", 1)
         };
@@ -209,10 +209,10 @@ fn intents_and_upgrades() {
 #[test]
 fn places_that_are_put_back() {
     let mut rig = Rig::new("put back", ABLE);
-    let put_back = |mode, by, at: Place| {
+    let put_back = |mode, by, at: QueuePosition| {
         let score = Some(OWN_SCORE);
         let back = Step::Run(Command::Release(Release {
-            put_back: Some(Place { score, ..at }),
+            requeue: Some(QueuePosition { score, ..at }),
             ..giving_back("door", by)
         }));
         shared(mode, 1, back)
@@ -274,7 +274,7 @@ fn hand_over_in_every_mode() {
 #[test]
 fn random_commands_about_read_write_locks() {
     for (seed, wake) in [(31, true), (32, true), (33, true), (34, false)] {
-        let mut rig = Rig::new(format!("seed {seed}"), Abilities { wake, ..ABLE });
+        let mut rig = Rig::new(format!("seed {seed}"), Capabilities { wake, ..ABLE });
         let mut random = Random::new(seed);
         for _ in 0..500 {
             let step = random.shared_step();

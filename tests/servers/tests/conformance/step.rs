@@ -1,10 +1,10 @@
 //! What is done to every target in turn, and the small world it is done in.
 
 use quorlock::testing::config::{
-    Entropy, FencingToken, Keys, Mode, OwnerToken, Stance, TicketId, Ttl,
+    Entropy, FencingToken, Keys, Mode, OwnerToken, RwState, TicketId, Ttl,
 };
 use quorlock::testing::protocol::{
-    Claim, ClientId, Command, Place, Release, Renewal, Spent, WaiterId, Wake,
+    Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
 };
 
 /// Clients that are subscribed to their channels; every other one is gone.
@@ -60,7 +60,7 @@ pub(crate) fn ticket(number: u8) -> TicketId {
             bytes.fill(self.0);
         }
     }
-    TicketId::fresh(&Same(number))
+    TicketId::random(&Same(number))
 }
 
 pub(crate) fn claim(name: &str, by: u64) -> Claim {
@@ -69,7 +69,7 @@ pub(crate) fn claim(name: &str, by: u64) -> Claim {
         token: owner(by),
         ttl: ttl(LONG_MS),
         proposal: Some(1),
-        heed_queue: true,
+        respects_queue: true,
         queued_since: None,
         checks_flag: false,
     }
@@ -90,13 +90,13 @@ pub(crate) fn waiter(client: &str, number: u64) -> WaiterId {
     }
 }
 
-pub(crate) fn place(client: &str, number: u64) -> Place {
-    Place {
+pub(crate) fn place(client: &str, number: u64) -> QueuePosition {
+    QueuePosition {
         waiter: waiter(client, number),
         // Notifications change after a tenth of the heartbeat, and no test may run for that long.
-        beat_ms: 10 * LONG_MS,
+        heartbeat_ms: 10 * LONG_MS,
         score: None,
-        at: 0,
+        index: 0,
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn acquire(name: &str, by: u64) -> Step {
     Step::Run(Command::Acquire(claim(name, by)))
 }
 
-pub(crate) fn poll(name: &str, by: u64, place: Place) -> Step {
+pub(crate) fn poll(name: &str, by: u64, place: QueuePosition) -> Step {
     Step::Run(Command::Poll(claim(name, by), place))
 }
 
@@ -116,14 +116,14 @@ pub(crate) fn leave(name: &str, waiter: WaiterId) -> Step {
 }
 
 pub(crate) fn call(name: &str, in_any_case: bool) -> Step {
-    Step::Run(Command::Call {
+    Step::Run(Command::NotifyNext {
         keys: keys(name),
-        in_any_case,
+        even_if_locked: in_any_case,
     })
 }
 
 pub(crate) fn look(name: &str) -> Step {
-    Step::Run(Command::Look { keys: keys(name) })
+    Step::Run(Command::CheckQueue { keys: keys(name) })
 }
 
 pub(crate) fn giving_back(name: &str, by: u64) -> Release {
@@ -131,10 +131,10 @@ pub(crate) fn giving_back(name: &str, by: u64) -> Release {
         keys: keys(name),
         token: owner(by),
         fence: None,
-        tomb_ms: 0,
+        tombstone_ms: 0,
         spent: None,
-        wake: Wake::First,
-        put_back: None,
+        wake: Wake::IfFree,
+        requeue: None,
     }
 }
 
@@ -147,31 +147,34 @@ pub(crate) fn renewal(name: &str, by: u64) -> Renewal {
         keys: keys(name),
         token: owner(by),
         ttl: ttl(LONG_MS),
-        by_script: false,
+        needs_script: false,
         sequence: 1,
         is_exact: false,
         worker_lock: None,
         fence: None,
-        stance: None,
+        rw_state: None,
     }
 }
 
 pub(crate) fn extend(leases: Vec<Renewal>, fill_in: Option<TicketId>) -> Step {
-    Step::Run(Command::Extend { leases, fill_in })
+    Step::Run(Command::Extend {
+        leases,
+        restore_for: fill_in,
+    })
 }
 
 pub(crate) fn raise(name: &str, by: u64, to: u64) -> Step {
-    Step::Run(Command::Raise {
+    Step::Run(Command::RaiseFence {
         keys: keys(name),
         token: owner(by),
         to,
-        past: false,
+        must_increase: false,
     })
 }
 
 /// A ticket whose work is done.
-pub(crate) fn spent(number: u8, from: u64, retention_ms: u64) -> Spent {
-    Spent {
+pub(crate) fn spent(number: u8, from: u64, retention_ms: u64) -> SpentTicket {
+    SpentTicket {
         ticket: ticket(number),
         from: owner(from),
         retention_ms,
@@ -184,28 +187,39 @@ pub(crate) fn adopt(name: &str, from: u64, to: u64, by_ticket: u8) -> Step {
         claim,
         from,
         ticket,
-        seen_ms: LONG_MS,
+        retention_ms: LONG_MS,
         takes_free: false,
     })
 }
 
 /// The same step about a read/write lock, in this mode and operation.
 pub(crate) fn shared(mode: Mode, op: u64, step: Step) -> Step {
-    let stance = Stance { mode, op };
+    let stance = RwState { mode, op };
     match step {
-        Step::Run(Command::Extend { leases, fill_in }) => {
+        Step::Run(Command::Extend {
+            leases,
+            restore_for: fill_in,
+        }) => {
             let stance = Some(stance);
             let leases = leases.into_iter();
-            let leases = leases.map(|lease| Renewal { stance, ..lease }).collect();
-            Step::Run(Command::Extend { leases, fill_in })
+            let leases = leases
+                .map(|lease| Renewal {
+                    rw_state: stance,
+                    ..lease
+                })
+                .collect();
+            Step::Run(Command::Extend {
+                leases,
+                restore_for: fill_in,
+            })
         }
-        Step::Run(command) => Step::Run(Command::Shared(stance, Box::new(command))),
+        Step::Run(command) => Step::Run(Command::RwLock(stance, Box::new(command))),
         step => step,
     }
 }
 
 pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, beat_ms: u64) -> Step {
-    Step::Run(Command::Intend {
+    Step::Run(Command::WriteIntent {
         keys: keys(name),
         waiter,
         upgrades,
@@ -214,12 +228,16 @@ pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, beat_ms: u64)
 }
 
 pub(crate) fn shift(name: &str, by: u64, mode: Mode, op: u64, undo: bool) -> Step {
-    Step::Run(Command::Shift {
+    Step::Run(Command::Downgrade {
         keys: keys(name),
         token: owner(by),
-        to: Stance { mode, op },
+        to: RwState { mode, op },
         undo,
-        wake: if undo { Wake::First } else { Wake::Turn },
+        wake: if undo {
+            Wake::IfFree
+        } else {
+            Wake::ReadersTurn
+        },
     })
 }
 

@@ -6,8 +6,8 @@ use quorlock::Fault;
 use quorlock::testing::config::wake_channel;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
-    Abilities, ClientId, Command, CompareDelete, Line, Raw, Reply, Request, Speech, encode, parse,
-    waiter_number,
+    Capabilities, ClientId, Command, CompareDelete, Encoded, Frame, Reply, Request, RespValue,
+    encode, parse, waiter_number,
 };
 use quorlock_test_support::{Reply as Resp, RespConnection, Server, ServerKind};
 
@@ -34,11 +34,11 @@ pub(crate) trait Target {
 /// The embedded store under the machine's clock.
 pub(crate) struct Memory {
     store: MemoryStore,
-    abilities: Abilities,
+    abilities: Capabilities,
 }
 
 impl Memory {
-    pub(crate) fn new(abilities: Abilities) -> Self {
+    pub(crate) fn new(abilities: Capabilities) -> Self {
         Memory {
             store: MemoryStore::default(),
             abilities,
@@ -87,15 +87,19 @@ pub(crate) struct Real {
     server: Server,
     connection: RespConnection,
     ear: RespConnection,
-    abilities: Abilities,
+    abilities: Capabilities,
 }
 
 impl Real {
     /// Starts a server that uses its own compare-and-delete command. Returns `None` if the server lacks a command that
     /// `abilities` needs.
-    pub(crate) fn start(kind: ServerKind, mut abilities: Abilities, prefix: &str) -> Option<Self> {
+    pub(crate) fn start(
+        kind: ServerKind,
+        mut abilities: Capabilities,
+        prefix: &str,
+    ) -> Option<Self> {
         let server = Server::start(kind);
-        if abilities.together && !server.knows("MSETEX") {
+        if abilities.msetex && !server.knows("MSETEX") {
             return None;
         }
         if abilities.compare_delete.is_some() {
@@ -151,8 +155,8 @@ impl Target for Real {
 
     fn run(&mut self, command: &Command) -> Said {
         let result = encode(command, &self.abilities).and_then(|speech| {
-            let lines = speech.lines().map(|line| words(&speech, line));
-            let said: Vec<Raw> = lines.map(|words| raw(self.ask(&words))).collect();
+            let lines = speech.frames().map(|line| words(&speech, line));
+            let said: Vec<RespValue> = lines.map(|words| raw(self.ask(&words))).collect();
             parse(command, &self.abilities, said)
         });
         Said {
@@ -178,26 +182,26 @@ impl Target for Real {
     }
 }
 
-fn words(speech: &Speech, line: Line) -> Vec<Vec<u8>> {
+fn words(speech: &Encoded, line: Frame) -> Vec<Vec<u8>> {
     let call = line.script.map(|script| ["EVAL", script.body()]);
     let call = call.iter().flatten().map(|word| word.as_bytes());
-    call.chain(speech.words_of(line))
+    call.chain(speech.args_of(line))
         .map(<[u8]>::to_vec)
         .collect()
 }
 
-fn raw(reply: Resp) -> Raw {
+fn raw(reply: Resp) -> RespValue {
     match reply {
-        Resp::Simple(text) if text == "OK" => Raw::Okay,
+        Resp::Simple(text) if text == "OK" => RespValue::Okay,
         Resp::Error(text) => {
             let (code, rest) = text.split_once(' ').unwrap_or((&text, ""));
-            Raw::Error(code.to_owned(), rest.to_owned())
+            RespValue::Error(code.to_owned(), rest.to_owned())
         }
-        Resp::Int(number) => Raw::Int(number),
-        Resp::Bulk(Some(bytes)) => Raw::Bytes(bytes),
-        Resp::Bulk(None) | Resp::Null => Raw::Nil,
-        Resp::Array(items) => Raw::List(items.into_iter().map(raw).collect()),
-        _ => Raw::Other,
+        Resp::Int(number) => RespValue::Int(number),
+        Resp::Bulk(Some(bytes)) => RespValue::Bytes(bytes),
+        Resp::Bulk(None) | Resp::Null => RespValue::Nil,
+        Resp::Array(items) => RespValue::List(items.into_iter().map(raw).collect()),
+        _ => RespValue::Other,
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::{Keys, tag_of};
+use quorlock::testing::config::{Keys, tag_for_slot};
 use quorlock::{ErrorKind, NodeStatus, RestartGuard, Warning, blocking};
 use quorlock_test_support::{
     Flow, PortReservation, Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually,
@@ -159,7 +159,7 @@ fn done(server: &Server, command: &[&str]) {
 fn slot(name: &str) -> u16 {
     Keys::new("", name)
         .expect("valid")
-        .slot()
+        .cluster_slot()
         .expect("one slot")
 }
 
@@ -278,7 +278,7 @@ fn slots_move_under_load_and_no_lock_is_lost_or_left() {
     let slots: Vec<u16> = (100..104).collect();
     let names: Vec<String> = slots
         .iter()
-        .flat_map(|slot| ["x", "y"].map(|name| format!("{{{}}}{name}", tag_of(*slot))))
+        .flat_map(|slot| ["x", "y"].map(|name| format!("{{{}}}{name}", tag_for_slot(*slot))))
         .collect();
     let counters: Vec<[AtomicU64; 3]> = names.iter().map(|_| Default::default()).collect();
     let is_over = AtomicBool::new(false);
@@ -286,7 +286,7 @@ fn slots_move_under_load_and_no_lock_is_lost_or_left() {
     let held: Vec<_> = slots
         .iter()
         .map(|slot| {
-            let name = format!("{{{}}}held", tag_of(*slot));
+            let name = format!("{{{}}}held", tag_for_slot(*slot));
             kept.mutex(name).acquire(within(10_000)).expect("free")
         })
         .collect();
@@ -350,7 +350,7 @@ fn a_lease_is_renewed_while_its_slot_is_on_its_way() {
     let cluster = Cluster::start(ServerKind::Valkey, 2, 0);
     let client = connect(&[cluster.url("")]);
     let slot = 100;
-    let name = |name: &str| format!("{{{}}}{name}", tag_of(slot));
+    let name = |name: &str| format!("{{{}}}{name}", tag_for_slot(slot));
     let guard = client
         .mutex(name("a"))
         .acquire(within(10_000))
@@ -399,7 +399,7 @@ fn a_claim_that_is_sent_on_does_not_follow_its_release() {
     let timeout = Duration::from_millis(500);
     let builder = patient().ttl(Duration::from_secs(60)).node_timeout(timeout);
     let client = blocking::Client::from(builder.connect([url]).expect("valid"));
-    let [name, other] = [100, 6000].map(|slot| format!("{{{}}}", tag_of(slot)));
+    let [name, other] = [100, 6000].map(|slot| format!("{{{}}}", tag_for_slot(slot)));
     for name in [&name, &other] {
         client
             .mutex(name)
@@ -525,7 +525,7 @@ fn servers_that_have_no_name_are_found_by_their_address() {
         cluster.call_by(kind);
         let client = patient().connect([cluster.url("")]).expect("valid");
         let client = blocking::Client::from(client);
-        let mutex = client.mutex(format!("{{{}}}", tag_of(slot)));
+        let mutex = client.mutex(format!("{{{}}}", tag_for_slot(slot)));
         let once = || mutex.acquire(within(10_000)).expect("free").release();
         once().expect("held");
         cluster.migrate(slot, 0, 1);

@@ -117,7 +117,7 @@ fn a_node_that_refused_for_a_while_learns_that_a_job_is_done() {
     demand("0");
     let mark = Keys::new("", "report")
         .expect("valid")
-        .spent(&TicketId::once());
+        .ticket_mark(&TicketId::once());
     eventually(LONG, "it knows", || {
         servers[0].command(&["EXISTS", &mark]).int() == Some(1)
     });
@@ -130,7 +130,7 @@ fn a_mark_without_an_end_says_that_the_job_is_done() {
     let client = blocking(&servers.urls());
     let job = client.once("report", RETENTION);
     let keys = Keys::new("", "report").expect("valid");
-    servers[0].command(&["SET", &keys.spent(&TicketId::once()), "spent"]);
+    servers[0].command(&["SET", &keys.ticket_mark(&TicketId::once()), "spent"]);
     assert!(job.begin(within(10_000)).expect("answered").is_none());
     assert!(job.is_done().expect("answered"));
 }
@@ -216,7 +216,7 @@ fn a_server_that_refuses_writes_is_not_asked_every_second_for_each_job() {
     sick.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     let mark = Keys::new("", "job-99")
         .expect("valid")
-        .spent(&TicketId::once());
+        .ticket_mark(&TicketId::once());
     let is_told = || sick.command(&["EXISTS", &mark]).int() == Some(1);
     eventually(LONG, "the mark is there once it can be", is_told);
 }

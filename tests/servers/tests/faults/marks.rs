@@ -37,7 +37,7 @@ fn once_needs_answers_from_the_nodes_that_granted_the_lock() {
     let servers = three();
     let mark = Keys::new("", "job")
         .expect("valid")
-        .spent(&TicketId::once());
+        .ticket_mark(&TicketId::once());
     assert!(servers[0].command(&["SET", &mark, "spent"]).is_ok());
     assert!(
         servers[0]

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorlock::testing::config::Keys;
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use quorlock::{ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking};
 use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, Servers, in_measured_time};
 
@@ -87,7 +87,7 @@ impl Fleet {
 
     /// Returns a lock name whose queue is on the node with this index.
     fn name_queued_on(&self, node: usize) -> String {
-        let homes = Homes::new(self.urls.iter().map(String::as_str));
+        let homes = NodeRanking::new(self.urls.iter().map(String::as_str));
         let home = |name: &str| homes.first(Keys::new("", name).expect("valid").hash(), |_| true);
         let mut names = (0..).map(|number| format!("a{number}"));
         names.find(|name| home(name) == Some(node)).expect("found")

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorlock::blocking::{Client, Guard};
 use quorlock::testing::config::Keys;
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use quorlock_server_tests::locks;
 use quorlock_test_support::{
     Flow, Proxy, Reply, Scope, Server, ServerKind, Servers, eventually, holds_within,
@@ -100,7 +100,7 @@ impl Fleet {
             Kind::Semaphore => Keys::semaphore("", "a", 1, 1),
             _ => Keys::new("", "a"),
         };
-        let homes = Homes::new(urls(&self.proxies).iter().map(String::as_str));
+        let homes = NodeRanking::new(urls(&self.proxies).iter().map(String::as_str));
         let home = homes
             .first(lock.expect("valid").hash(), |_| true)
             .expect("three nodes");

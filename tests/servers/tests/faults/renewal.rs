@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::{COUNTERS, Keys};
+use quorlock::testing::config::{FENCE_COUNTERS, Keys};
 use quorlock::{AcquireOptions, Client, ErrorKind, Guard, Loss};
 use quorlock_test_support::{
     Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async,
@@ -70,7 +70,7 @@ async fn a_server_that_lost_the_fencing_token_is_told_it_again() {
     let guard = client.mutex("a").acquire(short).await.expect("free");
     let token = guard.fencing_token().expect("counted").to_string();
     let keys = Keys::new("", "a").expect("valid");
-    let (counters, counter) = (keys.fence(), keys.counter(COUNTERS).to_string());
+    let (counters, counter) = (keys.fence(), keys.counter(FENCE_COUNTERS).to_string());
     let at = |server: &Server| server.command(&["ZSCORE", &counters, &counter]).text();
     let monitors: Vec<Monitor> = servers.iter().map(Server::monitor).collect();
     let said = |monitor: &Monitor, name| {

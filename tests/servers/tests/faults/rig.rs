@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::testing::config::Keys;
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use quorlock::{
     AcquireOptions, Client, ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking,
 };
@@ -80,7 +80,7 @@ pub(crate) fn worker(nodes: &[String], ttl_ms: u64, renew: bool) -> Worker {
 /// The index of the node that keeps the queue of `name` where those in `away` are gone.
 pub(crate) fn home_of(name: &str, servers: &Servers, away: &[usize]) -> usize {
     let (urls, hash) = (servers.urls(), Keys::new("", name).expect("valid").hash());
-    let homes = Homes::new(urls.iter().map(String::as_str));
+    let homes = NodeRanking::new(urls.iter().map(String::as_str));
     let home = homes.first(hash, |node| !away.contains(&node));
     home.expect("one is there")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorlock::blocking::Client;
 use quorlock::testing::config::Keys;
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use quorlock::{ErrorKind, FaultClass, Released};
 use quorlock_test_support::{Flow, ServerKind, Servers, eventually, repeat_if_paused};
 
@@ -121,7 +121,7 @@ fn distant_servers_need_no_option() {
 fn a_hung_queue_node_does_not_fail_a_call_that_does_not_wait() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let [holder, client] = [(); 2].map(|()| connected(Client::builder(), &servers.urls()));
-    let homes = Homes::new(servers.urls().iter().map(String::as_str));
+    let homes = NodeRanking::new(servers.urls().iter().map(String::as_str));
     for is_semaphore in [false, true] {
         let (keys, wait) = (Keys::semaphore("", "a", 1, 1), within(30_000));
         let keys = if is_semaphore {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::testing::node::{Batch, Void};
+use quorlock::testing::node::{Batch, CancelFlag};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind};
 
@@ -18,7 +18,7 @@ async fn in_use(proxy: &Proxy) -> Driven {
 /// An acquire of `name` that waits for its batch.
 fn collected(node: &Driven, name: &str) -> (Pending, Batch) {
     Batch::collect(50, || {
-        node.submit(acquire(name, &token()), &Void::default())
+        node.submit(acquire(name, &token()), &CancelFlag::default())
     })
 }
 
@@ -28,7 +28,7 @@ async fn an_answer_does_not_cut_a_batch() {
     let proxy = Proxy::start(server.addr());
     let node = in_use(&proxy).await;
     proxy.replies(Flow::Hold);
-    let before = node.submit(acquire("a", &token()), &Void::default());
+    let before = node.submit(acquire("a", &token()), &CancelFlag::default());
     let (waiting, batch) = collected(&node, "b");
     proxy.pass();
     before.get().await.expect("free");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::FaultClass;
-use quorlock::testing::node::Link;
+use quorlock::testing::node::ConnectionState;
 use quorlock_test_support::{
     Action, LyingServerOptions, PortReservation, Server, ServerKind, ServerOptions, eventually,
 };
@@ -76,7 +76,7 @@ async fn proxy_does_not_support_hello() {
     ] {
         let proxy = LyingServerOptions::table(&[]).hello_instead(action).start();
         let node = Driven::to(&proxy.url());
-        let link = node.link(|link| matches!(link, Link::Down(_)));
+        let link = node.link(|link| matches!(link, ConnectionState::Down(_)));
         let link = format!("{:?}", link.await);
         assert!(link.contains("RESP3"), "{link}");
     }

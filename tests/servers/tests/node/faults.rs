@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorlock::FaultClass;
-use quorlock::testing::node::{Link, Node, Void};
-use quorlock::testing::protocol::{ReleaseWord, Reply};
+use quorlock::testing::node::{CancelFlag, ConnectionState, Node};
+use quorlock::testing::protocol::{ReleaseStatus, Reply};
 use quorlock_test_support::{
     Action, Flow, LyingServer, LyingServerOptions, NewConnections, Phase, PortReservation, Proxy,
     Server, ServerKind, ServerOptions, in_time_async,
@@ -38,7 +38,7 @@ async fn a_server_that_is_killed_and_started_again_is_found_again() {
     }
     assert_eq!(
         node.ask(release("a", &mine)).await,
-        Ok(Reply::Released(ReleaseWord::Done))
+        Ok(Reply::Released(ReleaseStatus::Done))
     );
 }
 
@@ -51,8 +51,11 @@ async fn a_broken_connection_is_replaced_at_once_and_nobody_is_refused() {
         let mine = token();
         node.ask(acquire("a", &mine)).await.expect("granted");
         proxy.cut();
-        let link = node.link(|link| *link != Link::Connecting).await;
-        assert!(matches!(link, Link::Up { .. } | Link::Down(_)));
+        let link = node.link(|link| *link != ConnectionState::Connecting).await;
+        assert!(matches!(
+            link,
+            ConnectionState::Up { .. } | ConnectionState::Down(_)
+        ));
         // Either the new connection is there already, or the command waits for it.
         let mut released = node.ask(release("a", &mine)).await;
         if released
@@ -63,7 +66,7 @@ async fn a_broken_connection_is_replaced_at_once_and_nobody_is_refused() {
         }
         assert_eq!(
             released,
-            Ok(Reply::Released(ReleaseWord::Done)),
+            Ok(Reply::Released(ReleaseStatus::Done)),
             "round {round}"
         );
     }
@@ -96,8 +99,8 @@ async fn commands_wait_for_a_dial_no_longer_than_they_may() {
     );
     let begin = Instant::now();
     let wait = Duration::from_millis(100);
-    let short = node.submit_within(wait, acquire("a", &token()), &Void::default());
-    let long = node.submit_within(LONG, acquire("b", &token()), &Void::default());
+    let short = node.submit_within(wait, acquire("a", &token()), &CancelFlag::default());
+    let long = node.submit_within(LONG, acquire("b", &token()), &CancelFlag::default());
     let fault = short.get().await.expect_err("late");
     assert_eq!(
         (fault.class, fault.may_have_run),
@@ -184,7 +187,7 @@ async fn a_replica_is_told_and_the_name_resolved_again() {
         "{fault}"
     );
     proxy.redirect(other.addr());
-    node.link(|link| matches!(link, Link::Up { epoch: now, .. } if *now > epoch))
+    node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
         .await;
     assert!(matches!(
         node.ask(acquire("a", &token())).await,
@@ -211,12 +214,12 @@ async fn close_answers_what_was_submitted_and_ends_the_driver() {
     node.up().await;
     proxy.replies(Flow::delay(Duration::from_millis(100)));
     let mine = token();
-    let before = node.submit(acquire("a", &mine), &Void::default());
-    let also = node.submit(release("a", &mine), &Void::default());
+    let before = node.submit(acquire("a", &mine), &CancelFlag::default());
+    let also = node.submit(release("a", &mine), &CancelFlag::default());
     node.node.close();
-    let after = node.submit(acquire("b", &mine), &Void::default());
+    let after = node.submit(acquire("b", &mine), &CancelFlag::default());
     assert!(matches!(before.get().await, Ok(Reply::Granted(_))));
-    assert_eq!(also.get().await, Ok(Reply::Released(ReleaseWord::Done)));
+    assert_eq!(also.get().await, Ok(Reply::Released(ReleaseStatus::Done)));
     let fault = after.get().await.expect_err("closed");
     assert_eq!(
         (fault.class, fault.may_have_run),
@@ -226,7 +229,9 @@ async fn close_answers_what_was_submitted_and_ends_the_driver() {
         .await
         .expect("ends")
         .expect("no panic");
-    assert!(matches!(&*node.node.link().borrow(), Link::Down(f) if f.class == FaultClass::Closed));
+    assert!(
+        matches!(&*node.node.connection_state().borrow(), ConnectionState::Down(f) if f.class == FaultClass::Closed)
+    );
 }
 
 #[tokio::test]
@@ -247,7 +252,7 @@ async fn close_in_silence() -> Duration {
     );
     node.up().await;
     server.pause();
-    let asked = node.submit(acquire("a", &token()), &Void::default());
+    let asked = node.submit(acquire("a", &token()), &CancelFlag::default());
     sleep(Duration::from_millis(20)).await;
     let begin = Instant::now();
     node.node.close();
@@ -275,7 +280,7 @@ async fn the_driver_ends_with_its_node_and_the_node_survives_its_driver() {
 
     let tarpit = LyingServer::tarpit(Phase::Commands);
     let node = Driven::to(&tarpit.url());
-    let asked = node.submit(acquire("a", &token()), &Void::default());
+    let asked = node.submit(acquire("a", &token()), &CancelFlag::default());
     node.driver.abort();
     let fault = asked.get().await.expect_err("the driver is gone");
     assert_eq!(fault.class, FaultClass::Closed);
@@ -295,7 +300,7 @@ async fn what_was_given_up_while_it_waited_is_not_sent() {
     let proxy = Proxy::start(server.addr());
     proxy.both(Flow::delay(Duration::from_millis(100)));
     let node = Driven::to(&proxy.url());
-    let (void, mine) = (Void::default(), token());
+    let (void, mine) = (CancelFlag::default(), token());
     let asked = node.submit(acquire("a", &mine), &void);
     void.set();
     let undone = node.submit(release("a", &mine), &void);
@@ -303,7 +308,7 @@ async fn what_was_given_up_while_it_waited_is_not_sent() {
     assert!(!fault.may_have_run, "{fault}");
     assert_eq!(
         undone.get().await,
-        Ok(Reply::Released(ReleaseWord::Missing))
+        Ok(Reply::Released(ReleaseStatus::Missing))
     );
     assert_eq!(keys_left(&server), 0);
 }
@@ -369,6 +374,6 @@ async fn replicas_that_are_told_late_are_missed_in_time() {
     assert_eq!(fault.class, FaultClass::Operator);
     // Clean-up goes on behind it, on the same connection.
     let released = node.ask(release("a", &token())).await;
-    assert_eq!(released, Ok(Reply::Released(ReleaseWord::Missing)));
+    assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Missing)));
     assert_eq!(server.connections(), 1);
 }

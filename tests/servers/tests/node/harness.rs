@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorlock::testing::config::{
-    Entropy, FencingToken, Keys, NodeAddress, OwnerLabel, OwnerToken, Sources, TlsSettings, Ttl,
+    Entropy, FencingToken, Keys, NodeAddress, OwnerLabel, OwnerToken, SecretSources, TlsSettings,
+    Ttl,
 };
 use quorlock::testing::node::{
-    Answer, Link, Mailbox, Node, RedisNode, RedisPipeline, RedisSettings, Submission, Void,
+    CancelFlag, ConnectionState, Mailbox, Node, RedisNode, RedisPipeline, RedisSettings, Responder,
+    Submission,
 };
 use quorlock::testing::protocol::{
-    Abilities, Claim, ClientId, Command, Place, Release, Reply, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, QueuePosition, Release, Reply, WaiterId, Wake,
 };
 use quorlock::{Fault, FaultClass};
 use quorlock_test_support::Server;
@@ -44,7 +46,7 @@ pub(crate) struct NodeOptions {
     pub(crate) plain_claims: bool,
     pub(crate) pipeline: RedisPipeline,
     pub(crate) tls: TlsSettings,
-    pub(crate) sources: Sources,
+    pub(crate) sources: SecretSources,
 }
 
 impl Default for NodeOptions {
@@ -56,7 +58,7 @@ impl Default for NodeOptions {
             plain_claims: false,
             pipeline: RedisPipeline::default(),
             tls: TlsSettings::default(),
-            sources: Sources::default(),
+            sources: SecretSources::default(),
         }
     }
 }
@@ -86,7 +88,7 @@ impl Driven {
             key_prefix: options.prefix.to_owned(),
             entropy: Arc::new(Dice),
             plain_claims: options.plain_claims,
-            guard: None,
+            restart_guard: None,
             shard: None,
         };
         let (node, driver) = RedisNode::with_pipeline(address, settings, wake, options.pipeline);
@@ -100,29 +102,37 @@ impl Driven {
     }
 
     /// Submits and gives where the answer will come.
-    pub(crate) fn submit(&self, command: Command, void: &Void) -> Pending {
+    pub(crate) fn submit(&self, command: Command, void: &CancelFlag) -> Pending {
         self.submit_within(self.connect_timeout, command, void)
     }
 
     /// Submits what may wait so long for a connection.
-    pub(crate) fn submit_within(&self, wait: Duration, command: Command, void: &Void) -> Pending {
+    pub(crate) fn submit_within(
+        &self,
+        wait: Duration,
+        command: Command,
+        void: &CancelFlag,
+    ) -> Pending {
         let answers = Mailbox::new();
         self.node.submit(Submission {
             command: command.into(),
             connect_by: Instant::now() + wait,
-            void: void.clone(),
-            answer: Answer::new(0, answers.clone()),
+            cancelled: void.clone(),
+            responder: Responder::new(0, answers.clone()),
         });
         Pending(answers)
     }
 
     pub(crate) async fn ask(&self, command: Command) -> Result<Reply, Fault> {
-        self.submit(command, &Void::default()).get().await
+        self.submit(command, &CancelFlag::default()).get().await
     }
 
     /// Waits for a link that is as wished.
-    pub(crate) async fn link(&self, mut wished: impl FnMut(&Link) -> bool) -> Link {
-        let mut link = self.node.link();
+    pub(crate) async fn link(
+        &self,
+        mut wished: impl FnMut(&ConnectionState) -> bool,
+    ) -> ConnectionState {
+        let mut link = self.node.connection_state();
         let found = timeout(LONG, link.wait_for(|link| wished(link))).await;
         found
             .expect("the link comes to it")
@@ -131,10 +141,15 @@ impl Driven {
     }
 
     /// Waits for a connection: its number and what can be done there.
-    pub(crate) async fn up(&self) -> (u64, Abilities) {
-        match self.link(|link| matches!(link, Link::Up { .. })).await {
-            Link::Up {
-                epoch, abilities, ..
+    pub(crate) async fn up(&self) -> (u64, Capabilities) {
+        match self
+            .link(|link| matches!(link, ConnectionState::Up { .. }))
+            .await
+        {
+            ConnectionState::Up {
+                epoch,
+                capabilities: abilities,
+                ..
             } => (epoch, abilities),
             other => panic!("not up: {other:?}"),
         }
@@ -143,10 +158,10 @@ impl Driven {
     /// Waits until the link is down for a reason of this class.
     pub(crate) async fn down(&self, class: FaultClass) -> Fault {
         match self
-            .link(|link| matches!(link, Link::Down(fault) if fault.class == class))
+            .link(|link| matches!(link, ConnectionState::Down(fault) if fault.class == class))
             .await
         {
-            Link::Down(fault) => fault,
+            ConnectionState::Down(fault) => fault,
             other => panic!("not down: {other:?}"),
         }
     }
@@ -168,7 +183,7 @@ pub(crate) fn keys(name: &str) -> Keys {
 }
 
 pub(crate) fn token() -> OwnerToken {
-    OwnerToken::fresh(&Dice, &OwnerLabel::new("host", 1, "test", ""))
+    OwnerToken::random(&Dice, &OwnerLabel::new("host", 1, "test", ""))
 }
 
 pub(crate) fn claim(name: &str, token: &OwnerToken) -> Claim {
@@ -178,7 +193,7 @@ pub(crate) fn claim(name: &str, token: &OwnerToken) -> Claim {
         token: token.clone(),
         ttl,
         proposal: None,
-        heed_queue: false,
+        respects_queue: false,
         queued_since: None,
         checks_flag: false,
     }
@@ -194,10 +209,10 @@ pub(crate) fn release_of(name: &str, token: &OwnerToken) -> Release {
         keys,
         token,
         fence: None,
-        tomb_ms: 0,
+        tombstone_ms: 0,
         spent: None,
-        wake: Wake::First,
-        put_back: None,
+        wake: Wake::IfFree,
+        requeue: None,
     }
 }
 
@@ -212,12 +227,12 @@ pub(crate) fn waiter(number: u64) -> WaiterId {
     }
 }
 
-pub(crate) fn place(number: u64, score: Option<u64>) -> Place {
-    Place {
+pub(crate) fn place(number: u64, score: Option<u64>) -> QueuePosition {
+    QueuePosition {
         waiter: waiter(number),
-        beat_ms: 60_000,
+        heartbeat_ms: 60_000,
         score,
-        at: 0,
+        index: 0,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Servers that answer nonsense, too much or nothing.
 
 use quorlock::FaultClass;
-use quorlock::testing::node::{Link, Void};
+use quorlock::testing::node::{CancelFlag, ConnectionState};
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{Action, LyingServer, LyingServerOptions};
 
@@ -83,7 +83,7 @@ async fn nonsense_is_a_protocol_fault_and_costs_the_connection() {
             (FaultClass::Protocol, true),
             "{action:?}"
         );
-        node.link(|link| matches!(link, Link::Up { epoch: now, .. } if *now > epoch))
+        node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
             .await;
     }
 }
@@ -96,9 +96,9 @@ async fn an_answer_nobody_asked_for_is_not_taken_for_the_next() {
     // The first may count as answered; the second reply must never become the next answer.
     let _ = node.ask(acquire("a", &token())).await;
     node.link(|link| match link {
-        Link::Down(fault) => fault.class == FaultClass::Protocol,
-        Link::Up { epoch: now, .. } => *now > epoch,
-        Link::Connecting => false,
+        ConnectionState::Down(fault) => fault.class == FaultClass::Protocol,
+        ConnectionState::Up { epoch: now, .. } => *now > epoch,
+        ConnectionState::Connecting => false,
     })
     .await;
 }
@@ -110,7 +110,7 @@ async fn an_early_end_is_told_and_the_rest_unresolved() {
         let node = Driven::to(&server.url());
         node.up().await;
         let answers: Vec<_> = (0..5)
-            .map(|_| node.submit(acquire("a", &token()), &Void::default()))
+            .map(|_| node.submit(acquire("a", &token()), &CancelFlag::default()))
             .collect();
         for answer in answers {
             let fault = answer.get().await.expect_err("the end");

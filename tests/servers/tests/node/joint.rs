@@ -1,8 +1,8 @@
 //! Releases that share one call of a script, on servers without a compare-and-delete command.
 
 use quorlock::testing::config::OwnerToken;
-use quorlock::testing::node::Void;
-use quorlock::testing::protocol::{Command, Release, ReleaseWord, Reply, Wake};
+use quorlock::testing::node::CancelFlag;
+use quorlock::testing::protocol::{Command, Release, ReleaseStatus, Reply, Wake};
 use quorlock::{Fault, FaultClass};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
@@ -11,8 +11,8 @@ use crate::harness::{
 };
 
 const KINDS: [ServerKind; 2] = [ServerKind::Redis82, ServerKind::Redis62];
-const DONE: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Done));
-const MISSING: Result<Reply, Fault> = Ok(Reply::Released(ReleaseWord::Missing));
+const DONE: Result<Reply, Fault> = Ok(Reply::Released(ReleaseStatus::Done));
+const MISSING: Result<Reply, Fault> = Ok(Reply::Released(ReleaseStatus::Missing));
 
 /// Returns options for a server without `DELEX`, which Redis has since 8.4.
 fn without_compare_delete(kind: ServerKind) -> ServerOptions {
@@ -41,9 +41,9 @@ fn plain(name: &str, owner: &OwnerToken, wake: Wake) -> Release {
 
 /// The answers to `releases`, which leave together: a few that are unanswered keep them from leaving one by one.
 async fn together(node: &Driven, releases: Vec<Release>) -> Vec<Result<Reply, Fault>> {
-    let submit = |command| node.submit(command, &Void::default());
+    let submit = |command| node.submit(command, &CancelFlag::default());
     for _ in 0..5 {
-        submit(Command::Look { keys: keys("any") });
+        submit(Command::CheckQueue { keys: keys("any") });
     }
     let releases = releases.into_iter().map(Command::Release);
     let mut answers = Vec::new();
@@ -66,17 +66,17 @@ async fn each_release_gets_its_own_answer_and_deletes_only_its_own_key() {
         node.ask(waiter).await.expect("answered");
         let monitor = server.monitor();
         let releases = vec![
-            plain("a", &a, Wake::Nobody),
+            plain("a", &a, Wake::Skip),
             // With the token of its neighbour.
-            plain("taken", &a, Wake::Look),
-            plain("b", &b, Wake::Look),
-            plain("gone", &b, Wake::Nobody),
+            plain("taken", &a, Wake::CheckQueue),
+            plain("b", &b, Wake::CheckQueue),
+            plain("gone", &b, Wake::Skip),
             Release {
                 fence: Some(fence(77)),
-                ..plain("c", &c, Wake::Look)
+                ..plain("c", &c, Wake::CheckQueue)
             },
         ];
-        let awaited = Ok(Reply::Awaited(ReleaseWord::Done));
+        let awaited = Ok(Reply::ReleasedWithWaiters(ReleaseStatus::Done));
         assert_eq!(
             together(&node, releases).await,
             [DONE, MISSING, awaited, MISSING, DONE]
@@ -102,7 +102,7 @@ async fn many_are_all_released_also_where_the_server_loses_the_script() {
             for number in 0..129 {
                 let (name, owner) = (number.to_string(), token());
                 node.ask(acquire(&name, &owner)).await.expect("free");
-                releases.push(plain(&name, &owner, Wake::Look));
+                releases.push(plain(&name, &owner, Wake::CheckQueue));
             }
             assert_eq!(together(&node, releases).await, [DONE; 129]);
             assert_eq!(keys_left(&server), 0);
@@ -122,11 +122,10 @@ async fn a_key_that_the_user_may_not_touch_fails_its_own_release_alone() {
         for name in ["own:a", "own:b"] {
             node.ask(acquire(name, &owner)).await.expect("free");
         }
-        let releases =
-            ["own:a", "forbidden", "own:b"].map(|name| plain(name, &owner, Wake::Nobody));
+        let releases = ["own:a", "forbidden", "own:b"].map(|name| plain(name, &owner, Wake::Skip));
         let answers = together(&node, releases.into()).await;
         let classes = answers.into_iter().map(|one| one.map_err(|why| why.class));
-        let done = || Ok(Reply::Released(ReleaseWord::Done));
+        let done = || Ok(Reply::Released(ReleaseStatus::Done));
         assert_eq!(
             classes.collect::<Vec<_>>(),
             [done(), Err(FaultClass::Permission), done()]

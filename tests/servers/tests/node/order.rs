@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorlock::FaultClass;
-use quorlock::testing::node::{RedisPipeline, Void};
-use quorlock::testing::protocol::{Command, Release, ReleaseWord, Reply};
+use quorlock::testing::node::{CancelFlag, RedisPipeline};
+use quorlock::testing::protocol::{Command, Release, ReleaseStatus, Reply};
 use quorlock_test_support::{Flow, Proxy, Server, ServerKind, in_time_async};
 
 use crate::harness::{Driven, LONG, NodeOptions, acquire, keys_left, release, release_of, token};
@@ -33,12 +33,12 @@ async fn a_release_never_overtakes_its_acquire() {
                     tokio::spawn(async move {
                         for round in 0..5_000 / submitters {
                             let (name, token) = (format!("{submitter}:{round}"), token());
-                            let void = Void::default();
+                            let void = CancelFlag::default();
                             // Both at once, and nobody waits for the first: the order is the node's.
                             let first = node.submit(acquire(&name, &token), &void);
                             let second = node.submit(release(&name, &token), &void);
                             assert!(matches!(first.get().await, Ok(Reply::Granted(_))));
-                            let done = Ok(Reply::Released(ReleaseWord::Done));
+                            let done = Ok(Reply::Released(ReleaseStatus::Done));
                             assert_eq!(second.get().await, done, "{name}");
                         }
                     })
@@ -79,13 +79,13 @@ async fn a_storm_of_lost_scripts_changes_nothing() {
             tokio::spawn(async move {
                 for round in 0..100 {
                     let (name, token) = (format!("{submitter}:{round}"), token());
-                    let void = Void::default();
+                    let void = CancelFlag::default();
                     let first = node.submit(acquire(&name, &token), &void);
                     if round % 2 == 0 {
                         let first = first.get().await;
                         assert!(matches!(first, Ok(Reply::Granted(_))), "{first:?}");
                         let second = node.ask(release(&name, &token)).await;
-                        assert_eq!(second, Ok(Reply::Released(ReleaseWord::Done)));
+                        assert_eq!(second, Ok(Reply::Released(ReleaseStatus::Done)));
                     } else {
                         // Given up at once: the acquire may have run or not, but never last.
                         void.set();
@@ -134,7 +134,7 @@ async fn a_lost_reply_is_unresolved_and_the_next_connection_finds_the_key() {
     );
     assert_eq!(server.command(&["EXISTS", "app:a"]).int(), Some(1));
     let released = node.ask(release("a", &mine)).await;
-    assert_eq!(released, Ok(Reply::Released(ReleaseWord::Done)));
+    assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Done)));
     assert_eq!(node.up().await.0, epoch + 1);
 }
 
@@ -161,11 +161,11 @@ async fn what_the_old_connection_still_carries_cannot_run_late() {
         (FaultClass::Disconnected, true)
     );
     let tomb = Release {
-        tomb_ms: 60_000,
+        tombstone_ms: 60_000,
         ..release_of("a", &mine)
     };
     let released = node.ask(Command::Release(tomb)).await;
-    assert_eq!(released, Ok(Reply::Released(ReleaseWord::Missing)));
+    assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Missing)));
     old.requests(Flow::Pass);
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(
@@ -190,7 +190,7 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
     let (held, first, later) = (token(), token(), token());
     node.ask(acquire("held", &held)).await.expect("granted");
     server.pause();
-    let first_answer = node.submit(acquire("first", &first), &Void::default());
+    let first_answer = node.submit(acquire("first", &first), &CancelFlag::default());
     // In steps, so that the node has its turn to send it and to find it late, whenever the machine stalls.
     for _ in 0..15 {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -206,10 +206,13 @@ async fn a_stalled_server_gets_no_more_acquires_but_every_release() {
         before.elapsed()
     })
     .await;
-    let released = node.submit(release("held", &held), &Void::default());
+    let released = node.submit(release("held", &held), &CancelFlag::default());
     server.resume();
     assert!(matches!(first_answer.get().await, Ok(Reply::Granted(_))));
-    assert_eq!(released.get().await, Ok(Reply::Released(ReleaseWord::Done)));
+    assert_eq!(
+        released.get().await,
+        Ok(Reply::Released(ReleaseStatus::Done))
+    );
     assert!(
         matches!(
             node.ask(acquire("later", &later)).await,

@@ -124,7 +124,7 @@ async fn the_old_connection_is_ended_by_the_new_one() {
         (FaultClass::Disconnected, true)
     );
     node.link(
-        |link| matches!(link, quorlock::testing::node::Link::Up { epoch: now, .. } if *now > epoch),
+        |link| matches!(link, quorlock::testing::node::ConnectionState::Up { epoch: now, .. } if *now > epoch),
     )
     .await;
     quorlock_test_support::eventually_async(LONG, "the old one is gone", || clients() == 1).await;

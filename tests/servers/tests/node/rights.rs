@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::FaultClass;
 use quorlock::testing::node::Node;
 use quorlock::testing::protocol::{
-    Command, CompareDelete, Counted, RefusalKind, ReleaseWord, Reply,
+    Command, CompareDelete, FenceStatus, RefusalKind, ReleaseStatus, Reply,
 };
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 
@@ -73,20 +73,21 @@ async fn six_commands_are_enough() {
         let Ok(Reply::Granted(grant)) = node.ask(Command::Acquire(claim)).await else {
             panic!("{kind:?}: not granted")
         };
-        assert_eq!(grant.counted, Counted::No, "tokens need two more");
+        assert_eq!(grant.fence, FenceStatus::Unused, "tokens need two more");
         let Ok(Reply::Refused(refusal)) = node.ask(acquire("a", &other)).await else {
             panic!("{kind:?}: not refused")
         };
-        assert_eq!((refusal.why, refusal.ttl_ms), (RefusalKind::Held, None));
+        assert_eq!((refusal.kind, refusal.ttl_ms), (RefusalKind::Held, None));
         let poll = Command::Poll(crate::harness::claim("a", &other), place(1, None));
         let fault = node.ask(poll).await.expect_err("no queue");
         assert_eq!(fault.class, FaultClass::Unsupported, "{fault}");
-        let Ok(Reply::Facts(facts)) = node.ask(Command::Facts).await else {
+        let Ok(Reply::Info(facts)) = node.ask(Command::Info).await else {
             panic!("no facts")
         };
         assert_eq!(facts.version.as_deref(), Some(server.version().as_str()));
         assert_eq!(facts.run_id, None);
-        let Ok(Reply::View(view)) = node.ask(Command::Inspect { keys: keys("a") }).await else {
+        let Ok(Reply::Inspected(view)) = node.ask(Command::Inspect { keys: keys("a") }).await
+        else {
             panic!("{kind:?}: no view")
         };
         assert_eq!(
@@ -94,7 +95,7 @@ async fn six_commands_are_enough() {
             (Some(mine.as_bytes()), None)
         );
         let released = node.ask(release("a", &mine)).await;
-        assert_eq!(released, Ok(Reply::Released(ReleaseWord::Done)));
+        assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Done)));
     }
 }
 
@@ -117,8 +118,8 @@ async fn two_more_give_fencing_tokens() {
         };
         let first = quorlock::FencingToken::new(1).expect("a token");
         assert_eq!(
-            grant.counted,
-            Counted::At(first),
+            grant.fence,
+            FenceStatus::Raised(first),
             "no clock bounds a proposal"
         );
     }
@@ -156,7 +157,7 @@ async fn a_queue_needs_no_channel() {
             let found = (can.queue, can.publish, can.wake);
             assert_eq!(found, (true, hears, hears), "{kind:?}: {can:?}");
             let released = node.ask(release("a", &token())).await;
-            assert_eq!(released, Ok(Reply::Released(ReleaseWord::Missing)));
+            assert_eq!(released, Ok(Reply::Released(ReleaseStatus::Missing)));
         }
     }
 }
@@ -171,8 +172,12 @@ async fn two_commands_are_enough_on_valkey_9() {
     assert_eq!(can.compare_delete, Some(CompareDelete::DelIfEq));
     let (mine, other) = (token(), token());
     // `SET … GET` needs the right to read, which the rule for SET gives on these keys.
-    assert!(matches!(node.ask(acquire("a", &mine)).await, Ok(Reply::Granted(g)) if !g.again));
-    assert!(matches!(node.ask(acquire("a", &mine)).await, Ok(Reply::Granted(g)) if g.again));
+    assert!(
+        matches!(node.ask(acquire("a", &mine)).await, Ok(Reply::Granted(g)) if !g.already_owned)
+    );
+    assert!(
+        matches!(node.ask(acquire("a", &mine)).await, Ok(Reply::Granted(g)) if g.already_owned)
+    );
     assert!(matches!(
         node.ask(acquire("a", &other)).await,
         Ok(Reply::Refused(_))
@@ -181,35 +186,35 @@ async fn two_commands_are_enough_on_valkey_9() {
         keys: keys("a"),
         token: mine.clone(),
         ttl: quorlock::testing::config::Ttl::from_millis(90_000).expect("in bounds"),
-        by_script: false,
+        needs_script: false,
         sequence: 1,
         is_exact: false,
         worker_lock: None,
         fence: None,
-        stance: None,
+        rw_state: None,
     }];
     let extended = node
         .ask(Command::Extend {
             leases,
-            fill_in: None,
+            restore_for: None,
         })
         .await;
     assert_eq!(
         extended,
         Ok(Reply::Extended(vec![
-            quorlock::testing::protocol::LeaseWord::Renewed
+            quorlock::testing::protocol::RenewStatus::Renewed
         ]))
     );
     assert!(server.command(&["PTTL", "app:a"]).int() > Some(60_000));
     assert_eq!(
         node.ask(release("a", &other)).await,
-        Ok(Reply::Released(ReleaseWord::Missing))
+        Ok(Reply::Released(ReleaseStatus::Missing))
     );
     assert_eq!(
         node.ask(release("a", &mine)).await,
-        Ok(Reply::Released(ReleaseWord::Done))
+        Ok(Reply::Released(ReleaseStatus::Done))
     );
-    let Ok(Reply::Facts(facts)) = node.ask(Command::Facts).await else {
+    let Ok(Reply::Info(facts)) = node.ask(Command::Info).await else {
         panic!("no facts")
     };
     assert_eq!(facts.server.as_deref(), Some("valkey"));
@@ -277,7 +282,11 @@ async fn a_full_server_still_tells_what_may_be_done() {
         node.ask(acquire("a", &mine)).await.expect("granted");
         assert!(server.command(&["CONFIG", "SET", "maxmemory", "1"]).is_ok());
         let released = node.ask(release("a", &mine)).await;
-        assert_eq!(released, Ok(Reply::Released(ReleaseWord::Done)), "{kind:?}");
+        assert_eq!(
+            released,
+            Ok(Reply::Released(ReleaseStatus::Done)),
+            "{kind:?}"
+        );
     }
 }
 

@@ -1,11 +1,11 @@
 //! Every command on every kind of server: what the scripts answer and leave behind.
 
 use quorlock::FaultClass;
-use quorlock::testing::config::{COUNTERS, Keys, TicketId, Ttl};
-use quorlock::testing::node::Link;
+use quorlock::testing::config::{FENCE_COUNTERS, Keys, TicketId, Ttl};
+use quorlock::testing::node::ConnectionState;
 use quorlock::testing::protocol::{
-    Claim, Command, Counted, Grant, LeaseWord, RefusalKind, Release, ReleaseWord, Renewal, Reply,
-    Spent, Wake,
+    Claim, Command, FenceStatus, Grant, RefusalKind, Release, ReleaseStatus, RenewStatus, Renewal,
+    Reply, SpentTicket, Wake,
 };
 use quorlock_test_support::{Server, ServerKind};
 
@@ -22,8 +22,8 @@ fn granted(reply: Result<Reply, quorlock::Fault>) -> Grant {
 }
 
 fn counted(reply: Result<Reply, quorlock::Fault>) -> u64 {
-    match granted(reply).counted {
-        Counted::At(token) => token.get(),
+    match granted(reply).fence {
+        FenceStatus::Raised(token) => token.get(),
         other => panic!("no token: {other:?}"),
     }
 }
@@ -59,10 +59,10 @@ async fn on_every_server(test: impl AsyncFn(&Server, &Driven)) {
 async fn acquire_again_and_release() {
     on_every_server(async |server, node| {
         let (mine, other) = (token(), token());
-        assert!(!granted(node.ask(acquire("a", &mine)).await).again);
-        assert!(granted(node.ask(acquire("a", &mine)).await).again);
+        assert!(!granted(node.ask(acquire("a", &mine)).await).already_owned);
+        assert!(granted(node.ask(acquire("a", &mine)).await).already_owned);
         let refusal = refused(node.ask(acquire("a", &other)).await);
-        assert_eq!(refusal.why, RefusalKind::Held);
+        assert_eq!(refusal.kind, RefusalKind::Held);
         assert!(
             refusal
                 .ttl_ms
@@ -71,19 +71,19 @@ async fn acquire_again_and_release() {
         );
         assert_eq!(
             node.ask(release("a", &other)).await,
-            Ok(Reply::Released(ReleaseWord::Other))
+            Ok(Reply::Released(ReleaseStatus::OtherOwner))
         );
         assert_eq!(
             node.ask(release("a", &mine)).await,
-            Ok(Reply::Released(ReleaseWord::Done))
+            Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert_eq!(
             node.ask(release("a", &mine)).await,
-            Ok(Reply::Released(ReleaseWord::Missing))
+            Ok(Reply::Released(ReleaseStatus::Missing))
         );
         server.command(&["SET", "app:f", "somebody"]);
         assert_eq!(
-            refused(node.ask(acquire("f", &mine)).await).why,
+            refused(node.ask(acquire("f", &mine)).await).kind,
             RefusalKind::Foreign
         );
         server.command(&["DEL", "app:f"]);
@@ -102,7 +102,7 @@ async fn another_type_is_told_and_left() {
         assert_eq!(fault.class, FaultClass::ForeignFormat, "{fault}");
         let view = node.ask(Command::Inspect { keys: keys("h") }).await;
         assert!(
-            matches!(view, Ok(Reply::View(view)) if view.other_type),
+            matches!(view, Ok(Reply::Inspected(view)) if view.other_type),
             "{}",
             server.version()
         );
@@ -121,11 +121,11 @@ async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
         assert_eq!(counted(node.ask(fenced("n", &mine, 1000)).await), 1000);
         let again = counted(node.ask(fenced("n", &mine, 900)).await);
         assert_eq!(again, 1001, "whether it was counted before is not known");
-        let raise = |to, past| Command::Raise {
+        let raise = |to, past| Command::RaiseFence {
             keys: keys("n"),
             token: mine.clone(),
             to,
-            past,
+            must_increase: past,
         };
         let raised = |number| Ok(Reply::Raised(Some(fence(number))));
         assert_eq!(node.ask(raise(5000, false)).await, raised(5000));
@@ -164,7 +164,7 @@ async fn fencing_tokens_rise_and_are_bounded_by_the_servers_clock() {
 }
 
 fn counter_of(name: &str) -> String {
-    keys(name).counter(COUNTERS).to_string()
+    keys(name).counter(FENCE_COUNTERS).to_string()
 }
 
 #[tokio::test]
@@ -172,19 +172,19 @@ async fn a_release_that_came_first_buries_its_acquire() {
     on_every_server(async |_, node| {
         let late = token();
         let first = Release {
-            tomb_ms: 60_000,
+            tombstone_ms: 60_000,
             ..release_of("b", &late)
         };
         assert_eq!(
             node.ask(Command::Release(first)).await,
-            Ok(Reply::Released(ReleaseWord::Missing))
+            Ok(Reply::Released(ReleaseStatus::Missing))
         );
         assert_eq!(
-            refused(node.ask(acquire("b", &late)).await).why,
-            RefusalKind::Buried
+            refused(node.ask(acquire("b", &late)).await).kind,
+            RefusalKind::Tombstoned
         );
         let poll = Command::Poll(claim("b", &late), place(1, None));
-        assert_eq!(refused(node.ask(poll).await).why, RefusalKind::Buried);
+        assert_eq!(refused(node.ask(poll).await).kind, RefusalKind::Tombstoned);
         granted(node.ask(Command::Acquire(claim("b", &token()))).await);
     })
     .await;
@@ -201,29 +201,33 @@ async fn extend_tells_each_lease() {
             keys: keys(name),
             token: mine.clone(),
             ttl: Ttl::from_millis(90_000).expect("in bounds"),
-            by_script: false,
+            needs_script: false,
             sequence: 1,
             is_exact: false,
             worker_lock: None,
             fence: Some(fence(9)),
-            stance: None,
+            rw_state: None,
         };
         let leases = vec![lease("mine"), lease("gone"), lease("other"), lease("hash")];
-        use LeaseWord::{FilledIn, Missing, Other, Renewed};
+        use RenewStatus::{Missing, OtherOwner, Renewed, Restored};
         let extend = |fill_in| Command::Extend {
             leases: leases.clone(),
-            fill_in,
+            restore_for: fill_in,
         };
         let said = node.ask(extend(None)).await;
         assert_eq!(
             said,
-            Ok(Reply::Extended(vec![Renewed, Missing, Other, Other]))
+            Ok(Reply::Extended(vec![
+                Renewed, Missing, OtherOwner, OtherOwner
+            ]))
         );
         assert!(server.command(&["PTTL", "app:mine"]).int() > Some(60_000));
-        let said = node.ask(extend(Some(TicketId::fresh(&Dice)))).await;
+        let said = node.ask(extend(Some(TicketId::random(&Dice)))).await;
         assert_eq!(
             said,
-            Ok(Reply::Extended(vec![Renewed, FilledIn, Other, Other]))
+            Ok(Reply::Extended(vec![
+                Renewed, Restored, OtherOwner, OtherOwner
+            ]))
         );
         assert_eq!(
             server
@@ -247,12 +251,12 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
             keys: keys(name),
             token: mine.clone(),
             ttl: Ttl::from_millis(ttl_ms).expect("in bounds"),
-            by_script: false,
+            needs_script: false,
             sequence: 1,
             is_exact: false,
             worker_lock: None,
             fence: None,
-            stance: None,
+            rw_state: None,
         };
         let asked = [
             ("long", 120_000),
@@ -261,10 +265,14 @@ async fn a_renewal_without_counters_gives_each_key_its_own_time() {
             ("longer", 180_000),
         ];
         let (leases, fill_in) = (asked.map(lease).into(), None);
-        use LeaseWord::{Missing, Other, Renewed};
+        use RenewStatus::{Missing, OtherOwner, Renewed};
         assert_eq!(
-            node.ask(Command::Extend { leases, fill_in }).await,
-            Ok(Reply::Extended(vec![Renewed, Missing, Other, Renewed]))
+            node.ask(Command::Extend {
+                leases,
+                restore_for: fill_in
+            })
+            .await,
+            Ok(Reply::Extended(vec![Renewed, Missing, OtherOwner, Renewed]))
         );
         let minutes = |key| Some((server.command(&["PTTL", key]).int()? + 59_999) / 60_000);
         assert_eq!(
@@ -282,30 +290,36 @@ async fn the_queue_goes_in_order_and_wakes() {
         node.ask(acquire("q", &holder)).await.expect("granted");
         let poll = |token, number, score| Command::Poll(claim("q", token), place(number, score));
         let one = refused(node.ask(poll(&first, 1, None)).await);
-        assert_eq!((one.why, one.place), (RefusalKind::Held, Some(0)));
+        assert_eq!((one.kind, one.waiters_ahead), (RefusalKind::Held, Some(0)));
         let two = refused(node.ask(poll(&second, 2, None)).await);
-        assert_eq!((two.why, two.place), (RefusalKind::Held, Some(1)));
+        assert_eq!((two.kind, two.waiters_ahead), (RefusalKind::Held, Some(1)));
         assert!(one.score < two.score, "{one:?} {two:?}");
         node.ask(release("q", &holder)).await.expect("released");
         // The waiter's number has come by the channel: the caller reads it.
         let barging = Command::Acquire(Claim {
-            heed_queue: true,
+            respects_queue: true,
             ..claim("q", &holder)
         });
-        assert_eq!(refused(node.ask(barging).await).why, RefusalKind::Queued);
+        assert_eq!(refused(node.ask(barging).await).kind, RefusalKind::Queued);
         let early = refused(node.ask(poll(&second, 2, None)).await);
-        assert_eq!((early.why, early.place), (RefusalKind::Queued, Some(1)));
+        assert_eq!(
+            (early.kind, early.waiters_ahead),
+            (RefusalKind::Queued, Some(1))
+        );
         let grant = granted(node.ask(poll(&first, 1, None)).await);
         assert_eq!(grant.score, one.score);
-        assert!(granted(node.ask(poll(&first, 1, None)).await).again);
+        assert!(granted(node.ask(poll(&first, 1, None)).await).already_owned);
         // A winner without a majority goes back to its place.
         let back = Release {
-            put_back: Some(place(1, one.score)),
+            requeue: Some(place(1, one.score)),
             ..release_of("q", &first)
         };
         node.ask(Command::Release(back)).await.expect("released");
         let early = refused(node.ask(poll(&second, 2, None)).await);
-        assert_eq!((early.why, early.place), (RefusalKind::Queued, Some(1)));
+        assert_eq!(
+            (early.kind, early.waiters_ahead),
+            (RefusalKind::Queued, Some(1))
+        );
         let leave = |number| Command::Leave {
             keys: keys("q"),
             waiter: waiter(number),
@@ -328,7 +342,7 @@ async fn the_queue_goes_in_order_and_wakes() {
 async fn adoption_swaps_and_swaps_back() {
     on_every_server(async |_, node| {
         let (old, new, late) = (token(), token(), token());
-        let ticket = TicketId::fresh(&Dice);
+        let ticket = TicketId::random(&Dice);
         let adopt = |to: &quorlock::testing::config::OwnerToken| Command::Adopt {
             claim: Claim {
                 proposal: Some(50),
@@ -336,11 +350,11 @@ async fn adoption_swaps_and_swaps_back() {
             },
             from: old.clone(),
             ticket: ticket.clone(),
-            seen_ms: 60_000,
+            retention_ms: 60_000,
             takes_free: false,
         };
         assert_eq!(
-            refused(node.ask(adopt(&new)).await).why,
+            refused(node.ask(adopt(&new)).await).kind,
             RefusalKind::Missing
         );
         let first = counted(node.ask(fenced("t", &old, 40)).await);
@@ -353,14 +367,14 @@ async fn adoption_swaps_and_swaps_back() {
         };
         assert_eq!(
             node.ask(unadopt(60_000)).await,
-            Ok(Reply::Released(ReleaseWord::Other))
+            Ok(Reply::Released(ReleaseStatus::OtherOwner))
         );
         assert_eq!(
-            refused(node.ask(adopt(&late)).await).why,
-            RefusalKind::Buried
+            refused(node.ask(adopt(&late)).await).kind,
+            RefusalKind::Tombstoned
         );
         assert!(counted(node.ask(adopt(&new)).await) > first);
-        assert!(granted(node.ask(adopt(&new)).await).again);
+        assert!(granted(node.ask(adopt(&new)).await).already_owned);
         let refusal = refused(node.ask(adopt(&token())).await);
         assert_eq!(refusal.owner.as_deref(), Some(new.as_bytes()));
         let back = Command::Unadopt {
@@ -372,14 +386,14 @@ async fn adoption_swaps_and_swaps_back() {
         };
         assert_eq!(
             node.ask(back.clone()).await,
-            Ok(Reply::Released(ReleaseWord::Done))
+            Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert!(
-            granted(node.ask(fenced("t", &old, 1)).await).again,
+            granted(node.ask(fenced("t", &old, 1)).await).already_owned,
             "the old owner stands again"
         );
         let done = Release {
-            spent: Some(Spent {
+            spent: Some(SpentTicket {
                 ticket: ticket.clone(),
                 from: token(),
                 retention_ms: 60_000,
@@ -388,14 +402,14 @@ async fn adoption_swaps_and_swaps_back() {
         };
         assert_eq!(
             node.ask(Command::Release(done)).await,
-            Ok(Reply::Released(ReleaseWord::Done))
+            Ok(Reply::Released(ReleaseStatus::Done))
         );
         assert_eq!(
             node.ask(back).await,
-            Ok(Reply::Released(ReleaseWord::Missing))
+            Ok(Reply::Released(ReleaseStatus::Missing))
         );
         assert_eq!(
-            refused(node.ask(adopt(&token())).await).why,
+            refused(node.ask(adopt(&token())).await).kind,
             RefusalKind::Spent
         );
     })
@@ -406,7 +420,7 @@ async fn adoption_swaps_and_swaps_back() {
 async fn inspect_and_facts() {
     on_every_server(async |server, node| {
         let view = |reply| match reply {
-            Ok(Reply::View(view)) => view,
+            Ok(Reply::Inspected(view)) => view,
             other => panic!("no view: {other:?}"),
         };
         let inspect = || Command::Inspect { keys: keys("i") };
@@ -422,7 +436,7 @@ async fn inspect_and_facts() {
         let held = view(node.ask(inspect()).await);
         assert_eq!(held.value.as_deref(), Some(mine.as_bytes()));
         assert_eq!((held.counter, held.waiters), (Some(fence(77)), Some(1)));
-        let Ok(Reply::Facts(facts)) = node.ask(Command::Facts).await else {
+        let Ok(Reply::Info(facts)) = node.ask(Command::Info).await else {
             panic!("no facts")
         };
         assert_eq!(facts.version.as_deref(), Some(server.version().as_str()));
@@ -460,25 +474,25 @@ async fn claims_go_in_plain_commands() {
         let (mine, other) = (token(), token());
         let plain = |token| {
             Command::Release(Release {
-                wake: Wake::Nobody,
+                wake: Wake::Skip,
                 ..release_of("p", token)
             })
         };
         let heeding = Command::Acquire(Claim {
-            heed_queue: true,
+            respects_queue: true,
             ..claim("p", &mine)
         });
         assert_eq!(counted(node.ask(fenced("p", &mine, 500)).await), 500);
         let again = granted(node.ask(fenced("p", &mine, 400)).await);
-        assert!(again.again, "{again:?}");
-        assert_eq!(again.counted, Counted::Behind);
+        assert!(again.already_owned, "{again:?}");
+        assert_eq!(again.fence, FenceStatus::ProposalTooLow);
         let refusal = refused(node.ask(acquire("p", &other)).await);
-        assert_eq!(refusal.why, RefusalKind::Held);
+        assert_eq!(refusal.kind, RefusalKind::Held);
         let released = |word| Ok(Reply::Released(word));
         let said = node.ask(plain(&other)).await;
-        assert_eq!(said, released(ReleaseWord::Missing), "it does not tell");
+        assert_eq!(said, released(ReleaseStatus::Missing), "it does not tell");
         let said = node.ask(plain(&mine)).await;
-        assert_eq!(said, released(ReleaseWord::Done));
+        assert_eq!(said, released(ReleaseStatus::Done));
         granted(node.ask(heeding).await);
         let names: Vec<String> = monitor
             .tcp_commands()
@@ -508,24 +522,26 @@ async fn plain_commands_report_waiters_and_the_waiting_flag() {
     let (holder, newcomer) = (token(), token());
     let checking = |owner| {
         Command::Acquire(Claim {
-            heed_queue: true,
+            respects_queue: true,
             checks_flag: true,
             ..claim("door", owner)
         })
     };
-    assert!(!granted(node.ask(checking(&holder)).await).flag);
+    assert!(!granted(node.ask(checking(&holder)).await).waiting_flag);
     assert!(!refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
     let poll = Command::Poll(claim("door", &token()), place(1, None));
     refused(node.ask(poll).await);
     assert!(refused(node.ask(checking(&newcomer)).await).has_waiters_ahead());
 
     let (keys, ms) = (keys("other"), 60_000);
-    node.ask(Command::Announce { keys, ms }).await.expect("set");
+    node.ask(Command::SetWaitingFlag { keys, ms })
+        .await
+        .expect("set");
     let flagged = Command::Acquire(Claim {
         checks_flag: true,
         ..claim("other", &newcomer)
     });
-    assert!(granted(node.ask(flagged).await).flag);
+    assert!(granted(node.ask(flagged).await).waiting_flag);
 }
 
 #[tokio::test]
@@ -533,7 +549,7 @@ async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
     let server = Server::start(ServerKind::Valkey);
     let node = in_plain_commands(&server);
     let (_, can) = node.up().await;
-    assert!(can.together, "{can:?}");
+    assert!(can.msetex, "{can:?}");
     let monitor = server.monitor();
     let (mine, other) = (token(), token());
     let multi = |names: &[&str]| Keys::multi("", names).expect("valid");
@@ -550,24 +566,30 @@ async fn several_keys_go_in_plain_commands_where_the_server_has_them() {
     );
     let refusal = refused(node.ask(fenced(&["0", "b"], &other, 600)).await);
     // Which it is, the queue tells.
-    assert_eq!((refusal.why, refusal.at), (RefusalKind::Held, None));
+    assert_eq!((refusal.kind, refusal.key_index), (RefusalKind::Held, None));
     let refusal = refused(node.ask(fenced(&["a", "c"], &other, 600)).await);
-    assert_eq!((refusal.why, refusal.at), (RefusalKind::Held, Some(0)));
+    assert_eq!(
+        (refusal.kind, refusal.key_index),
+        (RefusalKind::Held, Some(0))
+    );
     assert_eq!(
         server.command(&["EXISTS", "0"]).int(),
         Some(0),
         "all or none"
     );
     let again = granted(node.ask(fenced(&["a", "b"], &mine, 550)).await);
-    assert!(again.again && again.counted == Counted::Behind, "{again:?}");
+    assert!(
+        again.already_owned && again.fence == FenceStatus::ProposalTooLow,
+        "{again:?}"
+    );
     let plain = Command::Release(Release {
         keys: multi(&["a", "b"]),
-        wake: Wake::Look,
+        wake: Wake::CheckQueue,
         ..release_of("any", &mine)
     });
     let released = |word| Ok(Reply::Released(word));
-    assert_eq!(node.ask(plain.clone()).await, released(ReleaseWord::Done));
-    assert_eq!(node.ask(plain).await, released(ReleaseWord::Missing));
+    assert_eq!(node.ask(plain.clone()).await, released(ReleaseStatus::Done));
+    assert_eq!(node.ask(plain).await, released(ReleaseStatus::Missing));
     let seen = monitor.tcp_commands();
     let scripts = seen.iter().filter(|seen| seen.name().starts_with("EVAL"));
     assert_eq!(scripts.count(), 0);
@@ -581,18 +603,18 @@ async fn a_claim_in_plain_commands_gives_way_to_the_queue() {
     let (holder, first) = (token(), token());
     granted(node.ask(acquire("q", &holder)).await);
     let poll = Command::Poll(claim("q", &first), place(1, None));
-    assert_eq!(refused(node.ask(poll).await).why, RefusalKind::Held);
+    assert_eq!(refused(node.ask(poll).await).kind, RefusalKind::Held);
     node.ask(release("q", &holder)).await.expect("released");
     let barging = token();
     let heeding = Command::Acquire(Claim {
-        heed_queue: true,
+        respects_queue: true,
         ..claim("q", &barging)
     });
-    assert_eq!(refused(node.ask(heeding).await).why, RefusalKind::Queued);
+    assert_eq!(refused(node.ask(heeding).await).kind, RefusalKind::Queued);
     // It has the key, and whoever asked gives it back.
     assert_eq!(
         node.ask(release("q", &barging)).await,
-        Ok(Reply::Released(ReleaseWord::Done))
+        Ok(Reply::Released(ReleaseStatus::Done))
     );
 }
 
@@ -629,7 +651,7 @@ async fn a_new_connection_ends_what_the_old_one_holds() {
         .lines()
         .find_map(|line| line.split(' ').next()?.strip_prefix("id="));
     server.command(&["CLIENT", "KILL", "ID", id.expect("the node's connection")]);
-    node.link(|link| matches!(link, Link::Up { epoch: now, .. } if *now > epoch))
+    node.link(|link| matches!(link, ConnectionState::Up { epoch: now, .. } if *now > epoch))
         .await;
     assert_eq!(ended(), Some(3), "ours, and the node's");
 }

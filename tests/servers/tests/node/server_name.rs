@@ -48,7 +48,10 @@ fn cluster_members_inherit_the_server_name() {
     let cluster = NodeAddress::parse("node", "rediss+cluster://a,b?tls_server_name=c.test");
     let cluster = cluster.expect("valid");
     let at = &cluster.target.seeds()[1];
-    assert_eq!(cluster.server(at.clone()).tls_name(at).host, "c.test");
+    assert_eq!(
+        cluster.member_address(at.clone()).tls_name(at).host,
+        "c.test"
+    );
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorlock::FaultClass;
-use quorlock::testing::config::{SourceFile, Sources, TlsSettings};
-use quorlock::testing::node::Link;
+use quorlock::testing::config::{SecretFile, SecretSources, TlsSettings};
+use quorlock::testing::node::ConnectionState;
 use quorlock::testing::protocol::Reply;
 use quorlock_test_support::{
     Action, LyingServerOptions, Server, ServerKind, ServerOptions, TempDir,
@@ -260,18 +260,18 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
         }
     };
     write(&old, identity(&old));
-    let file = |option, path: &std::path::PathBuf| SourceFile {
+    let file = |option, path: &std::path::PathBuf| SecretFile {
         option,
         path: path.clone(),
-        kept: None,
+        cached: None,
     };
-    let sources = Sources {
+    let sources = SecretSources {
         files: vec![
             file("tls_ca_file", &ca),
             file("tls_cert_file", &cert),
             file("tls_key_file", &key),
         ],
-        ..Sources::default()
+        ..SecretSources::default()
     };
     let options = NodeOptions {
         sources,
@@ -282,7 +282,7 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
     assert!(fault.detail.contains("nobody we trust"), "{fault}");
     write(&new, identity(&old));
     node.link(
-        |link| matches!(link, Link::Down(fault) if fault.detail.contains("accept the client")),
+        |link| matches!(link, ConnectionState::Down(fault) if fault.detail.contains("accept the client")),
     )
     .await;
     // Half of the renewal: the key belongs to another certificate.

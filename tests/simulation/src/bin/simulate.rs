@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use quorlock::testing::config::PlantedBug;
+use quorlock::testing::config::InjectedBug;
 use quorlock_simulation::campaign::{Campaign, Summary, cores};
 use quorlock_simulation::counts::Count;
 use quorlock_simulation::plan::{Breakage, Order};
@@ -95,7 +95,7 @@ fn read(arguments: &[String]) -> Result<Request, String> {
                 request.campaign.scenario = Some(scenario);
             }
             "--bug" => {
-                let found = PlantedBug::ALL.iter().find(|bug| bug.name() == value);
+                let found = InjectedBug::ALL.iter().find(|bug| bug.name() == value);
                 let bug = *found.ok_or_else(|| format!("no bug {value}"))?;
                 request.campaign.bug = Some(bug);
                 request
@@ -123,7 +123,7 @@ fn list() {
         println!("  {name}");
     }
     println!("bugs:");
-    for bug in PlantedBug::ALL {
+    for bug in InjectedBug::ALL {
         println!("  {}", bug.name());
     }
 }

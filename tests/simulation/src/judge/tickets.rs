@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use quorlock::testing::config::{Keys, OwnerToken, quorum};
-use quorlock::testing::protocol::{Command, LeaseWord, ReleaseWord, Reply};
+use quorlock::testing::protocol::{Command, ReleaseStatus, RenewStatus, Reply};
 use quorlock::{Fault, Guard};
 
 use crate::counts::Count;
@@ -171,12 +171,12 @@ impl OldOwners {
                 if !self.replaced.is_empty() =>
             {
                 for (lease, word) in leases.iter().zip(words) {
-                    if *word == LeaseWord::Renewed && !is_worker_lock(&lease.keys) {
+                    if *word == RenewStatus::Renewed && !is_worker_lock(&lease.keys) {
                         self.obeyed(node, &lease.token);
                     }
                 }
             }
-            (Command::Release(release), Ok(Reply::Released(ReleaseWord::Done)))
+            (Command::Release(release), Ok(Reply::Released(ReleaseStatus::Done)))
                 if !is_worker_lock(&release.keys) =>
             {
                 self.obeyed(node, &release.token);

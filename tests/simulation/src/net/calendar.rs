@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use quorlock::testing::protocol::{Abilities, Reply, Request, Speech};
+use quorlock::testing::protocol::{Capabilities, Encoded, Reply, Request};
 use quorlock::{Fault, FaultClass};
 
 use crate::net::faults::Trouble;
@@ -56,8 +56,8 @@ pub(crate) struct Arrival {
     /// Which copy of it; one alone gives the answer.
     pub(crate) copy: u8,
     /// The command in the words that the server gets, and what they expect it to be able to do.
-    pub(crate) speech: Arc<Speech>,
-    pub(crate) can: Abilities,
+    pub(crate) speech: Arc<Encoded>,
+    pub(crate) can: Capabilities,
     /// A claim may have several lines, each of which is a command of its own for the server: which of them this is.
     pub(crate) line: Option<usize>,
     /// True where its connection is gone and it was held up long enough.

@@ -1,7 +1,7 @@
 //! How connections break and are made again.
 
-use quorlock::testing::node::{Link, Standing, Watch};
-use quorlock::testing::protocol::MarkWord;
+use quorlock::testing::node::{ConnectionState, LastMarkerCheck, VoteStatus};
+use quorlock::testing::protocol::MarkerOp;
 use quorlock::{Fault, FaultClass};
 use tokio::time::Instant;
 
@@ -67,7 +67,7 @@ impl Net {
             return;
         }
         let fault = Fault::refused(class, "the connection broke");
-        wire.set_link(Link::Down(fault.clone()));
+        wire.set_link(ConnectionState::Down(fault.clone()));
         // As the real node: short pauses let commands wait, long ones refuse them at once.
         let pause = match self.rng.below(10) {
             0..7 => self.rng.within((100, 4000)),
@@ -100,7 +100,7 @@ impl Net {
             let wire = &mut self.wires[index];
             wire.connect(at, self.connections, clock, stands);
             let terms = self.terms[client].as_ref().filter(|_| self.plan.forgets());
-            wire.watch = terms.map(|terms| Watch::new(terms, Instant::now()));
+            wire.watch = terms.map(|terms| LastMarkerCheck::new(terms, Instant::now()));
             let numbers = [wire.client as u64, wire.node as u64, wire.epoch];
             self.trace.note(at, "connect", &numbers, String::new);
             self.send_waiting(at, index);
@@ -110,20 +110,20 @@ impl Net {
             let fault = Fault::refused(FaultClass::Unreachable, "connection refused");
             wire.resting = Some(fault.clone());
             wire.refuse_waiting(&fault, &mut self.told);
-            wire.set_link(Link::Down(fault));
+            wire.set_link(ConnectionState::Down(fault));
         }
         self.calendar
             .enter(at + REDIAL_MICROS, Event::Dial { wire: index });
     }
 
     /// What a new connection's greeting tells: which run of the server it is, and where it stands.
-    fn stands(&mut self, at: u64, client: usize, node: usize) -> (u64, Standing) {
+    fn stands(&mut self, at: u64, client: usize, node: usize) -> (u64, VoteStatus) {
         let run = self.servers[node].run_number();
         let Some(terms) = &self.terms[client] else {
-            return (run, Standing::Unasked);
+            return (run, VoteStatus::Unguarded);
         };
         let mark = terms.mark(
-            MarkWord::Look,
+            MarkerOp::Refresh,
             &SeededEntropy::new(Rng::stream(self.rng.draw(), 8)),
         );
         let wall = self.paces[client].wall_micros(at);
@@ -144,7 +144,7 @@ impl Net {
             };
             if submission.connect_by <= now {
                 let fault = Fault::refused(FaultClass::Timeout, "no connection in time");
-                self.told.push((submission.answer, Err(fault)));
+                self.told.push((submission.responder, Err(fault)));
             } else {
                 wire.waiting.push_back(submission);
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorlock::testing::config::{Keys, OwnerLabel, OwnerToken, Stance, Ttl};
+use quorlock::testing::config::{Keys, OwnerLabel, OwnerToken, RwState, Ttl};
 use quorlock::testing::protocol::{Claim, Command, Reply};
 use quorlock::{FaultClass, Mode};
 
@@ -162,19 +162,19 @@ fn leave_behind(net: &mut Net, plan: &Plan, seed: u64) {
         };
         let claim = Command::Acquire(Claim {
             keys: keys.expect("drawn within bounds"),
-            token: OwnerToken::fresh(&entropy, &OwnerLabel::new("dead", 0, "test", "gone")),
+            token: OwnerToken::random(&entropy, &OwnerLabel::new("dead", 0, "test", "gone")),
             ttl: Ttl::from_millis(micros(plan.ttl) / 500).expect("drawn within bounds"),
             proposal: None,
-            heed_queue: false,
+            respects_queue: false,
             queued_since: None,
             checks_flag: false,
         });
-        let writes = Stance {
+        let writes = RwState {
             mode: Mode::Write,
             op: 1,
         };
         let claim = Box::new(match plan.shared {
-            true => Command::Shared(writes, Box::new(claim)),
+            true => Command::RwLock(writes, Box::new(claim)),
             false => claim,
         });
         let at = rng.below(plan.quiet_micros);

@@ -16,8 +16,8 @@ mod words;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorlock::testing::config::{OwnerToken, PlantedBug};
-use quorlock::testing::node::{Answer, Link, MarkerTerms, Standing};
+use quorlock::testing::config::{InjectedBug, OwnerToken};
+use quorlock::testing::node::{ConnectionState, MarkerConfig, Responder, VoteStatus};
 use quorlock::testing::protocol::{ClientId, Command, Marker, MarkerState, Reply};
 use quorlock::{Fault, FaultClass};
 
@@ -46,7 +46,7 @@ pub(crate) struct Net {
     pub(crate) paces: Vec<Arc<Pace>>,
     pub(crate) clients: BTreeMap<ClientId, usize>,
     /// How each client keeps markers, where it does.
-    pub(crate) terms: Vec<Option<MarkerTerms>>,
+    pub(crate) terms: Vec<Option<MarkerConfig>>,
     pub(crate) counts: Counts,
     pub(crate) old_owners: OldOwners,
     /// Owners of whom something may be left for one ttl: their claim was run after their clean-up
@@ -67,7 +67,7 @@ pub(crate) struct Net {
     remains: BTreeMap<u64, Remains>,
     /// Connections that their servers were told to end: nothing of them arrives any more.
     ended: BTreeSet<u64>,
-    bug: Option<PlantedBug>,
+    bug: Option<InjectedBug>,
     plan: Arc<Plan>,
     stall_after: u64,
     stale_after: u64,
@@ -79,7 +79,7 @@ impl Net {
     pub(crate) fn new(
         plan: &Arc<Plan>,
         seed: u64,
-        bug: Option<PlantedBug>,
+        bug: Option<InjectedBug>,
         trace: &Arc<Trace>,
     ) -> Self {
         let rng = Rng::stream(seed, 4);
@@ -128,13 +128,13 @@ impl Net {
     }
 
     /// Ends the run: nothing is sent any more. Gives the answers that do not come, to be dropped.
-    pub(crate) fn end(&mut self) -> Vec<Answer> {
+    pub(crate) fn end(&mut self) -> Vec<Responder> {
         self.is_over = true;
         self.calendar = Calendar::default();
         let ways = self.wires.iter_mut().flat_map(|wire| {
             let sent = std::mem::take(&mut wire.unanswered).into_values();
             let waiting = std::mem::take(&mut wire.waiting).into_iter();
-            let waiting = waiting.map(|submission| submission.answer);
+            let waiting = waiting.map(|submission| submission.responder);
             sent.map(|sent| sent.answer).chain(waiting)
         });
         ways.collect()
@@ -232,7 +232,7 @@ impl Net {
             // The reply comes with the last line.
             Some(_) => None,
             None => Some(match &**arrival.command {
-                Command::Mark(mark) => {
+                Command::Marker(mark) => {
                     let wall = self.paces[client].wall_micros(at);
                     let run = (arrival.run, !self.plan.scenario.has_proxies());
                     let version = self.plan.versions[client];
@@ -363,7 +363,7 @@ impl Net {
                 .as_ref()
                 .is_some_and(|run| *run != wire.run.to_string());
             wire.is_outdated |= is_other && marker.state == MarkerState::Open;
-            wire.stand(Standing::Marked(Arc::new(Marker::clone(marker))));
+            wire.stand(VoteStatus::Marked(Arc::new(Marker::clone(marker))));
         }
         let result = wire.counted(request, result, self.bug);
         wire.answer(at, request, result, &mut self.told);
@@ -399,6 +399,6 @@ pub(crate) fn micros(span: std::time::Duration) -> u64 {
 }
 
 /// The link of a client that closed.
-fn closed() -> Link {
-    Link::Down(Fault::refused(FaultClass::Closed, "the client was closed"))
+fn closed() -> ConnectionState {
+    ConnectionState::Down(Fault::refused(FaultClass::Closed, "the client was closed"))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorlock::testing::node::{Link, Node, Submission};
+use quorlock::testing::node::{ConnectionState, Node, Submission};
 use tokio::sync::watch;
 
 use crate::world::World;
@@ -23,14 +23,14 @@ impl Node for SimulatedNode {
         self.world.submit(self.wire, submission);
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
         self.world.net().wires[self.wire].watch()
     }
 
     fn epoch(&self) -> Option<u64> {
         match &self.world.net().wires[self.wire].link {
-            Link::Up { epoch, .. } => Some(*epoch),
-            Link::Connecting | Link::Down(_) => None,
+            ConnectionState::Up { epoch, .. } => Some(*epoch),
+            ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorlock::testing::config::{PlantedBug, Ttl};
-use quorlock::testing::node::{Answer, Mailbox, Submission, Void};
-use quorlock::testing::protocol::{Command, Speech};
+use quorlock::testing::config::{InjectedBug, Ttl};
+use quorlock::testing::node::{CancelFlag, Mailbox, Responder, Submission};
+use quorlock::testing::protocol::{Command, Encoded};
 use quorlock::{Fault, FaultClass};
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ impl Net {
         let wire = &mut self.wires[index];
         if self.is_over || wire.is_closed {
             let fault = Fault::refused(FaultClass::Closed, "the client was closed");
-            return self.told.push((submission.answer, Err(fault)));
+            return self.told.push((submission.responder, Err(fault)));
         }
         let client = wire.client;
         let risk = self.plan.freeze_at_send_per_myriad;
@@ -37,7 +37,7 @@ impl Net {
         } else if wire.is_up() {
             self.send(now, index, submission);
         } else if let Some(fault) = &wire.resting {
-            self.told.push((submission.answer, Err(fault.clone())));
+            self.told.push((submission.responder, Err(fault.clone())));
         } else {
             let by = submission.connect_by;
             let left = by.saturating_duration_since(tokio::time::Instant::now());
@@ -61,28 +61,28 @@ impl Net {
         }
         if is_given_up(&submission) {
             let fault = Fault::refused(FaultClass::Timeout, "given up before it was sent");
-            return self.told.push((submission.answer, Err(fault)));
+            return self.told.push((submission.responder, Err(fault)));
         }
         let stalled = !self.plan.hostile && wire.is_stalled(now, self.stall_after);
         if stalled && submission.command.leaves_state() {
             let fault = Fault::refused(FaultClass::Stalled, "an older command is unanswered");
-            return self.told.push((submission.answer, Err(fault)));
+            return self.told.push((submission.responder, Err(fault)));
         }
-        let counts = self.bug == Some(PlantedBug::NotVotingAnswersCount);
+        let counts = self.bug == Some(InjectedBug::NotVotingAnswersCount);
         if let Some(fault) = wire
             .standing
-            .refusal(&submission.command)
+            .rejection(&submission.command)
             .filter(|_| !counts)
         {
             self.counts.add(Count::NotVoting);
-            return self.told.push((submission.answer, Err(fault)));
+            return self.told.push((submission.responder, Err(fault)));
         }
         self.look_ahead(now, index, &submission.command);
         let wire = &mut self.wires[index];
         let can = wire.abilities_for(&submission.command);
-        let speech = match submission.command.spell(&can, Speech::clone) {
+        let speech = match submission.command.encode(&can, Encoded::clone) {
             Ok(speech) => Arc::new(speech),
-            Err(fault) => return self.told.push((submission.answer, Err(fault))),
+            Err(fault) => return self.told.push((submission.responder, Err(fault))),
         };
         self.requests += 1;
         let (request, command) = (self.requests, submission.command);
@@ -91,7 +91,7 @@ impl Net {
         self.trace
             .note(now, "send", &numbers, || format!("{command:?}"));
         let unanswered = Unanswered {
-            answer: submission.answer,
+            answer: submission.responder,
             command: Arc::clone(&command),
             sent: now,
             ran: None,
@@ -127,17 +127,18 @@ impl Net {
         };
         let entropy = SeededEntropy::new(Rng::stream(self.requests, 8));
         let at = Instant::now();
-        let Some(mut mark) = terms.look_ahead(watch, &wire.standing, command, at, &entropy) else {
+        let Some(mut mark) = terms.check_before(watch, &wire.standing, command, at, &entropy)
+        else {
             return;
         };
-        if self.bug == Some(PlantedBug::TtlNotTold) {
+        if self.bug == Some(InjectedBug::TtlNotRecorded) {
             mark.ttl = Ttl::MIN;
         }
         let look = Submission {
-            command: Command::Mark(mark).into(),
+            command: Command::Marker(mark).into(),
             connect_by: at,
-            void: Void::never(),
-            answer: Answer::new(0, Mailbox::new()),
+            cancelled: CancelFlag::never(),
+            responder: Responder::new(0, Mailbox::new()),
         };
         self.send(now, index, look);
     }
@@ -145,14 +146,14 @@ impl Net {
     /// The lines of a claim in the order in which they are sent; nothing where it is one command for the server, too.
     fn lines_of(&self, arrival: &Arrival) -> Vec<usize> {
         let speech = &arrival.speech;
-        if !matches!(**arrival.command, Command::Acquire(_)) || speech.lines().len() == 1 {
+        if !matches!(**arrival.command, Command::Acquire(_)) || speech.frames().len() == 1 {
             return Vec::new();
         }
-        let mut lines: Vec<usize> = (0..speech.lines().len()).collect();
-        if self.bug == Some(PlantedBug::CountBeforeSet) {
+        let mut lines: Vec<usize> = (0..speech.frames().len()).collect();
+        if self.bug == Some(InjectedBug::CountBeforeSet) {
             let verbs: Vec<_> = speech
-                .lines()
-                .map(|line| speech.words_of(line)[0])
+                .frames()
+                .map(|line| speech.args_of(line)[0])
                 .collect();
             lines.sort_by_key(|line| verbs[*line] != b"ZADD");
         }

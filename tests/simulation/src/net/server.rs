@@ -3,11 +3,11 @@
 use std::sync::{Arc, LazyLock};
 
 use quorlock::Fault;
-use quorlock::testing::config::{Planted, PlantedBug, Ttl};
-use quorlock::testing::node::{LiveLock, MemoryStore, Standing};
+use quorlock::testing::config::{InjectedBug, InjectedBugs, Ttl};
+use quorlock::testing::node::{LiveLock, MemoryStore, VoteStatus};
 use quorlock::testing::protocol::{
-    Abilities, ClientId, Command, Mark, MarkWord, Marker, Raw, Reply, Request, Script, Speech,
-    parse,
+    Capabilities, ClientId, Command, Encoded, Marker, MarkerOp, MarkerUpdate, Reply, Request,
+    RespValue, Script, parse,
 };
 
 use crate::clock::Pace;
@@ -53,12 +53,12 @@ pub(crate) struct Server {
     keeps: bool,
     /// It does not tell one run from the next.
     nameless: bool,
-    bug: Option<PlantedBug>,
+    bug: Option<InjectedBug>,
 }
 
 impl Server {
-    pub(crate) fn new(pace: Arc<Pace>, plan: &Plan, bug: Option<PlantedBug>) -> Self {
-        let planted = bug.map_or_else(Planted::default, Planted::one);
+    pub(crate) fn new(pace: Arc<Pace>, plan: &Plan, bug: Option<InjectedBug>) -> Self {
+        let planted = bug.map_or_else(InjectedBugs::default, InjectedBugs::one);
         Server {
             pace,
             health: Health::Up,
@@ -79,7 +79,7 @@ impl Server {
         arrival: &Arrival,
         publish: Publish<'_>,
     ) -> Result<Reply, Fault> {
-        let lines = 0..arrival.speech.lines().len();
+        let lines = 0..arrival.speech.frames().len();
         let said = lines.map(|line| self.run_line(at, &arrival.speech, line, publish));
         let said: Vec<_> = said.collect();
         parse(&arrival.command, &arrival.can, said)
@@ -89,13 +89,13 @@ impl Server {
     pub(crate) fn run_line(
         &mut self,
         at: u64,
-        speech: &Speech,
+        speech: &Encoded,
         line: usize,
         publish: Publish<'_>,
-    ) -> Raw {
+    ) -> RespValue {
         let now = self.pace.server_micros(at);
-        let line = speech.lines().nth(line).expect("it was sent");
-        self.store.run_line(now, speech, line, publish)
+        let line = speech.frames().nth(line).expect("it was sent");
+        self.store.run_frame(now, speech, line, publish)
     }
 
     /// Runs a command of a process that is not simulated.
@@ -136,14 +136,14 @@ impl Server {
     pub(crate) fn mark(
         &mut self,
         at: u64,
-        mark: &Mark,
+        mark: &MarkerUpdate,
         wall_micros: u64,
         version: Version,
-    ) -> Standing {
+    ) -> VoteStatus {
         let told = self.run_mark(at, mark, (self.run, true), wall_micros, version);
         match told {
-            Ok(Reply::Marker(marker)) => Standing::Marked(Arc::from(marker)),
-            _ => Standing::Unasked,
+            Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::from(marker)),
+            _ => VoteStatus::Unguarded,
         }
     }
 
@@ -151,25 +151,25 @@ impl Server {
     pub(crate) fn run_mark(
         &mut self,
         at: u64,
-        mark: &Mark,
+        mark: &MarkerUpdate,
         (run, is_certain): (u64, bool),
         wall_micros: u64,
         version: Version,
     ) -> Result<Reply, Fault> {
         let now = match self.bug {
-            Some(PlantedBug::VotesByClientClock) => wall_micros,
+            Some(InjectedBug::VotesByClientClock) => wall_micros,
             _ => self.pace.server_micros(at),
         };
-        let knows = self.bug != Some(PlantedBug::MarkerOfAnyRun) && !self.nameless;
-        let mark = Mark {
+        let knows = self.bug != Some(InjectedBug::MarkerOfAnyRun) && !self.nameless;
+        let mark = MarkerUpdate {
             run: knows.then(|| run.to_string().into()),
-            compares: is_certain,
-            keeps: is_certain.then_some(self.keeps),
+            compares_run: is_certain,
+            is_durable: is_certain.then_some(self.keeps),
             ..mark.clone()
         };
         match version {
-            Version::This => run_on(&mut self.store, now, Command::Mark(mark)),
-            Version::First => run_first(&mut self.store, now, &Command::Mark(mark)),
+            Version::This => run_on(&mut self.store, now, Command::Marker(mark)),
+            Version::First => run_first(&mut self.store, now, &Command::Marker(mark)),
         }
     }
 
@@ -180,7 +180,7 @@ impl Server {
 
     /// True where it tells that it is not the run numbered `run`.
     pub(crate) fn is_other_than(&self, run: u64) -> bool {
-        self.run != run && !self.nameless && self.bug != Some(PlantedBug::VoteOfAnyRun)
+        self.run != run && !self.nameless && self.bug != Some(InjectedBug::VoteOfAnyRun)
     }
 
     /// Which run of the server this is.
@@ -197,17 +197,21 @@ impl Server {
     /// Its marker, of which nothing is changed.
     fn look(&self, at: u64, key: &str) -> Option<Marker> {
         let mut look = self.store.clone();
-        let mark = Mark {
+        let mark = MarkerUpdate {
             key: key.into(),
-            word: MarkWord::Look,
+            op: MarkerOp::Refresh,
             ttl: Ttl::MIN,
             ttl_max: Ttl::MIN,
             fresh_id: String::new(),
             run: None,
-            compares: true,
-            keeps: None,
+            compares_run: true,
+            is_durable: None,
         };
-        let told = run_on(&mut look, self.pace.server_micros(at), Command::Mark(mark));
+        let told = run_on(
+            &mut look,
+            self.pace.server_micros(at),
+            Command::Marker(mark),
+        );
         match told {
             Ok(Reply::Marker(marker)) => Some(*marker),
             _ => None,
@@ -221,19 +225,19 @@ impl Server {
 }
 
 /// What whoever may use scripts can do.
-const ABLE: Abilities = Abilities {
+const ABLE: Capabilities = Capabilities {
     scripts: true,
     time: true,
     fencing: true,
     queue: true,
     publish: true,
     wake: true,
-    apart: false,
+    dedicated_subscriber: false,
     plain: false,
-    tells_owner: true,
-    together: false,
-    lengthens: false,
-    reads_many: false,
+    set_nx_get: true,
+    msetex: false,
+    pexpire_gt: false,
+    mget_in_scripts: false,
     compare_delete: None,
     sharded: false,
     hides_failovers: false,
@@ -250,13 +254,13 @@ static FIRST_MARKER: LazyLock<Script> =
 
 /// Keeps the marker as the first release does: with the same words, of which it reads the first seven.
 fn run_first(store: &mut MemoryStore, now_micros: u64, mark: &Command) -> Result<Reply, Fault> {
-    let speech = Request::from(mark.clone()).spell(&ABLE, Speech::clone)?;
-    let mut line = speech.lines().next().expect("it is one call");
+    let speech = Request::from(mark.clone()).encode(&ABLE, Encoded::clone)?;
+    let mut line = speech.frames().next().expect("it is one call");
     line.script = Some(&FIRST_MARKER);
-    let mut said = store.run_line(now_micros, &speech, line, &mut |_, _| true);
-    if let Raw::List(list) = &mut said {
+    let mut said = store.run_frame(now_micros, &speech, line, &mut |_, _| true);
+    if let RespValue::List(list) = &mut said {
         let ttl = list[3].clone();
-        list.extend([Raw::Bytes(b"-".to_vec()), Raw::Int(0), ttl]);
+        list.extend([RespValue::Bytes(b"-".to_vec()), RespValue::Int(0), ttl]);
     }
     parse(mark, &ABLE, [said])
 }

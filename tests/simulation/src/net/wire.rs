@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use quorlock::testing::config::PlantedBug;
-use quorlock::testing::node::{Answer, Link, Standing, Submission, Watch};
+use quorlock::testing::config::InjectedBug;
+use quorlock::testing::node::{
+    ConnectionState, LastMarkerCheck, Responder, Submission, VoteStatus,
+};
 use quorlock::testing::protocol::{
-    Abilities, Claim, Command, LeaseWord, Raw, Reply, Request, parse, proposals_max,
+    Capabilities, Claim, Command, RenewStatus, Reply, Request, RespValue, max_proposal, parse,
 };
 use quorlock::{Fault, FaultClass};
 use tokio::sync::mpsc::UnboundedSender;
@@ -17,17 +19,17 @@ use crate::net::calendar::Arrival;
 use crate::rng::Span;
 
 /// Answers to be given once the network is not locked any more: whoever is told may send at once.
-pub(crate) type Told = Vec<(Answer, Result<Reply, Fault>)>;
+pub(crate) type Told = Vec<(Responder, Result<Reply, Fault>)>;
 
 /// A command that was sent.
 pub(crate) struct Unanswered {
-    pub(crate) answer: Answer,
+    pub(crate) answer: Responder,
     pub(crate) command: Arc<Request>,
     pub(crate) sent: u64,
     /// The copy of it that ran first: others give no answer.
     pub(crate) ran: Option<u8>,
     /// The answers to the lines of a claim, by the place of each line.
-    pub(crate) said: BTreeMap<usize, Raw>,
+    pub(crate) said: BTreeMap<usize, RespValue>,
 }
 
 impl Unanswered {
@@ -35,10 +37,10 @@ impl Unanswered {
     pub(crate) fn hear(
         &mut self,
         arrival: &Arrival,
-        (line, said): (usize, Raw),
+        (line, said): (usize, RespValue),
     ) -> Option<Result<Reply, Fault>> {
         self.said.insert(line, said);
-        if self.said.len() < arrival.speech.lines().len() {
+        if self.said.len() < arrival.speech.frames().len() {
             return None;
         }
         let said = std::mem::take(&mut self.said).into_values();
@@ -59,10 +61,10 @@ pub(crate) struct Wire {
     pub(crate) client: usize,
     pub(crate) node: usize,
     pub(crate) wake: UnboundedSender<u64>,
-    pub(crate) abilities: Abilities,
+    pub(crate) abilities: Capabilities,
     /// How long one way takes.
     pub(crate) delay: Span,
-    pub(crate) link: Link,
+    pub(crate) link: ConnectionState,
     /// Counts this client's connections; the engine sees it.
     pub(crate) epoch: u64,
     /// Unique over the run.
@@ -88,21 +90,21 @@ pub(crate) struct Wire {
     /// Set while the client rests between dials: whoever comes is refused with it.
     pub(crate) resting: Option<Fault>,
     /// Whether the node's answers count.
-    pub(crate) standing: Standing,
+    pub(crate) standing: VoteStatus,
     /// When the marker was looked at, where that is done ahead of claims.
-    pub(crate) watch: Option<Watch>,
+    pub(crate) watch: Option<LastMarkerCheck>,
     /// The run of the server that the connection was made to.
     pub(crate) run: u64,
     /// A channel of its own for everyone who watches: one channel for all would wake them in an
     /// order that tokio draws from the operating system's randomness.
-    watchers: Vec<watch::Sender<Link>>,
+    watchers: Vec<watch::Sender<ConnectionState>>,
 }
 
 impl Wire {
     pub(crate) fn new(
         (client, node): (usize, usize),
         wake: UnboundedSender<u64>,
-        abilities: Abilities,
+        abilities: Capabilities,
         delay: Span,
     ) -> Self {
         Wire {
@@ -111,7 +113,7 @@ impl Wire {
             wake,
             abilities,
             delay,
-            link: Link::Connecting,
+            link: ConnectionState::Connecting,
             epoch: 0,
             connection: 0,
             waiting: VecDeque::new(),
@@ -127,7 +129,7 @@ impl Wire {
             is_closed: false,
             server_clock: (0, Instant::now()),
             resting: None,
-            standing: Standing::Unasked,
+            standing: VoteStatus::Unguarded,
             watch: None,
             run: 0,
             watchers: Vec::new(),
@@ -135,11 +137,11 @@ impl Wire {
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        matches!(self.link, Link::Up { .. })
+        matches!(self.link, ConnectionState::Up { .. })
     }
 
     /// A receiver of its own for the state of the link.
-    pub(crate) fn watch(&mut self) -> watch::Receiver<Link> {
+    pub(crate) fn watch(&mut self) -> watch::Receiver<ConnectionState> {
         let (sender, receiver) = watch::channel(self.link.clone());
         self.watchers.retain(|watcher| !watcher.is_closed());
         self.watchers.push(sender);
@@ -151,11 +153,11 @@ impl Wire {
         self.is_closed = false;
         self.resting = None;
         if !self.is_up() {
-            self.set_link(Link::Connecting);
+            self.set_link(ConnectionState::Connecting);
         }
     }
 
-    pub(crate) fn set_link(&mut self, link: Link) {
+    pub(crate) fn set_link(&mut self, link: ConnectionState) {
         self.watchers.retain(|watcher| !watcher.is_closed());
         for watcher in &self.watchers {
             watcher.send_replace(link.clone());
@@ -169,7 +171,7 @@ impl Wire {
         now: u64,
         connection: u64,
         server_micros: u64,
-        (run, standing): (u64, Standing),
+        (run, standing): (u64, VoteStatus),
     ) {
         self.epoch += 1;
         (self.run, self.standing) = (run, standing);
@@ -181,29 +183,29 @@ impl Wire {
         (self.is_cut, self.is_outdated) = (false, false);
         self.is_watched = false;
         self.resting = None;
-        self.set_link(Link::Up {
+        self.set_link(ConnectionState::Up {
             epoch: self.epoch,
-            abilities: self.abilities,
-            standing: self.standing.clone(),
-            trouble: None,
+            capabilities: self.abilities,
+            vote_status: self.standing.clone(),
+            degradation: None,
         });
     }
 
     /// The node's marker was told.
-    pub(crate) fn stand(&mut self, standing: Standing) {
+    pub(crate) fn stand(&mut self, standing: VoteStatus) {
         if self.standing != standing {
             self.standing = standing.clone();
-            self.set_link(Link::Up {
+            self.set_link(ConnectionState::Up {
                 epoch: self.epoch,
-                abilities: self.abilities,
-                standing,
-                trouble: None,
+                capabilities: self.abilities,
+                vote_status: standing,
+                degradation: None,
             });
         }
     }
 
     /// What the server can do with `command`: a proposal far ahead of its clock is cut by a script.
-    pub(crate) fn abilities_for(&self, command: &Command) -> Abilities {
+    pub(crate) fn abilities_for(&self, command: &Command) -> Capabilities {
         let mut can = self.abilities;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
@@ -211,7 +213,7 @@ impl Wire {
         }) = command
         {
             let (micros, since) = self.server_clock;
-            can.plain &= *proposal <= proposals_max(micros, since.elapsed());
+            can.plain &= *proposal <= max_proposal(micros, since.elapsed());
         }
         can
     }
@@ -228,19 +230,19 @@ impl Wire {
         &self,
         request: u64,
         mut result: Result<Reply, Fault>,
-        bug: Option<PlantedBug>,
+        bug: Option<InjectedBug>,
     ) -> Result<Reply, Fault> {
         let (Some(sent), Ok(Reply::Extended(words))) = (self.unanswered.get(&request), &mut result)
         else {
             return result;
         };
-        if self.standing.votes() || bug == Some(PlantedBug::NotVotingAnswersCount) {
+        if self.standing.votes() || bug == Some(InjectedBug::NotVotingAnswersCount) {
             return result;
         }
-        if bug == Some(PlantedBug::GuardedNodeRenewsMissingKey) {
-            words.fill(LeaseWord::Renewed);
+        if bug == Some(InjectedBug::GuardedNodeRenewsMissingKey) {
+            words.fill(RenewStatus::Renewed);
         }
-        self.standing.counted(&sent.command, result)
+        self.standing.filter_result(&sent.command, result)
     }
 
     /// Answers a command that was sent.
@@ -268,11 +270,11 @@ impl Wire {
     /// Tells everybody whose command was not sent why.
     pub(crate) fn refuse_waiting(&mut self, fault: &Fault, out: &mut Told) {
         let waiting = self.waiting.drain(..);
-        out.extend(waiting.map(|submission| (submission.answer, Err(fault.clone()))));
+        out.extend(waiting.map(|submission| (submission.responder, Err(fault.clone()))));
     }
 }
 
 /// True where the caller has given up, so that the command must not be sent any more.
 pub(crate) fn is_given_up(submission: &Submission) -> bool {
-    submission.void.is_set() && submission.command.leaves_state()
+    submission.cancelled.is_set() && submission.command.leaves_state()
 }

@@ -2,7 +2,7 @@
 
 use quorlock::Fault;
 use quorlock::testing::config::OwnerToken;
-use quorlock::testing::protocol::{Command, Counted, LeaseWord, Reply};
+use quorlock::testing::protocol::{Command, FenceStatus, RenewStatus, Reply};
 
 /// A command in one word.
 pub(crate) fn word_of(command: &Command) -> &'static str {
@@ -10,27 +10,27 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::Acquire(_) => "acquire",
         Command::Poll(..) => "poll",
         Command::Leave { .. } => "leave",
-        Command::Call { .. } => "call",
-        Command::Announce { .. } => "announce",
-        Command::Look { .. } => "look",
+        Command::NotifyNext { .. } => "call",
+        Command::SetWaitingFlag { .. } => "announce",
+        Command::CheckQueue { .. } => "look",
         Command::Release(_) => "release",
         Command::Extend { .. } => "extend",
-        Command::Raise { .. } => "raise",
+        Command::RaiseFence { .. } => "raise",
         Command::Adopt { .. } => "adopt",
         Command::Unadopt { .. } => "unadopt",
-        Command::Shared(_, inner) => word_of(inner),
-        Command::Intend { .. } => "intend",
-        Command::Shift { .. } => "shift",
-        Command::Sharers { .. } => "sharers",
+        Command::RwLock(_, inner) => word_of(inner),
+        Command::WriteIntent { .. } => "intend",
+        Command::Downgrade { .. } => "shift",
+        Command::InspectRwLock { .. } => "sharers",
         Command::Inspect { .. } => "inspect",
-        Command::Recall { .. } => "recall",
-        Command::Remember { .. } => "remember",
-        Command::Facts => "facts",
-        Command::Changes => "changes",
-        Command::Memory => "memory",
+        Command::CheckDone { .. } => "recall",
+        Command::MarkDone { .. } => "remember",
+        Command::Info => "facts",
+        Command::RefreshInfo => "changes",
+        Command::MemoryInfo => "memory",
         Command::Trial { .. } => "trial",
         Command::Ping { .. } => "ping",
-        Command::Mark(_) => "mark",
+        Command::Marker(_) => "mark",
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn owner_of(command: &Command) -> Option<&OwnerToken> {
         Command::Acquire(claim) | Command::Poll(claim, _) | Command::Adopt { claim, .. } => {
             Some(&claim.token)
         }
-        Command::Shared(_, inner) => owner_of(inner),
+        Command::RwLock(_, inner) => owner_of(inner),
         _ => None,
     }
 }
@@ -55,21 +55,21 @@ pub(crate) fn filled_in<'a>(
         _ => (&[][..], &[][..]),
     };
     let both = leases.iter().zip(words);
-    both.filter(|(_, word)| **word == LeaseWord::FilledIn)
+    both.filter(|(_, word)| **word == RenewStatus::Restored)
         .map(|(lease, _)| &lease.token)
 }
 
 /// What a reply comes to, in one number for the trace.
 pub(crate) fn sum_of(result: &Result<Reply, Fault>) -> u64 {
     match result {
-        Ok(Reply::Granted(grant)) => match grant.counted {
-            Counted::At(token) => token.get(),
-            Counted::No => 1,
-            Counted::Behind => 70,
+        Ok(Reply::Granted(grant)) => match grant.fence {
+            FenceStatus::Raised(token) => token.get(),
+            FenceStatus::Unused => 1,
+            FenceStatus::ProposalTooLow => 70,
         },
-        Ok(Reply::Refused(refusal)) => 2 + refusal.why as u64,
+        Ok(Reply::Refused(refusal)) => 2 + refusal.kind as u64,
         Ok(Reply::Released(word)) => 20 + *word as u64,
-        Ok(Reply::Awaited(word)) => 24 + *word as u64,
+        Ok(Reply::ReleasedWithWaiters(word)) => 24 + *word as u64,
         Ok(Reply::Extended(words)) => words
             .iter()
             .fold(30, |sum, word| sum * 5 + *word as u64 + 1),

@@ -1,16 +1,16 @@
 //! What scripts call and do not bring along: `redis`, and a part of Lua's own library.
 
-use super::machine::Machine;
+use super::machine::Interpreter;
 use super::pattern::{find, find_all};
 use super::syntax::Library;
-use super::value::{Run, Value, wrong};
+use super::value::{LuaResult, Value, runtime_error};
 
 /// How many words of a command need no memory of their own.
-const FEW: usize = 12;
+const INLINE_ARGS: usize = 12;
 
-impl<'a> Machine<'a, '_, '_> {
+impl<'a> Interpreter<'a, '_, '_> {
     /// Calls `function` with what is on the stack from `from` on.
-    pub(super) fn library(&mut self, function: Library, from: usize) -> Run<Value<'a>> {
+    pub(super) fn library(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let number = |index| self.number_at(from + index);
         Ok(match function {
             Library::Call => self.command(from)?,
@@ -19,26 +19,26 @@ impl<'a> Machine<'a, '_, '_> {
                 .unwrap_or_else(|error| Value::from_error(&error)),
             Library::Protected => {
                 let Value::Function(function) = *self.at(from) else {
-                    return wrong("pcall of what is no function");
+                    return runtime_error("pcall of what is no function");
                 };
                 // What goes wrong in it is told and stops nobody.
-                let (went_well, value) = match self.call_own(function, from + 1) {
+                let (went_well, value) = match self.call_function(function, from + 1) {
                     Ok(value) => (true, value),
                     Err(error) => (false, Value::from_error(&error)),
                 };
-                self.more.insert(0, value);
+                self.extra_results.insert(0, value);
                 went_well.into()
             }
-            Library::Each => return wrong("ipairs without a for"),
+            Library::Each => return runtime_error("ipairs without a for"),
             Library::Select => {
                 let first = from + number(0)?.max(1.0) as usize;
                 self.take_all(first)
             }
             Library::ToNumber => self.at(from).number().map_or(Value::Nil, Value::Number),
-            Library::Type => Value::Borrowed(self.at(from).kind().as_bytes()),
+            Library::Type => Value::Borrowed(self.at(from).type_name().as_bytes()),
             Library::Unpack => {
                 let Value::Table(table) = self.at(from).clone() else {
-                    return wrong("unpack of what is no table");
+                    return runtime_error("unpack of what is no table");
                 };
                 let items = &table.borrow().items;
                 let first = self.at(from + 1).number().unwrap_or(1.0) as usize;
@@ -55,7 +55,7 @@ impl<'a> Machine<'a, '_, '_> {
             Library::Floor => Value::Number(number(0)?.floor()),
             Library::Largest | Library::Smallest => {
                 let numbers = (0..self.stack.len() - from).map(number);
-                let numbers = numbers.collect::<Run<Vec<_>>>()?.into_iter();
+                let numbers = numbers.collect::<LuaResult<Vec<_>>>()?.into_iter();
                 let chosen = match function {
                     Library::Largest => numbers.reduce(f64::max),
                     _ => numbers.reduce(f64::min),
@@ -83,30 +83,38 @@ impl<'a> Machine<'a, '_, '_> {
         self.stack.get(place).unwrap_or(&Value::Nil)
     }
 
-    fn number_at(&self, place: usize) -> Run<f64> {
+    fn number_at(&self, place: usize) -> LuaResult<f64> {
         let value = self.at(place);
         let number = value.number();
-        number.map_or_else(|| wrong(format!("a {} for a number", value.kind())), Ok)
+        number.map_or_else(
+            || runtime_error(format!("a {} for a number", value.type_name())),
+            Ok,
+        )
     }
 
-    fn text(&self, place: usize) -> Run<&[u8]> {
+    fn text(&self, place: usize) -> LuaResult<&[u8]> {
         let value = self.at(place);
         let text = value.bytes();
-        text.map_or_else(|| wrong(format!("a {} for a text", value.kind())), Ok)
+        text.map_or_else(
+            || runtime_error(format!("a {} for a text", value.type_name())),
+            Ok,
+        )
     }
 
     /// Runs a command of the server.
-    fn command(&mut self, from: usize) -> Run<Value<'a>> {
+    fn command(&mut self, from: usize) -> LuaResult<Value<'a>> {
         for word in &mut self.stack[from..] {
             if let Value::Number(number) = word {
                 // Other than Lua itself a server keeps all digits.
-                *word = Value::written(*number, 17);
+                *word = Value::format_number(*number, 17);
             } else if word.bytes().is_none() {
-                return wrong("Lua redis lib command arguments must be strings or integers");
+                return runtime_error(
+                    "Lua redis lib command arguments must be strings or integers",
+                );
             }
         }
         let given = &self.stack[from..];
-        let (mut few, mut many) = ([&b""[..]; FEW], Vec::new());
+        let (mut few, mut many) = ([&b""[..]; INLINE_ARGS], Vec::new());
         let words = match few.get_mut(..given.len()) {
             Some(few) => few,
             None => {
@@ -120,7 +128,7 @@ impl<'a> Machine<'a, '_, '_> {
         self.commands.run(words)
     }
 
-    fn format(&self, from: usize) -> Run<Value<'a>> {
+    fn format(&self, from: usize) -> LuaResult<Value<'a>> {
         let (mut text, mut place) = (Vec::with_capacity(32), from);
         let mut parts = self.text(from)?.split(|byte| *byte == b'%');
         text.extend_from_slice(parts.next().unwrap_or_default());
@@ -132,7 +140,7 @@ impl<'a> Machine<'a, '_, '_> {
                 behind
             } else if let Some(behind) = part.strip_prefix(b".0f") {
                 let number = match self.number_at(place)?.round_ties_even() {
-                    number if number.abs() < 1e17 => Value::written(number, 17),
+                    number if number.abs() < 1e17 => Value::format_number(number, 17),
                     number => Value::Text(format!("{number:.0}").into_bytes().into()),
                 };
                 if part.len() == self.text(from)?.len() - 1 {
@@ -141,7 +149,7 @@ impl<'a> Machine<'a, '_, '_> {
                 text.extend_from_slice(number.bytes().unwrap_or_default());
                 behind
             } else {
-                return wrong("a format other than %s and %.0f");
+                return runtime_error("a format other than %s and %.0f");
             };
             text.extend_from_slice(behind);
         }
@@ -149,7 +157,7 @@ impl<'a> Machine<'a, '_, '_> {
     }
 
     /// The functions that look for a pattern in a text.
-    fn search(&mut self, function: Library, from: usize) -> Run<Value<'a>> {
+    fn search(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let (text, pattern) = (self.text(from)?, self.text(from + 1)?);
         let part = |(start, end): (usize, usize)| Value::Text(text[start..end].into());
         let mut given = Vec::new();
@@ -163,7 +171,7 @@ impl<'a> Machine<'a, '_, '_> {
                 }
                 let (with, mut replaced, mut kept) = (self.text(from + 2)?, Vec::new(), 0);
                 if with.contains(&b'%') {
-                    return wrong("gsub with captures");
+                    return runtime_error("gsub with captures");
                 }
                 for found in &all {
                     replaced.extend_from_slice(&text[kept..found[0].0]);
@@ -186,11 +194,11 @@ impl<'a> Machine<'a, '_, '_> {
                         .map(part),
                 );
             }
-            _ if self.at(from + 3).is_true() => {
+            _ if self.at(from + 3).is_truthy() => {
                 let place = (0..text.len()).find(|at| text[*at..].starts_with(pattern));
                 given.extend(place.map(|place| Value::Number(place as f64 + 1.0)));
             }
-            _ => return wrong("find with a pattern"),
+            _ => return runtime_error("find with a pattern"),
         }
         self.stack.truncate(from);
         self.stack.extend(given);

@@ -15,39 +15,39 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
-use crate::config::{Planted, PlantedBug};
+use crate::config::{InjectedBug, InjectedBugs};
 use crate::node::memory::commands::Commands;
-use crate::protocol::{Raw, Script};
+use crate::protocol::{RespValue, Script};
 
-pub(super) use value::{Run, Value};
+pub(super) use value::{LuaResult, Value};
 
 /// Scripts that were read, by their text and the bug in it. They are read once in a process and then kept.
-type Programs = BTreeMap<(usize, Option<PlantedBug>), &'static syntax::Program>;
+type Programs = BTreeMap<(usize, Option<InjectedBug>), &'static syntax::Program>;
 
 /// No lock: a process that forks while another thread had it would leave it locked for ever in its child.
-static READ: ArcSwapOption<Programs> = ArcSwapOption::const_empty();
+static PROGRAM_CACHE: ArcSwapOption<Programs> = ArcSwapOption::const_empty();
 
 /// Runs a script as `EVALSHA` does; gives what the server would answer.
 pub(super) fn run(
     script: &Script,
-    planted: &Planted,
+    planted: &InjectedBugs,
     words: [&[&[u8]]; 2],
     commands: &mut Commands<'_>,
-) -> Raw {
-    machine::Machine::new(program(script, planted), words, commands).run()
+) -> RespValue {
+    machine::Interpreter::new(program(script, planted), words, commands).run()
 }
 
-fn program(script: &Script, planted: &Planted) -> &'static syntax::Program {
+fn program(script: &Script, planted: &InjectedBugs) -> &'static syntax::Program {
     let key = (script.body().as_ptr().addr(), planted.bug());
-    let known = READ.load();
+    let known = PROGRAM_CACHE.load();
     if let Some(program) = known.as_ref().and_then(|known| known.get(&key)) {
         return program;
     }
-    let program = parser::read(text(script, planted));
+    let program = parser::parse(text(script, planted));
     let program = program.unwrap_or_else(|why| panic!("{}: {why}", script.name()));
     let program: &'static syntax::Program = Box::leak(Box::new(program));
     // Another thread may have read it, too: both do.
-    READ.rcu(|known| {
+    PROGRAM_CACHE.rcu(|known| {
         let mut known = known.as_deref().cloned().unwrap_or_default();
         known.insert(key, program);
         Some(Arc::new(known))
@@ -56,9 +56,9 @@ fn program(script: &Script, planted: &Planted) -> &'static syntax::Program {
 }
 
 /// The text that servers get, with the planted bug in it.
-fn text(script: &Script, planted: &Planted) -> &'static str {
+fn text(script: &Script, planted: &InjectedBugs) -> &'static str {
     #[cfg(feature = "testing")]
-    if let Some(edits) = planted.bug().map(PlantedBug::edits) {
+    if let Some(edits) = planted.bug().map(InjectedBug::edits) {
         let mut text = script.body().to_owned();
         for (from, to) in edits {
             let is_there = crate::protocol::SCRIPTS

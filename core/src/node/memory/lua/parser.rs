@@ -5,25 +5,25 @@ use std::cmp::Ordering;
 
 use super::syntax::{Block, Callee, Expr, Function, Library, Program, Slot, Statement, Target};
 
-type Read<T> = Result<T, String>;
+type ParseResult<T> = Result<T, String>;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Token {
     Name(&'static str),
     /// A word of the language or a sign.
-    Mark(&'static str),
+    Symbol(&'static str),
     Number(f64),
     Text(&'static str),
     End,
 }
 
-const WORDS: &str = "and break do else elseif end false for function if in local nil not or repeat return then true \
+const KEYWORDS: &str = "and break do else elseif end false for function if in local nil not or repeat return then true \
                      until while";
 
 /// Longer ones first.
-const SIGNS: &str = "... .. == ~= <= >= + - * / % # < > = ( ) { } [ ] ; , .";
+const OPERATORS: &str = "... .. == ~= <= >= + - * / % # < > = ( ) { } [ ] ; , .";
 
-fn tokens(mut text: &'static str) -> Read<Vec<Token>> {
+fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
     let mut tokens = Vec::new();
     loop {
         text = text.trim_start();
@@ -44,8 +44,8 @@ fn tokens(mut text: &'static str) -> Read<Vec<Token>> {
             let number = word.parse().map_err(|_| format!("the number {word}"))?;
             (Token::Number(number), word.len())
         } else if !word.is_empty() {
-            let is_mark = WORDS.split(' ').any(|mark| mark == word);
-            let token = if is_mark { Token::Mark } else { Token::Name };
+            let is_mark = KEYWORDS.split(' ').any(|mark| mark == word);
+            let token = if is_mark { Token::Symbol } else { Token::Name };
             (token(word), word.len())
         } else if let '\'' | '"' = first {
             let (inner, _) = text[1..].split_once(first).ok_or("a text without an end")?;
@@ -54,9 +54,9 @@ fn tokens(mut text: &'static str) -> Read<Vec<Token>> {
             }
             (Token::Text(inner), inner.len() + 2)
         } else {
-            let sign = SIGNS.split(' ').find(|sign| text.starts_with(sign));
+            let sign = OPERATORS.split(' ').find(|sign| text.starts_with(sign));
             let sign = sign.ok_or_else(|| format!("the character {first:?}"))?;
-            (Token::Mark(sign), sign.len())
+            (Token::Symbol(sign), sign.len())
         };
         tokens.push(token);
         text = &text[length..];
@@ -66,7 +66,7 @@ fn tokens(mut text: &'static str) -> Read<Vec<Token>> {
 /// What a name stands for.
 #[derive(Debug, Clone, Copy)]
 enum Name {
-    Words(usize),
+    ArgList(usize),
     Variable(Slot),
     /// A `local function`: nothing else is ever assigned to it, so that calls need not look.
     Function(usize),
@@ -80,18 +80,18 @@ struct Parser {
     functions: Vec<Function>,
     /// How many variables the script has, and the function that is read.
     script_slots: usize,
-    own_slots: Option<usize>,
+    local_slots: Option<usize>,
 }
 
 /// Reads a script's text.
-pub(super) fn read(text: &'static str) -> Read<Program> {
+pub(super) fn parse(text: &'static str) -> ParseResult<Program> {
     let mut parser = Parser {
         tokens: tokens(text)?,
         at: 0,
-        names: vec![("KEYS", Name::Words(0)), ("ARGV", Name::Words(1))],
+        names: vec![("KEYS", Name::ArgList(0)), ("ARGV", Name::ArgList(1))],
         functions: Vec::new(),
         script_slots: 0,
-        own_slots: None,
+        local_slots: None,
     };
     match parser.block() {
         Ok(body) if parser.peek() == Token::End => Ok(Program {
@@ -119,20 +119,20 @@ impl Parser {
     }
 
     /// Goes on behind a word of the language or a sign, if it comes next.
-    fn takes(&mut self, mark: &str) -> bool {
-        let is_next = matches!(self.peek(), Token::Mark(next) if next == mark);
+    fn eat(&mut self, mark: &str) -> bool {
+        let is_next = matches!(self.peek(), Token::Symbol(next) if next == mark);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn expect(&mut self, mark: &str) -> Read<()> {
-        match self.takes(mark) {
+    fn expect(&mut self, mark: &str) -> ParseResult<()> {
+        match self.eat(mark) {
             true => Ok(()),
             false => Err(format!("{mark:?} is missing")),
         }
     }
 
-    fn name(&mut self) -> Read<&'static str> {
+    fn name(&mut self) -> ParseResult<&'static str> {
         let Token::Name(name) = self.peek() else {
             return Err("a name is missing".to_owned());
         };
@@ -141,9 +141,9 @@ impl Parser {
     }
 
     /// One or more with commas between them.
-    fn list<T>(&mut self, mut one: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+    fn list<T>(&mut self, mut one: impl FnMut(&mut Self) -> ParseResult<T>) -> ParseResult<Vec<T>> {
         let mut list = vec![one(self)?];
-        while self.takes(",") {
+        while self.eat(",") {
             list.push(one(self)?);
         }
         Ok(list)
@@ -151,8 +151,8 @@ impl Parser {
 
     /// Makes room for a variable. No two share theirs, so that a function finds what it saw when it was made.
     fn declare(&mut self, name: &'static str) -> Slot {
-        let (slots, slot): (_, fn(usize) -> Slot) = match &mut self.own_slots {
-            Some(own) => (own, Slot::Own),
+        let (slots, slot): (_, fn(usize) -> Slot) = match &mut self.local_slots {
+            Some(own) => (own, Slot::Local),
             None => (&mut self.script_slots, Slot::Script),
         };
         let slot = slot(*slots);
@@ -164,22 +164,22 @@ impl Parser {
     fn is_at_end(&self) -> bool {
         matches!(
             self.peek(),
-            Token::End | Token::Mark("end" | "else" | "elseif")
+            Token::End | Token::Symbol("end" | "else" | "elseif")
         )
     }
 
     /// A block up to the word that ends it.
-    fn block(&mut self) -> Read<Block> {
+    fn block(&mut self) -> ParseResult<Block> {
         let (seen, mut block) = (self.names.len(), Vec::new());
         while !self.is_at_end() {
             block.extend(self.statement()?);
-            self.takes(";");
+            self.eat(";");
         }
         self.names.truncate(seen);
         Ok(block)
     }
 
-    fn body(&mut self, begin: &str) -> Read<Block> {
+    fn body(&mut self, begin: &str) -> ParseResult<Block> {
         self.expect(begin)?;
         let body = self.block()?;
         self.expect("end")?;
@@ -187,10 +187,10 @@ impl Parser {
     }
 
     /// A statement; nothing where there is nothing to run.
-    fn statement(&mut self) -> Read<Option<Statement>> {
+    fn statement(&mut self) -> ParseResult<Option<Statement>> {
         let seen = self.names.len();
-        Ok(Some(if self.takes("local") {
-            if self.takes("function") {
+        Ok(Some(if self.eat("local") {
+            if self.eat("function") {
                 // It sees itself.
                 let name = (self.name()?, Name::Function(self.functions.len()));
                 self.names.push(name);
@@ -199,7 +199,7 @@ impl Parser {
             }
             let names = self.list(Self::name)?;
             // The values do not see the new names yet.
-            let values = match self.takes("=") {
+            let values = match self.eat("=") {
                 true => self.list(Self::expr)?,
                 false => vec![Expr::Nil],
             };
@@ -207,32 +207,32 @@ impl Parser {
                 .into_iter()
                 .map(|name| Target::Slot(self.declare(name)));
             assignment(targets.collect(), values)
-        } else if self.takes("if") {
+        } else if self.eat("if") {
             let (mut cases, mut otherwise) = (Vec::new(), Vec::new());
             loop {
                 let condition = self.expr()?;
                 self.expect("then")?;
                 cases.push((condition, self.block()?));
-                if !self.takes("elseif") {
+                if !self.eat("elseif") {
                     break;
                 }
             }
-            if self.takes("else") {
+            if self.eat("else") {
                 otherwise = self.block()?;
             }
             self.expect("end")?;
             Statement::If(cases, otherwise)
-        } else if self.takes("while") {
+        } else if self.eat("while") {
             Statement::While(self.expr()?, self.body("do")?)
-        } else if self.takes("for") {
+        } else if self.eat("for") {
             let names = self.list(Self::name)?;
-            let repetition = match self.takes("=") {
-                true => self.counting(&names)?,
-                false => self.going_through(&names)?,
+            let repetition = match self.eat("=") {
+                true => self.numeric_for(&names)?,
+                false => self.generic_for(&names)?,
             };
             self.names.truncate(seen);
             repetition
-        } else if self.takes("return") {
+        } else if self.eat("return") {
             let is_bare = self.is_at_end();
             let values = if is_bare {
                 Vec::new()
@@ -243,7 +243,7 @@ impl Parser {
                 return Err("a return that is not the last".to_owned());
             }
             Statement::Return(values)
-        } else if self.takes("break") {
+        } else if self.eat("break") {
             Statement::Break
         } else {
             let mut targets = self.list(Self::suffixed)?;
@@ -253,26 +253,26 @@ impl Parser {
             self.expect("=")?;
             let targets = targets.into_iter().map(|target| match target {
                 Expr::Slot(slot) => Ok(Target::Slot(slot)),
-                Expr::Item(item) => Ok(Target::Item(item.0, item.1)),
+                Expr::Index(item) => Ok(Target::Index(item.0, item.1)),
                 _ => Err("a value for what can have none".to_owned()),
             });
-            assignment(targets.collect::<Read<_>>()?, self.list(Self::expr)?)
+            assignment(targets.collect::<ParseResult<_>>()?, self.list(Self::expr)?)
         }))
     }
 
-    fn counting(&mut self, names: &[&'static str]) -> Read<Statement> {
+    fn numeric_for(&mut self, names: &[&'static str]) -> ParseResult<Statement> {
         let (range, slot) = (self.list(Self::expr)?, self.declare(names[0]));
         let mut range = range.into_iter().chain([Expr::Number(1.0)]);
         match (names, [(); 3].map(|()| range.next())) {
             ([_], [Some(from), Some(to), Some(step)]) => {
                 let range = Box::new([from, to, step]);
-                Ok(Statement::Count(slot, range, self.body("do")?))
+                Ok(Statement::NumericFor(slot, range, self.body("do")?))
             }
             _ => Err("a for without two ends".to_owned()),
         }
     }
 
-    fn going_through(&mut self, names: &[&'static str]) -> Read<Statement> {
+    fn generic_for(&mut self, names: &[&'static str]) -> ParseResult<Statement> {
         self.expect("in")?;
         let (place, item, list) = match (self.expr()?, names) {
             (Expr::Call(Callee::Library(Library::Each), mut list), [place, item]) => {
@@ -283,24 +283,24 @@ impl Parser {
             _ => return Err("a for that is none of ipairs or string.gmatch".to_owned()),
         };
         let item = self.declare(item);
-        Ok(Statement::Each(place, item, list, self.body("do")?))
+        Ok(Statement::GenericFor(place, item, list, self.body("do")?))
     }
 
-    fn function(&mut self) -> Read<usize> {
+    fn function(&mut self) -> ParseResult<usize> {
         // Its variables would have to outlive the call that made it.
-        if self.own_slots.replace(0).is_some() {
+        if self.local_slots.replace(0).is_some() {
             return Err("a function within a function".to_owned());
         }
         let (seen, mut parameters, mut is_variadic) = (self.names.len(), 0, false);
         self.expect("(")?;
-        while !self.takes(")") {
-            is_variadic = self.takes("...");
+        while !self.eat(")") {
+            is_variadic = self.eat("...");
             if !is_variadic {
                 let name = self.name()?;
                 self.declare(name);
                 parameters += 1;
             }
-            self.takes(",");
+            self.eat(",");
         }
         let body = self.block()?;
         self.expect("end")?;
@@ -308,24 +308,24 @@ impl Parser {
         self.functions.push(Function {
             parameters,
             is_variadic,
-            slots: self.own_slots.take().unwrap_or_default(),
+            slots: self.local_slots.take().unwrap_or_default(),
             body,
         });
         Ok(self.functions.len() - 1)
     }
 
-    fn expr(&mut self) -> Read<Expr> {
+    fn expr(&mut self) -> ParseResult<Expr> {
         self.operation(0)
     }
 
     /// An expression of operators that bind more tightly than `least`.
-    fn operation(&mut self, least: u8) -> Read<Expr> {
+    fn operation(&mut self, least: u8) -> ParseResult<Expr> {
         const UNARY: u8 = 7;
-        let mut left = if self.takes("not") {
+        let mut left = if self.eat("not") {
             Expr::Not(Box::new(self.operation(UNARY)?))
-        } else if self.takes("#") {
+        } else if self.eat("#") {
             Expr::Length(Box::new(self.operation(UNARY)?))
-        } else if self.takes("-") {
+        } else if self.eat("-") {
             match self.operation(UNARY)? {
                 Expr::Number(number) => Expr::Number(-number),
                 other => minus(Box::new((Expr::Number(0.0), other))),
@@ -333,7 +333,7 @@ impl Parser {
         } else {
             self.operand()?
         };
-        while let Token::Mark(sign) = self.peek() {
+        while let Token::Symbol(sign) = self.peek() {
             let Some((binds, make)) = operator(sign).filter(|(binds, _)| *binds > least) else {
                 break;
             };
@@ -344,32 +344,32 @@ impl Parser {
         Ok(left)
     }
 
-    fn operand(&mut self) -> Read<Expr> {
+    fn operand(&mut self) -> ParseResult<Expr> {
         let expr = match self.peek() {
             Token::Number(number) => Expr::Number(number),
             Token::Text(text) => Expr::Text(text.as_bytes()),
-            Token::Mark("nil") => Expr::Nil,
-            Token::Mark(word @ ("true" | "false")) => Expr::Flag(word == "true"),
-            Token::Mark("...") => Expr::Rest,
-            _ if self.takes("function") => return self.function().map(Expr::Function),
-            _ if self.takes("{") => return self.table(),
+            Token::Symbol("nil") => Expr::Nil,
+            Token::Symbol(word @ ("true" | "false")) => Expr::Bool(word == "true"),
+            Token::Symbol("...") => Expr::Varargs,
+            _ if self.eat("function") => return self.function().map(Expr::Function),
+            _ if self.eat("{") => return self.table(),
             _ => return self.suffixed(),
         };
         self.at += 1;
         Ok(expr)
     }
 
-    fn table(&mut self) -> Read<Expr> {
+    fn table(&mut self) -> ParseResult<Expr> {
         let (mut items, mut fields) = (Vec::new(), Vec::new());
-        while !self.takes("}") {
+        while !self.eat("}") {
             let behind = self.tokens.get(self.at + 1);
-            if let (Token::Name(name), Some(Token::Mark("="))) = (self.peek(), behind) {
+            if let (Token::Name(name), Some(Token::Symbol("="))) = (self.peek(), behind) {
                 self.at += 2;
                 fields.push((Expr::Text(name.as_bytes()), self.expr()?));
             } else {
                 items.push(self.expr()?);
             }
-            if self.peek() != Token::Mark("}") {
+            if self.peek() != Token::Symbol("}") {
                 self.expect(",")?;
             }
         }
@@ -377,38 +377,38 @@ impl Parser {
     }
 
     /// A variable or something in parentheses, with all fields and calls behind it.
-    fn suffixed(&mut self) -> Read<Expr> {
-        let mut expr = if self.takes("(") {
+    fn suffixed(&mut self) -> ParseResult<Expr> {
+        let mut expr = if self.eat("(") {
             let inner = self.expr()?;
             self.expect(")")?;
             match inner {
-                Expr::Call(..) | Expr::Rest => Expr::First(Box::new(inner)),
+                Expr::Call(..) | Expr::Varargs => Expr::First(Box::new(inner)),
                 inner => inner,
             }
         } else {
             let name = self.name()?;
             let known = self.names.iter().rev().find(|(known, _)| *known == name);
             match known {
-                Some((_, Name::Words(list))) => Expr::Words(*list),
+                Some((_, Name::ArgList(list))) => Expr::ArgList(*list),
                 Some((_, Name::Variable(slot))) => Expr::Slot(*slot),
                 Some((_, Name::Function(function))) => Expr::Function(*function),
                 None => self.library(name)?,
             }
         };
         loop {
-            if self.takes(".") {
+            if self.eat(".") {
                 let name = Expr::Text(self.name()?.as_bytes());
-                expr = Expr::Item(Box::new((expr, name)));
-            } else if self.takes("[") {
+                expr = Expr::Index(Box::new((expr, name)));
+            } else if self.eat("[") {
                 expr = match (expr, self.expr()?) {
-                    (Expr::Words(list), Expr::Number(at)) => Expr::Word(list, at as usize),
-                    (Expr::Words(list), at) => Expr::WordAt(list, Box::new(at)),
-                    both => Expr::Item(Box::new(both)),
+                    (Expr::ArgList(list), Expr::Number(at)) => Expr::ArgConst(list, at as usize),
+                    (Expr::ArgList(list), at) => Expr::ArgAt(list, Box::new(at)),
+                    both => Expr::Index(Box::new(both)),
                 };
                 self.expect("]")?;
-            } else if self.takes("(") {
+            } else if self.eat("(") {
                 let callee = match expr {
-                    Expr::Function(function) => Callee::Own(function),
+                    Expr::Function(function) => Callee::Script(function),
                     expr => Callee::Value(Box::new(expr)),
                 };
                 expr = Expr::Call(callee, self.arguments()?);
@@ -419,8 +419,8 @@ impl Parser {
     }
 
     /// There are no global variables: what no script brings along is of the library.
-    fn library(&mut self, name: &str) -> Read<Expr> {
-        let full = match self.takes(".") {
+    fn library(&mut self, name: &str) -> ParseResult<Expr> {
+        let full = match self.eat(".") {
             true => format!("{name}.{}", self.name()?),
             false => name.to_owned(),
         };
@@ -429,8 +429,8 @@ impl Parser {
         Ok(Expr::Call(Callee::Library(function), self.arguments()?))
     }
 
-    fn arguments(&mut self) -> Read<Vec<Expr>> {
-        if self.takes(")") {
+    fn arguments(&mut self) -> ParseResult<Vec<Expr>> {
+        if self.eat(")") {
             return Ok(Vec::new());
         }
         let arguments = self.list(Self::expr)?;
@@ -447,14 +447,14 @@ fn assignment(mut targets: Vec<Target>, mut values: Vec<Expr>) -> Statement {
 }
 
 fn minus(both: Box<(Expr, Expr)>) -> Expr {
-    Expr::Calculate(|one, other| one - other, both)
+    Expr::Arithmetic(|one, other| one - other, both)
 }
 
 /// What an operator makes of both sides.
-type Make = fn(Box<(Expr, Expr)>) -> Expr;
+type MakeExpr = fn(Box<(Expr, Expr)>) -> Expr;
 
 /// An operator, behind how tightly it binds.
-fn operator(sign: &str) -> Option<(u8, Make)> {
+fn operator(sign: &str) -> Option<(u8, MakeExpr)> {
     Some(match sign {
         "or" => (1, Expr::Or),
         "and" => (2, Expr::And),
@@ -464,14 +464,14 @@ fn operator(sign: &str) -> Option<(u8, Make)> {
         "<=" => (3, |both| Expr::Compare(Ordering::is_le, both)),
         ">" => (3, |both| Expr::Compare(Ordering::is_gt, both)),
         ">=" => (3, |both| Expr::Compare(Ordering::is_ge, both)),
-        ".." => (4, Expr::Join),
-        "+" => (5, |both| Expr::Calculate(|one, other| one + other, both)),
+        ".." => (4, Expr::Concat),
+        "+" => (5, |both| Expr::Arithmetic(|one, other| one + other, both)),
         "-" => (5, minus),
-        "*" => (6, |both| Expr::Calculate(|one, other| one * other, both)),
-        "/" => (6, |both| Expr::Calculate(|one, other| one / other, both)),
+        "*" => (6, |both| Expr::Arithmetic(|one, other| one * other, both)),
+        "/" => (6, |both| Expr::Arithmetic(|one, other| one / other, both)),
         // It has the sign of the divisor.
         "%" => (6, |both| {
-            Expr::Calculate(|one, other| one - (one / other).floor() * other, both)
+            Expr::Arithmetic(|one, other| one - (one / other).floor() * other, both)
         }),
         _ => return None,
     })

@@ -1,24 +1,24 @@
 //! Lua's patterns: classes, sets, captures, anchors, and how often something may come.
 
 /// What was found: all of it, then each capture, as places in the text.
-pub(super) type Found = Vec<(usize, usize)>;
+pub(super) type Captures = Vec<(usize, usize)>;
 
 /// The end of a capture that has only begun.
 const OPEN: usize = usize::MAX;
 
 /// Looks for the pattern from `from` on. What is not well formed is found nowhere.
-pub(super) fn find(text: &[u8], pattern: &[u8], from: usize) -> Option<Found> {
+pub(super) fn find(text: &[u8], pattern: &[u8], from: usize) -> Option<Captures> {
     let anchored = pattern.strip_prefix(b"^");
     let last = if anchored.is_some() { from } else { text.len() };
     (from..=last).find_map(|start| {
         let mut found = vec![(start, OPEN)];
-        found[0].1 = follow(text, start, anchored.unwrap_or(pattern), &mut found)?;
+        found[0].1 = match_at(text, start, anchored.unwrap_or(pattern), &mut found)?;
         Some(found)
     })
 }
 
 /// Every place where the pattern is, one behind the other.
-pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Found> {
+pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Captures> {
     let (mut all, mut from) = (Vec::new(), 0);
     while let Some(found) = find(text, pattern, from) {
         let (start, end) = found[0];
@@ -32,13 +32,13 @@ pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Found> {
 }
 
 /// Matches the rest of the pattern at `at`; gives where it ended.
-fn follow(text: &[u8], at: usize, pattern: &[u8], found: &mut Found) -> Option<usize> {
+fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Option<usize> {
     match pattern {
         [] => return Some(at),
         [b'$'] => return (at == text.len()).then_some(at),
         [b'(', rest @ ..] => {
             found.push((at, OPEN));
-            let end = follow(text, at, rest, found);
+            let end = match_at(text, at, rest, found);
             if end.is_none() {
                 found.pop();
             }
@@ -47,7 +47,7 @@ fn follow(text: &[u8], at: usize, pattern: &[u8], found: &mut Found) -> Option<u
         [b')', rest @ ..] => {
             let open = found.iter().rposition(|(_, end)| *end == OPEN)?;
             found[open].1 = at;
-            let end = follow(text, at, rest, found);
+            let end = match_at(text, at, rest, found);
             if end.is_none() {
                 found[open].1 = OPEN;
             }
@@ -71,7 +71,7 @@ fn follow(text: &[u8], at: usize, pattern: &[u8], found: &mut Found) -> Option<u
     };
     let fitting = text[at..].iter().take_while(|byte| fits(**byte, class));
     let mut counts = least..=fitting.take(most).count();
-    let mut go_on = |count| follow(text, at + count, rest, found);
+    let mut go_on = |count| match_at(text, at + count, rest, found);
     match pattern.get(length) {
         Some(b'-') => counts.find_map(go_on),
         _ => counts.rev().find_map(&mut go_on),
@@ -91,17 +91,17 @@ fn fits(byte: u8, class: &[u8]) -> bool {
             };
             fits != letter.is_ascii_uppercase()
         }
-        [b'[', b'^', set @ .., b']'] => !is_in(byte, set),
-        [b'[', set @ .., b']'] => is_in(byte, set),
+        [b'[', b'^', set @ .., b']'] => !set_contains(byte, set),
+        [b'[', set @ .., b']'] => set_contains(byte, set),
         class => class == [byte],
     }
 }
 
-fn is_in(byte: u8, set: &[u8]) -> bool {
+fn set_contains(byte: u8, set: &[u8]) -> bool {
     match set {
         [] => false,
-        [b'%', letter, rest @ ..] => fits(byte, &[b'%', *letter]) || is_in(byte, rest),
-        [from, b'-', to, rest @ ..] => (*from..=*to).contains(&byte) || is_in(byte, rest),
-        [one, rest @ ..] => byte == *one || is_in(byte, rest),
+        [b'%', letter, rest @ ..] => fits(byte, &[b'%', *letter]) || set_contains(byte, rest),
+        [from, b'-', to, rest @ ..] => (*from..=*to).contains(&byte) || set_contains(byte, rest),
+        [one, rest @ ..] => byte == *one || set_contains(byte, rest),
     }
 }

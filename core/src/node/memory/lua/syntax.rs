@@ -26,7 +26,7 @@ pub(super) type Block = Vec<Statement>;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Slot {
     Script(usize),
-    Own(usize),
+    Local(usize),
 }
 
 #[derive(Debug)]
@@ -37,9 +37,9 @@ pub(super) enum Statement {
     Call(Expr),
     If(Vec<(Expr, Block)>, Block),
     While(Expr, Block),
-    Count(Slot, Box<[Expr; 3]>, Block),
+    NumericFor(Slot, Box<[Expr; 3]>, Block),
     /// Goes through a list: where the place goes, where the item goes, and the list.
-    Each(Option<Slot>, Slot, Expr, Block),
+    GenericFor(Option<Slot>, Slot, Expr, Block),
     Return(Vec<Expr>),
     Break,
 }
@@ -47,44 +47,44 @@ pub(super) enum Statement {
 #[derive(Debug)]
 pub(super) enum Target {
     Slot(Slot),
-    Item(Expr, Expr),
+    Index(Expr, Expr),
 }
 
-type Both = Box<(Expr, Expr)>;
+type Operands = Box<(Expr, Expr)>;
 
 #[derive(Debug)]
 pub(super) enum Expr {
     Nil,
-    Flag(bool),
+    Bool(bool),
     Number(f64),
     Text(&'static [u8]),
     Slot(Slot),
     /// `KEYS` (0) or `ARGV` (1). Nearly always one word is read, by a number that stands there.
-    Words(usize),
-    Word(usize, usize),
-    WordAt(usize, Box<Expr>),
+    ArgList(usize),
+    ArgConst(usize, usize),
+    ArgAt(usize, Box<Expr>),
     Function(usize),
     /// `...`
-    Rest,
+    Varargs,
     /// In parentheses a call gives one value.
     First(Box<Expr>),
-    Item(Both),
+    Index(Operands),
     Call(Callee, Vec<Expr>),
     Table(Vec<Expr>, Vec<(Expr, Expr)>),
-    And(Both),
-    Or(Both),
+    And(Operands),
+    Or(Operands),
     Not(Box<Expr>),
     Length(Box<Expr>),
-    Calculate(fn(f64, f64) -> f64, Both),
-    Compare(fn(Ordering) -> bool, Both),
-    Equal(bool, Both),
-    Join(Both),
+    Arithmetic(fn(f64, f64) -> f64, Operands),
+    Compare(fn(Ordering) -> bool, Operands),
+    Equal(bool, Operands),
+    Concat(Operands),
 }
 
 #[derive(Debug)]
 pub(super) enum Callee {
     Library(Library),
-    Own(usize),
+    Script(usize),
     Value(Box<Expr>),
 }
 

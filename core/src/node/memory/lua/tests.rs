@@ -5,30 +5,30 @@ use crate::node::memory::keyspace::Keyspace;
 
 const NOW_MICROS: u64 = 1_790_000_000_123_456;
 
-fn run(text: &str) -> Result<Raw, String> {
-    let program = Box::leak(Box::new(parser::read(String::leak(text.to_owned()))?));
+fn run(text: &str) -> Result<RespValue, String> {
+    let program = Box::leak(Box::new(parser::parse(String::leak(text.to_owned()))?));
     let mut commands = Commands {
         keys: &mut Keyspace::default(),
         now_micros: NOW_MICROS,
         publish: &mut |client, number| &*client.0 == "a" && number == 7,
     };
     let words: [&[&[u8]]; 2] = [&[b"k", b"l"], &[b"one", b"20", b""]];
-    Ok(machine::Machine::new(program, words, &mut commands).run())
+    Ok(machine::Interpreter::new(program, words, &mut commands).run())
 }
 
 /// A reply as one reads it.
-fn shown(raw: &Raw) -> String {
+fn shown(raw: &RespValue) -> String {
     match raw {
-        Raw::Nil => "nil".to_owned(),
-        Raw::Okay => "OK".to_owned(),
-        Raw::Int(number) => number.to_string(),
-        Raw::Bytes(bytes) => format!("'{}'", String::from_utf8_lossy(bytes)),
-        Raw::List(list) => {
+        RespValue::Nil => "nil".to_owned(),
+        RespValue::Okay => "OK".to_owned(),
+        RespValue::Int(number) => number.to_string(),
+        RespValue::Bytes(bytes) => format!("'{}'", String::from_utf8_lossy(bytes)),
+        RespValue::List(list) => {
             let list: Vec<_> = list.iter().map(shown).collect();
             format!("{{{}}}", list.join(" "))
         }
-        Raw::Error(code, text) => format!("{code} {text}"),
-        Raw::Other => "?".to_owned(),
+        RespValue::Error(code, text) => format!("{code} {text}"),
+        RespValue::Other => "?".to_owned(),
     }
 }
 
@@ -300,10 +300,10 @@ fn what_is_not_understood_is_an_error_before_anything_runs() {
 #[test]
 fn every_script_can_be_read_with_every_bug() {
     for script in crate::protocol::SCRIPTS {
-        program(script, &Planted::default());
+        program(script, &InjectedBugs::default());
         #[cfg(feature = "testing")]
-        for bug in PlantedBug::ALL {
-            program(script, &Planted::one(*bug));
+        for bug in InjectedBug::ALL {
+            program(script, &InjectedBugs::one(*bug));
         }
     }
 }

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use crate::node::memory::keyspace::Text;
-use crate::protocol::Raw;
+use crate::protocol::RespValue;
 
 /// Why a script stopped: the error reply that it ends with. In a box, because every step could give one.
-pub(in crate::node::memory) type Run<T> = Result<T, Box<Raw>>;
+pub(in crate::node::memory) type LuaResult<T> = Result<T, Box<RespValue>>;
 
 /// A mistake of the script itself.
-pub(super) fn wrong<T>(what: impl Into<String>) -> Run<T> {
-    Err(Box::new(Raw::Error("ERR".to_owned(), what.into())))
+pub(super) fn runtime_error<T>(what: impl Into<String>) -> LuaResult<T> {
+    Err(Box::new(RespValue::Error("ERR".to_owned(), what.into())))
 }
 
 /// A value of Lua. Texts that were there before the script ran are borrowed. `True` and `False` are no `bool`, because
@@ -42,11 +42,11 @@ pub(in crate::node::memory) struct Table<'a> {
 const ITEMS_MAX: usize = 1 << 20;
 
 impl<'a> Value<'a> {
-    pub(super) fn is_true(&self) -> bool {
+    pub(super) fn is_truthy(&self) -> bool {
         !matches!(self, Value::Nil | Value::False)
     }
 
-    pub(super) fn kind(&self) -> &'static str {
+    pub(super) fn type_name(&self) -> &'static str {
         match self {
             Value::Nil => "nil",
             Value::False | Value::True => "boolean",
@@ -78,19 +78,19 @@ impl<'a> Value<'a> {
     }
 
     /// As `..` has it: a number loses all digits behind the fourteenth.
-    pub(super) fn into_text(self) -> Run<Self> {
+    pub(super) fn into_text(self) -> LuaResult<Self> {
         match self {
-            Value::Number(number) => Ok(Value::written(number, 14)),
+            Value::Number(number) => Ok(Value::format_number(number, 14)),
             Value::Borrowed(_) | Value::Text(_) => Ok(self),
-            other => wrong(format!("a {} is no text", other.kind())),
+            other => runtime_error(format!("a {} is no text", other.type_name())),
         }
     }
 
     /// A number as C's `%.{digits}g` writes it: 14 digits in Lua, 17 where a server writes it.
-    pub(in crate::node::memory) fn written(number: f64, digits: usize) -> Self {
+    pub(in crate::node::memory) fn format_number(number: f64, digits: usize) -> Self {
         let whole = number as i64;
         if whole as f64 != number || number.abs() >= 10_f64.powi(digits as i32) {
-            return Value::Text(general(number, digits).into_bytes().into());
+            return Value::Text(format_general(number, digits).into_bytes().into());
         }
         // Nearly all of them, and without memory that is given back at once.
         let (mut room, mut first, mut rest) = ([0; 20], 20, whole.unsigned_abs());
@@ -115,9 +115,9 @@ impl<'a> Value<'a> {
     }
 
     /// An error as a script sees it that goes on.
-    pub(super) fn from_error(error: &Raw) -> Self {
+    pub(super) fn from_error(error: &RespValue) -> Self {
         let text = match error {
-            Raw::Error(code, text) => format!("{code} {text}"),
+            RespValue::Error(code, text) => format!("{code} {text}"),
             other => format!("{other:?}"),
         };
         let field = (
@@ -129,24 +129,24 @@ impl<'a> Value<'a> {
 
     /// What a script gives back as a server tells it: numbers lose their fraction, and a list ends before the
     /// first nil.
-    pub(in crate::node::memory) fn into_raw(self) -> Raw {
+    pub(in crate::node::memory) fn into_resp(self) -> RespValue {
         match self {
-            Value::Nil | Value::False | Value::Function(_) => Raw::Nil,
-            Value::True => Raw::Int(1),
-            Value::Okay => Raw::Okay,
-            Value::Number(number) => Raw::Int(number as i64),
-            Value::Borrowed(text) => Raw::Bytes(text.to_vec()),
-            Value::Text(text) => Raw::Bytes(text.to_vec()),
+            Value::Nil | Value::False | Value::Function(_) => RespValue::Nil,
+            Value::True => RespValue::Int(1),
+            Value::Okay => RespValue::Okay,
+            Value::Number(number) => RespValue::Int(number as i64),
+            Value::Borrowed(text) => RespValue::Bytes(text.to_vec()),
+            Value::Text(text) => RespValue::Bytes(text.to_vec()),
             Value::Table(table) => {
                 let table = table.borrow();
                 if let Some(error) = table.get(&Value::Borrowed(b"err")).bytes() {
                     let error = String::from_utf8_lossy(error);
                     let (code, text) = error.split_once(' ').unwrap_or((&error, ""));
-                    return Raw::Error(code.to_owned(), text.to_owned());
+                    return RespValue::Error(code.to_owned(), text.to_owned());
                 }
                 let items = table.items.iter();
                 let items = items.take_while(|item| !matches!(item, Value::Nil));
-                Raw::List(items.cloned().map(Value::into_raw).collect())
+                RespValue::List(items.cloned().map(Value::into_resp).collect())
             }
         }
     }
@@ -173,7 +173,7 @@ impl PartialEq for Value<'_> {
 impl<'a> Table<'a> {
     pub(super) fn get(&self, key: &Value<'a>) -> Value<'a> {
         let found = match key {
-            Value::Number(at) => place(*at).and_then(|place| self.items.get(place)),
+            Value::Number(at) => array_index(*at).and_then(|place| self.items.get(place)),
             key => {
                 let field = self.fields.iter().find(|(known, _)| known == key);
                 field.map(|(_, value)| value)
@@ -182,14 +182,14 @@ impl<'a> Table<'a> {
         found.cloned().unwrap_or_default()
     }
 
-    pub(super) fn set(&mut self, key: Value<'a>, value: Value<'a>) -> Run<()> {
+    pub(super) fn set(&mut self, key: Value<'a>, value: Value<'a>) -> LuaResult<()> {
         if key.bytes().is_some() {
             self.fields.retain(|(known, _)| *known != key);
             self.fields.push((key, value));
             return Ok(());
         }
-        let Some(place) = key.number().and_then(place) else {
-            return wrong(format!("a {} that names no field", key.kind()));
+        let Some(place) = key.number().and_then(array_index) else {
+            return runtime_error(format!("a {} that names no field", key.type_name()));
         };
         if place >= self.items.len() {
             self.items.resize(place + 1, Value::Nil);
@@ -208,13 +208,13 @@ fn trim(items: &mut Vec<Value<'_>>) {
 }
 
 /// Where the item with this number is; what is no whole number from 1 on is nowhere in a list.
-fn place(at: f64) -> Option<usize> {
+fn array_index(at: f64) -> Option<usize> {
     let place = at as usize;
     (place as f64 == at && (1..=ITEMS_MAX).contains(&place)).then(|| place - 1)
 }
 
 /// A number as C's `%.{digits}g` writes it: 14 digits in Lua, 17 where a server writes it.
-fn general(number: f64, digits: usize) -> String {
+fn format_general(number: f64, digits: usize) -> String {
     let size = number.abs();
     if number.fract() == 0.0 && size < 10_f64.powi(digits as i32) {
         return (number as i64).to_string();

@@ -1,7 +1,7 @@
 //! Acquire, and fencing tokens.
 
 use super::*;
-use crate::config::COUNTERS;
+use crate::config::FENCE_COUNTERS;
 
 #[test]
 fn a_free_key_is_granted_and_a_held_one_is_not() {
@@ -40,22 +40,22 @@ fn without_a_proposal_nothing_counts() {
     assert_eq!(
         reply,
         Reply::Granted(Grant {
-            counted: Counted::No,
-            again: false,
+            fence: FenceStatus::Unused,
+            already_owned: false,
             score: None,
             slots: Vec::new(),
-            flag: false,
+            waiting_flag: false,
         })
     );
     let reply = rig.run(&Command::Acquire(plain));
     assert_eq!(
         reply,
         Reply::Granted(Grant {
-            counted: Counted::No,
-            again: true,
+            fence: FenceStatus::Unused,
+            already_owned: true,
             score: None,
             slots: Vec::new(),
-            flag: false,
+            waiting_flag: false,
         })
     );
     assert_eq!(rig.view().counter, None);
@@ -92,11 +92,11 @@ fn a_proposal_lifts_the_token_up_to_a_second_past_the_wall_clock() {
 fn tokens_rise_for_ever_and_over_all_that_share_a_counter() {
     let mut rig = Rig::new();
     rig.acquire(1);
-    rig.run(&Command::Raise {
+    rig.run(&Command::RaiseFence {
         keys: keys(),
         token: token(1),
         to: 40,
-        past: false,
+        must_increase: false,
     });
     rig.release(1);
     rig.pass_ms(10 * 86_400_000);
@@ -105,7 +105,7 @@ fn tokens_rise_for_ever_and_over_all_that_share_a_counter() {
     let names = (0..).map(|number| Keys::new("t:", &format!("window-{number}")).expect("valid"));
     let (sharing, other): (Vec<_>, Vec<_>) = names
         .take(20_000)
-        .partition(|window| window.counter(COUNTERS) == keys().counter(COUNTERS));
+        .partition(|window| window.counter(FENCE_COUNTERS) == keys().counter(FENCE_COUNTERS));
     let acquire = |rig: &mut Rig, keys: &Keys| {
         rig.run(&Command::Acquire(Claim {
             keys: keys.clone(),
@@ -131,19 +131,19 @@ fn in_plain_commands_the_counter_goes_up_to_exactly_the_proposal_or_not_at_all()
     assert_eq!(claim(&mut rig, 1, 5), granted(5));
     assert_eq!(claim(&mut rig, 2, 7), refused(RefusalKind::Held));
     let behind = Reply::Granted(Grant {
-        counted: Counted::Behind,
-        again: true,
+        fence: FenceStatus::ProposalTooLow,
+        already_owned: true,
         score: None,
         slots: Vec::new(),
-        flag: false,
+        waiting_flag: false,
     });
     let why = "who does not get the key counts all the same";
     assert_eq!(claim(&mut rig, 1, 7), behind, "{why}");
-    let past = Command::Raise {
+    let past = Command::RaiseFence {
         keys: keys(),
         token: token(1),
         to: 7,
-        past: true,
+        must_increase: true,
     };
     assert_eq!(rig.run(&past), Reply::Raised(fence(8)));
     rig.poll(3, 3);
@@ -155,11 +155,11 @@ fn a_used_up_counter_is_a_fault_and_stays_one() {
     let mut rig = Rig::new();
     rig.acquire(1);
     let last = FencingToken::LIMIT - 1;
-    let raise = Command::Raise {
+    let raise = Command::RaiseFence {
         keys: keys(),
         token: token(1),
         to: last,
-        past: false,
+        must_increase: false,
     };
     assert_eq!(rig.run(&raise), Reply::Raised(fence(last)));
     rig.release(1);
@@ -177,10 +177,10 @@ fn foreign_locks_are_respected() {
     rig.store.set_foreign(rig.now, "t:door", b"uuid", Some(500));
     let why = Refusal {
         ttl_ms: Some(500),
-        ..Refusal::bare(RefusalKind::Foreign)
+        ..Refusal::new(RefusalKind::Foreign)
     };
     assert_eq!(rig.acquire(1), Reply::Refused(why));
-    assert_eq!(rig.release(1), released(ReleaseWord::Other));
+    assert_eq!(rig.release(1), released(ReleaseStatus::OtherOwner));
     rig.store.set_foreign(rig.now, "t:door", b"uuid", None);
     assert_eq!(rig.acquire(1), refused(RefusalKind::Foreign));
     rig.store.set_other_type(rig.now, "t:door", Some(500));
@@ -212,21 +212,21 @@ fn a_counter_of_another_type_leaves_no_lock_behind() {
 fn a_tombstone_stops_a_late_acquire_until_it_ends() {
     let mut rig = Rig::new();
     let buried = Release {
-        tomb_ms: 50,
+        tombstone_ms: 50,
         ..release(1)
     };
     assert_eq!(
         rig.run(&Command::Release(buried.clone())),
-        released(ReleaseWord::Missing)
+        released(ReleaseStatus::Missing)
     );
-    assert_eq!(rig.acquire(1), refused(RefusalKind::Buried));
+    assert_eq!(rig.acquire(1), refused(RefusalKind::Tombstoned));
     let poll = rig.poll(1, 1);
     assert!(
         matches!(
             poll,
             Reply::Refused(Refusal {
-                why: RefusalKind::Buried,
-                place: None,
+                kind: RefusalKind::Tombstoned,
+                waiters_ahead: None,
                 ..
             })
         ),
@@ -239,12 +239,12 @@ fn a_tombstone_stops_a_late_acquire_until_it_ends() {
     assert_eq!(rig.acquire(2), granted(1), "another attempt may");
     assert_eq!(
         rig.run(&Command::Release(buried)),
-        released(ReleaseWord::Other),
+        released(ReleaseStatus::OtherOwner),
         "one more tombstone"
     );
     rig.release(2);
     rig.pass_micros(49_999);
-    assert_eq!(rig.acquire(1), refused(RefusalKind::Buried));
+    assert_eq!(rig.acquire(1), refused(RefusalKind::Tombstoned));
     rig.pass_micros(1);
     assert_eq!(rig.acquire(1), granted(2));
 }
@@ -254,11 +254,11 @@ fn a_release_that_found_its_key_buries_the_other_copies_of_its_acquire() {
     let mut rig = Rig::new();
     rig.acquire(1);
     let reply = rig.run(&Command::Release(Release {
-        tomb_ms: 50,
+        tombstone_ms: 50,
         ..release(1)
     }));
-    assert_eq!(reply, released(ReleaseWord::Done));
-    assert_eq!(rig.acquire(1), refused(RefusalKind::Buried));
+    assert_eq!(reply, released(ReleaseStatus::Done));
+    assert_eq!(rig.acquire(1), refused(RefusalKind::Tombstoned));
     assert_eq!(rig.acquire(2), granted(2));
 }
 
@@ -269,9 +269,9 @@ fn losing_all_data_loses_all_data() {
     rig.store.wipe();
     assert_eq!(
         rig.view(),
-        View {
+        LockView {
             waiters: Some(0),
-            ..View::default()
+            ..LockView::default()
         }
     );
     assert_eq!(rig.acquire(2), granted(1));

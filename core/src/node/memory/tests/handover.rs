@@ -7,7 +7,7 @@ fn adopt(from: u8, to: u8) -> Command {
         claim: claim(to),
         from: token(from),
         ticket: ticket("t"),
-        seen_ms: 5000,
+        retention_ms: 5000,
         takes_free: false,
     }
 }
@@ -22,8 +22,8 @@ fn unadopt(from: u8, to: u8, tomb_ms: u64) -> Command {
     }
 }
 
-fn spent(retention_ms: u64) -> Spent {
-    Spent {
+fn spent(retention_ms: u64) -> SpentTicket {
+    SpentTicket {
         ticket: ticket("t"),
         from: token(1),
         retention_ms,
@@ -41,14 +41,14 @@ fn an_adoption_swaps_the_owner_renews_and_counts_on() {
     assert_eq!(rig.run(&adopt(1, 2)), granted_again(3));
     assert_eq!(
         rig.release(1),
-        released(ReleaseWord::Other),
+        released(ReleaseStatus::OtherOwner),
         "the old owner is out"
     );
     let why = Refusal {
         ttl_ms: Some(TTL_MS),
-        place: Some(1),
+        waiters_ahead: Some(1),
         owner: Some(token(2).as_bytes().to_vec()),
-        ..Refusal::bare(RefusalKind::Held)
+        ..Refusal::new(RefusalKind::Held)
     };
     assert_eq!(rig.run(&adopt(1, 3)), Reply::Refused(why), "one adopter");
 }
@@ -59,7 +59,7 @@ fn an_adoption_is_taken_back_with_the_time_it_had() {
     rig.acquire(1);
     rig.run(&adopt(1, 2));
     rig.pass_ms(300);
-    assert_eq!(rig.run(&unadopt(1, 2, 50)), released(ReleaseWord::Done));
+    assert_eq!(rig.run(&unadopt(1, 2, 50)), released(ReleaseStatus::Done));
     let view = rig.view();
     assert_eq!(
         (view.value.as_deref(), view.ttl_ms),
@@ -67,7 +67,7 @@ fn an_adoption_is_taken_back_with_the_time_it_had() {
     );
     assert_eq!(
         rig.run(&adopt(1, 2)),
-        refused(RefusalKind::Buried),
+        refused(RefusalKind::Tombstoned),
         "another copy of it comes late"
     );
     assert_eq!(rig.run(&adopt(1, 3)), granted(3));
@@ -76,10 +76,16 @@ fn an_adoption_is_taken_back_with_the_time_it_had() {
 #[test]
 fn an_adoption_taken_back_before_it_came_is_buried() {
     let mut rig = Rig::new();
-    assert_eq!(rig.run(&unadopt(1, 2, 50)), released(ReleaseWord::Missing));
+    assert_eq!(
+        rig.run(&unadopt(1, 2, 50)),
+        released(ReleaseStatus::Missing)
+    );
     rig.acquire(1);
-    assert_eq!(rig.run(&adopt(1, 2)), refused(RefusalKind::Buried));
-    assert_eq!(rig.run(&unadopt(1, 3, 0)), released(ReleaseWord::Other));
+    assert_eq!(rig.run(&adopt(1, 2)), refused(RefusalKind::Tombstoned));
+    assert_eq!(
+        rig.run(&unadopt(1, 3, 0)),
+        released(ReleaseStatus::OtherOwner)
+    );
     assert_eq!(
         rig.run(&adopt(1, 3)),
         granted(2),
@@ -118,7 +124,7 @@ fn a_spent_ticket_is_refused_until_the_mark_ends() {
     };
     assert_eq!(
         rig.run(&Command::Release(done)),
-        released(ReleaseWord::Done)
+        released(ReleaseStatus::Done)
     );
     rig.acquire(1);
     assert_eq!(rig.run(&adopt(1, 3)), refused(RefusalKind::Spent));
@@ -126,13 +132,13 @@ fn a_spent_ticket_is_refused_until_the_mark_ends() {
         claim: claim(3),
         from: token(9),
         ticket: ticket("u"),
-        seen_ms: 5000,
+        retention_ms: 5000,
         takes_free: false,
     };
     assert!(matches!(
         rig.run(&other),
         Reply::Refused(Refusal {
-            why: RefusalKind::Held,
+            kind: RefusalKind::Held,
             ..
         })
     ));
@@ -153,13 +159,13 @@ fn a_ticket_whose_work_is_done_leaves_no_old_owner() {
     };
     let mut rig = Rig::new();
     rig.acquire(1);
-    assert_eq!(rig.run(&done()), released(ReleaseWord::Missing));
+    assert_eq!(rig.run(&done()), released(ReleaseStatus::Missing));
     assert_eq!(rig.view().value, None, "it was taken back before");
     let mut rig = Rig::new();
     rig.acquire(1);
     rig.run(&adopt(1, 2));
-    assert_eq!(rig.run(&done()), released(ReleaseWord::Other));
-    assert_eq!(rig.run(&unadopt(1, 2, 0)), released(ReleaseWord::Done));
+    assert_eq!(rig.run(&done()), released(ReleaseStatus::OtherOwner));
+    assert_eq!(rig.run(&unadopt(1, 2, 0)), released(ReleaseStatus::Done));
     assert_eq!(rig.view().value, None, "it is taken back after");
 }
 
@@ -179,7 +185,7 @@ fn a_foreign_owner_is_shown_to_the_adopter() {
     rig.store.set_foreign(rig.now, "t:door", b"12345", None);
     let why = Refusal {
         owner: Some(b"12345".to_vec()),
-        ..Refusal::bare(RefusalKind::Foreign)
+        ..Refusal::new(RefusalKind::Foreign)
     };
     assert_eq!(rig.run(&adopt(1, 2)), Reply::Refused(why));
 }

@@ -5,11 +5,11 @@ use super::*;
 #[test]
 fn a_release_deletes_its_own_key_alone() {
     let mut rig = Rig::new();
-    assert_eq!(rig.release(1), released(ReleaseWord::Missing));
+    assert_eq!(rig.release(1), released(ReleaseStatus::Missing));
     rig.acquire(1);
-    assert_eq!(rig.release(2), released(ReleaseWord::Other));
-    assert_eq!(rig.release(1), released(ReleaseWord::Done));
-    assert_eq!(rig.release(1), released(ReleaseWord::Missing));
+    assert_eq!(rig.release(2), released(ReleaseStatus::OtherOwner));
+    assert_eq!(rig.release(1), released(ReleaseStatus::Done));
+    assert_eq!(rig.release(1), released(ReleaseStatus::Missing));
 }
 
 #[test]
@@ -40,15 +40,15 @@ fn an_extension_renews_from_now() {
     rig.pass_ms(900);
     let extend = Command::Extend {
         leases: vec![renewal(1, fence(1))],
-        fill_in: None,
+        restore_for: None,
     };
-    assert_eq!(rig.run(&extend), extended(LeaseWord::Renewed));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Renewed));
     assert_eq!(rig.view().ttl_ms, Some(TTL_MS));
     rig.pass_ms(TTL_MS);
-    assert_eq!(rig.run(&extend), extended(LeaseWord::Missing));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Missing));
     assert_eq!(rig.view().value, None);
     rig.acquire(2);
-    assert_eq!(rig.run(&extend), extended(LeaseWord::Other));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::OtherOwner));
 }
 
 #[test]
@@ -56,10 +56,10 @@ fn filling_in_sets_a_missing_key_and_no_other() {
     let mut rig = Rig::new();
     let extend = Command::Extend {
         leases: vec![renewal(1, fence(9))],
-        fill_in: Some(ticket("t")),
+        restore_for: Some(ticket("t")),
     };
-    assert_eq!(rig.run(&extend), extended(LeaseWord::FilledIn));
-    assert_eq!(rig.run(&extend), extended(LeaseWord::Renewed));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Restored));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Renewed));
     let view = rig.view();
     assert_eq!(
         (view.value.as_deref(), view.ttl_ms, view.counter),
@@ -67,9 +67,9 @@ fn filling_in_sets_a_missing_key_and_no_other() {
     );
     let other = Command::Extend {
         leases: vec![renewal(2, None)],
-        fill_in: Some(ticket("t")),
+        restore_for: Some(ticket("t")),
     };
-    assert_eq!(rig.run(&other), extended(LeaseWord::Other));
+    assert_eq!(rig.run(&other), extended(RenewStatus::OtherOwner));
 }
 
 /// Found by the simulation: a ticket's old owner came back so, and was adopted once more.
@@ -80,19 +80,19 @@ fn filling_in_comes_too_late_once_the_ticket_was_seen() {
         claim: claim(2),
         from: token(1),
         ticket,
-        seen_ms: 5000,
+        retention_ms: 5000,
         takes_free: false,
     };
     let extend = Command::Extend {
         leases: vec![renewal(1, fence(1))],
-        fill_in: Some(ticket("t")),
+        restore_for: Some(ticket("t")),
     };
     rig.run(&adopt(ticket("u")));
-    assert_eq!(rig.run(&extend), extended(LeaseWord::FilledIn));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Restored));
     rig.release(1);
     // There was no key to adopt here; on other nodes there may have been.
     assert_eq!(rig.run(&adopt(ticket("t"))), refused(RefusalKind::Missing));
-    assert_eq!(rig.run(&extend), extended(LeaseWord::Missing));
+    assert_eq!(rig.run(&extend), extended(RenewStatus::Missing));
 }
 
 #[test]
@@ -111,21 +111,21 @@ fn many_leases_are_answered_in_order() {
         other("hash"),
     ];
     let words = vec![
-        LeaseWord::Missing,
-        LeaseWord::Renewed,
-        LeaseWord::Other,
-        LeaseWord::Other,
+        RenewStatus::Missing,
+        RenewStatus::Renewed,
+        RenewStatus::OtherOwner,
+        RenewStatus::OtherOwner,
     ];
     assert_eq!(
         rig.run(&Command::Extend {
             leases,
-            fill_in: None
+            restore_for: None
         }),
         Reply::Extended(words)
     );
     let none = Command::Extend {
         leases: Vec::new(),
-        fill_in: None,
+        restore_for: None,
     };
     assert_eq!(rig.run(&none), Reply::Extended(Vec::new()));
 }
@@ -133,11 +133,11 @@ fn many_leases_are_answered_in_order() {
 #[test]
 fn a_token_is_written_back_by_the_owner_alone() {
     let mut rig = Rig::new();
-    let raise = |owner, to| Command::Raise {
+    let raise = |owner, to| Command::RaiseFence {
         keys: keys(),
         token: token(owner),
         to,
-        past: false,
+        must_increase: false,
     };
     assert_eq!(rig.run(&raise(1, 5)), Reply::Raised(None));
     rig.acquire(1);
@@ -155,15 +155,15 @@ fn inspect_shows_and_changes_nothing() {
     let mut rig = Rig::new();
     assert_eq!(
         rig.view(),
-        View {
+        LockView {
             waiters: Some(0),
-            ..View::default()
+            ..LockView::default()
         }
     );
     rig.acquire(1);
     rig.poll(2, 2);
     rig.pass_ms(400);
-    let view = View {
+    let view = LockView {
         value: Some(token(1).as_bytes().to_vec()),
         other_type: false,
         ttl_ms: Some(600),
@@ -178,7 +178,7 @@ fn inspect_shows_and_changes_nothing() {
 
 #[test]
 fn facts_say_what_it_is() {
-    let Reply::Facts(facts) = Rig::new().run(&Command::Facts) else {
+    let Reply::Info(facts) = Rig::new().run(&Command::Info) else {
         panic!("facts")
     };
     assert_eq!(

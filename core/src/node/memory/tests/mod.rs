@@ -9,11 +9,11 @@ mod queue;
 
 use crate::config::{FencingToken, Keys, OwnerToken, TicketId, Ttl};
 use crate::error::{Fault, FaultClass};
-use crate::node::memory::node::ABILITIES;
+use crate::node::memory::node::CAPABILITIES;
 use crate::node::memory::store::MemoryStore;
 use crate::protocol::{
-    Abilities, Claim, ClientId, Command, Counted, Grant, LeaseWord, Place, Refusal, RefusalKind,
-    Release, ReleaseWord, Renewal, Reply, Spent, View, WaiterId, Wake,
+    Capabilities, Claim, ClientId, Command, FenceStatus, Grant, LockView, QueuePosition, Refusal,
+    RefusalKind, Release, ReleaseStatus, RenewStatus, Renewal, Reply, SpentTicket, WaiterId, Wake,
 };
 
 /// Where every rig's clock begins.
@@ -23,18 +23,18 @@ const WALL: u64 = 1_700_000_000_000_000;
 const TTL_MS: u64 = 1000;
 
 /// Scripts say more than plain commands.
-const BY_SCRIPT: Abilities = Abilities {
+const BY_SCRIPT: Capabilities = Capabilities {
     plain: false,
-    lengthens: false,
-    reads_many: false,
-    ..ABILITIES
+    pexpire_gt: false,
+    mget_in_scripts: false,
+    ..CAPABILITIES
 };
 
 /// A store with a hand on its clock and an ear on its channels.
 struct Rig {
     store: MemoryStore,
     /// What the commands expect the server to be able to do.
-    can: Abilities,
+    can: Capabilities,
     now: u64,
     /// Clients that listen.
     live: Vec<ClientId>,
@@ -91,9 +91,9 @@ impl Rig {
         self.run(&Command::Release(release(owner)))
     }
 
-    fn view(&mut self) -> View {
+    fn view(&mut self) -> LockView {
         match self.run(&Command::Inspect { keys: keys() }) {
-            Reply::View(view) => view,
+            Reply::Inspected(view) => view,
             other => panic!("{other:?}"),
         }
     }
@@ -113,7 +113,7 @@ fn client(name: &str) -> ClientId {
 
 fn ticket(id: &str) -> TicketId {
     let entropy = Same(id.bytes().next().unwrap_or(0));
-    TicketId::fresh(&entropy)
+    TicketId::random(&entropy)
 }
 
 struct Same(u8);
@@ -131,21 +131,21 @@ fn claim(owner: u8) -> Claim {
         token: token(owner),
         ttl,
         proposal: Some(0),
-        heed_queue: true,
+        respects_queue: true,
         queued_since: None,
         checks_flag: false,
     }
 }
 
-fn place(name: &str, number: u64) -> Place {
-    Place {
+fn place(name: &str, number: u64) -> QueuePosition {
+    QueuePosition {
         waiter: WaiterId {
             client: client(name),
             number,
         },
-        beat_ms: 100,
+        heartbeat_ms: 100,
         score: None,
-        at: 0,
+        index: 0,
     }
 }
 
@@ -154,10 +154,10 @@ fn release(owner: u8) -> Release {
         keys: keys(),
         token: token(owner),
         fence: None,
-        tomb_ms: 0,
+        tombstone_ms: 0,
         spent: None,
-        wake: Wake::First,
-        put_back: None,
+        wake: Wake::IfFree,
+        requeue: None,
     }
 }
 
@@ -165,42 +165,42 @@ fn fence(number: u64) -> Option<FencingToken> {
     FencingToken::new(number)
 }
 
-fn counted(number: u64) -> Counted {
-    Counted::At(fence(number).expect("a token"))
+fn counted(number: u64) -> FenceStatus {
+    FenceStatus::Raised(fence(number).expect("a token"))
 }
 
 fn granted(number: u64) -> Reply {
     Reply::Granted(Grant {
-        counted: counted(number),
-        again: false,
+        fence: counted(number),
+        already_owned: false,
         score: None,
         slots: Vec::new(),
-        flag: false,
+        waiting_flag: false,
     })
 }
 
 fn granted_again(number: u64) -> Reply {
     Reply::Granted(Grant {
-        counted: counted(number),
-        again: true,
+        fence: counted(number),
+        already_owned: true,
         score: None,
         slots: Vec::new(),
-        flag: false,
+        waiting_flag: false,
     })
 }
 
 fn refused(why: RefusalKind) -> Reply {
-    Reply::Refused(Refusal::bare(why))
+    Reply::Refused(Refusal::new(why))
 }
 
 fn held(ttl_ms: u64) -> Reply {
     Reply::Refused(Refusal {
         ttl_ms: Some(ttl_ms),
-        ..Refusal::bare(RefusalKind::Held)
+        ..Refusal::new(RefusalKind::Held)
     })
 }
 
-fn released(word: ReleaseWord) -> Reply {
+fn released(word: ReleaseStatus) -> Reply {
     Reply::Released(word)
 }
 
@@ -209,16 +209,16 @@ fn renewal(owner: u8, fence: Option<FencingToken>) -> Renewal {
         keys: keys(),
         token: token(owner),
         ttl: Ttl::from_millis(TTL_MS).expect("in bounds"),
-        by_script: false,
+        needs_script: false,
         sequence: 1,
         is_exact: false,
         worker_lock: None,
         fence,
-        stance: None,
+        rw_state: None,
     }
 }
 
-fn extended(word: LeaseWord) -> Reply {
+fn extended(word: RenewStatus) -> Reply {
     Reply::Extended(vec![word])
 }
 

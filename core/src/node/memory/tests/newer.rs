@@ -1,15 +1,15 @@
 //! What a newer version may write one day is somebody else's, and never free.
 
 use super::*;
-use crate::config::{Mode, Stance};
-use crate::protocol::Speech;
+use crate::config::{Mode, RwState};
+use crate::protocol::Encoded;
 
 fn shared(mode: Mode, command: Command) -> Command {
-    Command::Shared(Stance::first(mode), Box::new(command))
+    Command::RwLock(RwState::initial(mode), Box::new(command))
 }
 
 fn door() -> Keys {
-    Keys::shared("t:", "door").expect("valid")
+    Keys::rwlock("t:", "door").expect("valid")
 }
 
 fn ask(mode: Mode, owner: u8) -> Command {
@@ -25,7 +25,7 @@ fn ask(mode: Mode, owner: u8) -> Command {
 
 fn why(reply: Reply) -> Option<RefusalKind> {
     match reply {
-        Reply::Refused(refusal) => Some(refusal.why),
+        Reply::Refused(refusal) => Some(refusal.kind),
         _ => None,
     }
 }
@@ -71,22 +71,22 @@ fn whoever_sits_in_a_read_write_lock_in_another_form_keeps_everybody_out() {
         });
         assert_eq!(
             rig.run(&shared(Mode::Write, release)),
-            released(ReleaseWord::Missing)
+            released(ReleaseStatus::Missing)
         );
         let renewal = Renewal {
             keys: door(),
-            stance: Some(Stance::first(Mode::Write)),
+            rw_state: Some(RwState::initial(Mode::Write)),
             ..renewal(1, None)
         };
         let renew = Command::Extend {
             leases: vec![renewal],
-            fill_in: Some(ticket("t")),
+            restore_for: Some(ticket("t")),
         };
-        assert_eq!(rig.run(&renew), extended(LeaseWord::Other));
-        match rig.run(&Command::Sharers { keys: door() }) {
-            Reply::Sharers(seen) => {
-                assert_eq!(seen.held.len(), 1, "{seat}");
-                assert_eq!(seen.held[0].mode, Mode::Write);
+        assert_eq!(rig.run(&renew), extended(RenewStatus::OtherOwner));
+        match rig.run(&Command::InspectRwLock { keys: door() }) {
+            Reply::RwLockHolders(seen) => {
+                assert_eq!(seen.holders.len(), 1, "{seat}");
+                assert_eq!(seen.holders[0].mode, Mode::Write);
             }
             other => panic!("{other:?}"),
         }
@@ -101,7 +101,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         claim: Claim { keys, ..claim(2) },
         from: token(1),
         ticket: ticket("t"),
-        seen_ms: 5000,
+        retention_ms: 5000,
         takes_free: false,
     };
     let unadopt = |keys| Command::Unadopt {
@@ -112,12 +112,12 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         tomb_ms: 0,
     };
     for keys in [keys(), door()] {
-        let said = |command| match keys.is_shared() {
+        let said = |command| match keys.is_rwlock() {
             true => shared(Mode::Write, command),
             false => command,
         };
         let mut rig = Rig::new();
-        let mark = keys.spent(&ticket("t"));
+        let mark = keys.ticket_mark(&ticket("t"));
         let acquire = said(Command::Acquire(Claim {
             keys: keys.clone(),
             ..claim(1)
@@ -133,7 +133,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         set(&mut rig, &mark, "taken2");
         assert_eq!(
             rig.run(&said(unadopt(keys.clone()))),
-            released(ReleaseWord::Done)
+            released(ReleaseStatus::Done)
         );
         let there = rig.store.contents(rig.now);
         assert_eq!(there.get(&mark).map(String::as_str), Some("taken2"));
@@ -147,11 +147,11 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
 /// Has a waiter stand first in a queue, in a form of its own.
 fn stand(rig: &mut Rig, keys: &Keys, member: &str) {
     let until = rig.now + 100_000;
-    for (set, score) in [(keys.queue(), WALL - 1), (keys.beats(), until)] {
-        let speech = Speech::plain(&["ZADD", &set, &score.to_string(), member]);
-        for line in speech.lines() {
+    for (set, score) in [(keys.queue(), WALL - 1), (keys.heartbeats(), until)] {
+        let speech = Encoded::plain(&["ZADD", &set, &score.to_string(), member]);
+        for line in speech.frames() {
             rig.store
-                .run_line(rig.now, &speech, line, &mut |_, _| false);
+                .run_frame(rig.now, &speech, line, &mut |_, _| false);
         }
     }
 }

@@ -9,23 +9,24 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use super::*;
-use crate::config::{Clock, Moment};
+use crate::config::{BootTime, Clock};
 use crate::node::{
-    Answer, Answered, Link, Mailbox, MemoryNode, MemoryServer, Node, Submission, Void,
+    CancelFlag, ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Response,
+    Submission,
 };
 
 struct Still;
 
 impl Clock for Still {
-    fn now(&self) -> Moment {
-        Moment::from_nanos(7_000_000_000)
+    fn now(&self) -> BootTime {
+        BootTime::from_nanos(7_000_000_000)
     }
 
     fn wall_micros(&self) -> u64 {
         WALL
     }
 
-    fn longest_sleep(&self) -> Duration {
+    fn max_sleep(&self) -> Duration {
         Duration::MAX
     }
 }
@@ -38,16 +39,16 @@ fn connect(server: &Arc<MemoryServer>, name: &str) -> (MemoryNode, UnboundedRece
     )
 }
 
-fn submit_as(node: &MemoryNode, command: Command, void: Void) -> Result<Reply, Fault> {
+fn submit_as(node: &MemoryNode, command: Command, void: CancelFlag) -> Result<Reply, Fault> {
     let mailbox = Mailbox::new();
     node.submit(Submission {
         command: command.into(),
         connect_by: Instant::now(),
-        void,
-        answer: Answer::new(3, mailbox.clone()),
+        cancelled: void,
+        responder: Responder::new(3, mailbox.clone()),
     });
     let answered = std::pin::pin!(mailbox.next()).poll(&mut Context::from_waker(Waker::noop()));
-    let Poll::Ready(Answered { node, result }) = answered else {
+    let Poll::Ready(Response { node, result }) = answered else {
         panic!("not answered at once")
     };
     assert_eq!(node, 3);
@@ -55,7 +56,7 @@ fn submit_as(node: &MemoryNode, command: Command, void: Void) -> Result<Reply, F
 }
 
 fn submit(node: &MemoryNode, command: Command) -> Result<Reply, Fault> {
-    submit_as(node, command, Void::default())
+    submit_as(node, command, CancelFlag::default())
 }
 
 /// The node takes plain commands, which count up to what is proposed.
@@ -72,12 +73,15 @@ fn clients_of_one_server_exclude_and_wake_each_other() {
     let (first, _first_woken) = connect(&server, "a");
     let (second, mut woken) = connect(&server, "b");
     assert_eq!(first.address(), "memory://test");
-    assert!(matches!(*first.link().borrow(), Link::Up { epoch: 1, .. }));
+    assert!(matches!(
+        *first.connection_state().borrow(),
+        ConnectionState::Up { epoch: 1, .. }
+    ));
     assert_eq!(submit(&first, Command::Acquire(claim(1))), Ok(granted(1)));
     assert!(submit(&second, Command::Poll(claim(2), place("b", 8))).is_ok());
     assert_eq!(
         submit(&first, Command::Release(release(1))),
-        Ok(released(ReleaseWord::Done))
+        Ok(released(ReleaseStatus::Done))
     );
     assert_eq!(woken.try_recv(), Ok(8));
     assert_eq!(server.with_store(|store, now| store.dump(now)), []);
@@ -92,9 +96,9 @@ fn a_closed_node_answers_so_and_its_waiters_are_gone() {
     submit(&second, Command::Poll(claim(2), place("b", 8))).expect("refused");
     second.close();
     assert!(
-        matches!(&*second.link().borrow(), Link::Down(fault) if fault.class == FaultClass::Closed)
+        matches!(&*second.connection_state().borrow(), ConnectionState::Down(fault) if fault.class == FaultClass::Closed)
     );
-    let fault = submit(&second, Command::Facts).expect_err("closed");
+    let fault = submit(&second, Command::Info).expect_err("closed");
     assert_eq!(
         (fault.class, fault.may_have_run),
         (FaultClass::Closed, false)
@@ -121,8 +125,8 @@ fn one_client_may_list_a_server_twice() {
     submit(&two, Command::Poll(claim(2), place("a", 5))).expect("refused");
     submit(&two, Command::Release(release(1))).expect("held");
     assert_eq!(woken.try_recv(), Ok(5));
-    let run_id = |node| match submit(node, Command::Facts) {
-        Ok(Reply::Facts(facts)) => facts.run_id,
+    let run_id = |node| match submit(node, Command::Info) {
+        Ok(Reply::Info(facts)) => facts.run_id,
         other => panic!("{other:?}"),
     };
     let (other, _other_woken) = connect(&MemoryServer::new(Arc::new(Still)), "a");
@@ -135,13 +139,13 @@ fn one_client_may_list_a_server_twice() {
 fn a_void_command_that_leaves_state_does_not_run() {
     let server = MemoryServer::new(Arc::new(Still));
     let (node, _woken) = connect(&server, "a");
-    let void = Void::default();
+    let void = CancelFlag::default();
     void.set();
     let fault = submit_as(&node, Command::Acquire(claim(1)), void.clone()).expect_err("void");
     assert!(!fault.may_have_run);
     assert_eq!(
         submit_as(&node, Command::Release(release(1)), void),
-        Ok(released(ReleaseWord::Missing))
+        Ok(released(ReleaseStatus::Missing))
     );
 }
 

@@ -5,8 +5,8 @@ use super::*;
 fn standing(reply: Reply) -> (RefusalKind, Option<u64>, u64) {
     match reply {
         Reply::Refused(Refusal {
-            why,
-            place,
+            kind: why,
+            waiters_ahead: place,
             score: Some(score),
             owner: None,
             ..
@@ -54,16 +54,16 @@ fn first_come_first_served() {
     assert_eq!(
         rig.poll(2, 2),
         Reply::Granted(Grant {
-            counted: counted(2),
-            again: false,
+            fence: counted(2),
+            already_owned: false,
             score: Some(WALL),
             slots: Vec::new(),
-            flag: false,
+            waiting_flag: false,
         })
     );
     assert_eq!(rig.view().waiters, Some(3), "a grant keeps the position");
     rig.run(&Command::Release(Release {
-        put_back: Some(Place::leaving(place("a", 2).waiter)),
+        requeue: Some(QueuePosition::leaving(place("a", 2).waiter)),
         ..release(2)
     }));
     assert_eq!(rig.view().waiters, Some(2));
@@ -73,9 +73,9 @@ fn first_come_first_served() {
 
 #[test]
 fn a_call_passes_a_key_only_where_it_may_have_been_left_behind() {
-    let call = |in_any_case| Command::Call {
+    let call = |in_any_case| Command::NotifyNext {
         keys: keys(),
-        in_any_case,
+        even_if_locked: in_any_case,
     };
     let mut rig = Rig::new();
     rig.acquire(1);
@@ -116,7 +116,7 @@ fn who_does_not_queue_waits_for_those_who_do_unless_told_otherwise() {
     assert_eq!(rig.acquire(3), refused(RefusalKind::Queued));
     assert_eq!(rig.woken, [2]);
     let pushy = Claim {
-        heed_queue: false,
+        respects_queue: false,
         ..claim(3)
     };
     assert_eq!(rig.run(&Command::Acquire(pushy)), granted(2));
@@ -193,7 +193,7 @@ fn a_waiter_that_is_dropped_while_it_polls_has_no_place() {
     rig.poll(2, 2);
     rig.poll(3, 3);
     rig.run(&Command::Release(Release {
-        put_back: Some(Place {
+        requeue: Some(QueuePosition {
             score: Some(1),
             ..place("a", 4)
         }),
@@ -231,16 +231,16 @@ fn a_waiter_is_put_back_to_its_place() {
     };
     rig.poll(4, 4);
     rig.woken.clear();
-    let put_back = Some(Place {
+    let put_back = Some(QueuePosition {
         score,
         ..place("a", 2)
     });
     assert_eq!(
         rig.run(&Command::Release(Release {
-            put_back,
+            requeue: put_back,
             ..release(2)
         })),
-        released(ReleaseWord::Done)
+        released(ReleaseStatus::Done)
     );
     assert!(rig.woken.is_empty(), "it comes back by itself");
     assert_eq!(standing(rig.poll(3, 3)).1, Some(1));
@@ -253,7 +253,7 @@ fn an_old_score_gives_the_old_place() {
     let mut rig = Rig::new();
     rig.acquire(1);
     rig.poll(3, 3);
-    let early = Place {
+    let early = QueuePosition {
         score: Some(WALL - 5),
         ..place("a", 2)
     };
@@ -261,7 +261,7 @@ fn an_old_score_gives_the_old_place() {
         standing(rig.run(&Command::Poll(claim(2), early))),
         (RefusalKind::Held, Some(0), WALL - 5)
     );
-    let other = Place {
+    let other = QueuePosition {
         score: Some(WALL + 9),
         ..place("a", 2)
     };
@@ -278,7 +278,7 @@ fn without_a_score_nobody_is_put_back() {
     rig.acquire(1);
     rig.poll(2, 2);
     rig.run(&Command::Release(Release {
-        put_back: Some(place("a", 3)),
+        requeue: Some(place("a", 3)),
         ..release(1)
     }));
     assert_eq!((rig.view().waiters, &*rig.woken), (Some(1), &[2][..]));
@@ -293,7 +293,7 @@ fn a_repeated_poll_finds_its_own_key_and_keeps_the_position() {
         matches!(
             again,
             Reply::Granted(Grant {
-                again: true,
+                already_owned: true,
                 score: Some(_),
                 ..
             })
@@ -344,16 +344,16 @@ fn who_can_be_served_beside_the_first_is_called_past_who_wants_too_much() {
 /// The writer won on the other nodes, because this node still has a reader that is gone.
 #[test]
 fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
-    use crate::config::{Mode, Stance};
-    let keys = Keys::shared("t:", "page").expect("valid");
-    let shared = |mode, command| Command::Shared(Stance::first(mode), Box::new(command));
+    use crate::config::{Mode, RwState};
+    let keys = Keys::rwlock("t:", "page").expect("valid");
+    let shared = |mode, command| Command::RwLock(RwState::initial(mode), Box::new(command));
     let claim = |owner| Claim {
         keys: keys.clone(),
         ..claim(owner)
     };
     let poll =
         |mode, owner: u8| shared(mode, Command::Poll(claim(owner), place("a", owner.into())));
-    for (wake, has_turn) in [(Wake::First, false), (Wake::Turn, true)] {
+    for (wake, has_turn) in [(Wake::IfFree, false), (Wake::ReadersTurn, true)] {
         let mut rig = Rig::new();
         rig.run(&shared(Mode::Read, Command::Acquire(claim(1))));
         rig.run(&poll(Mode::Write, 2));
@@ -374,10 +374,10 @@ fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
 
 #[test]
 fn a_writer_becomes_first_when_the_waiter_ahead_dies_while_the_lock_is_held() {
-    use crate::config::{Mode, Stance};
-    let write = |command| Command::Shared(Stance::first(Mode::Write), Box::new(command));
+    use crate::config::{Mode, RwState};
+    let write = |command| Command::RwLock(RwState::initial(Mode::Write), Box::new(command));
     let claim = |owner| Claim {
-        keys: Keys::shared("t:", "page").expect("valid"),
+        keys: Keys::rwlock("t:", "page").expect("valid"),
         ..claim(owner)
     };
     let poll = |owner: u8| write(Command::Poll(claim(owner), place("a", owner.into())));

@@ -10,30 +10,30 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::Fault;
-use crate::node::Link;
+use crate::node::ConnectionState;
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::closed;
-use crate::node::redis::cluster::map::Range;
+use crate::node::redis::cluster::map::SlotRange;
 use crate::node::redis::cluster::shards::Shards;
-use crate::node::redis::cluster::standing::link_of;
+use crate::node::redis::cluster::standing::combine_states;
 
 /// Work of the driver.
-pub(super) type Task = Pin<Box<dyn Future<Output = Done> + Send>>;
+pub(super) type Task = Pin<Box<dyn Future<Output = TaskOutput> + Send>>;
 
 /// What a task comes to.
-pub(super) enum Done {
+pub(super) enum TaskOutput {
     /// The connection to a server was closed for good.
-    Server,
+    ServerClosed,
     /// The slots were asked for.
-    Slots(Result<Vec<Range>, Fault>),
+    Slots(Result<Vec<SlotRange>, Fault>),
 }
 
 /// What the driver is told.
-pub(super) enum News {
+pub(super) enum DriverEvent {
     /// A server to keep connected.
-    Server(Task),
+    NewServer(Task),
     /// The way to a server has changed.
-    Link,
+    StateChanged,
     /// A slot has moved, so others may have.
     Moved,
     /// The node was closed.
@@ -43,11 +43,11 @@ pub(super) enum News {
 /// Runs the node until it is closed and all its servers have answered.
 pub(super) async fn run(
     shards: Arc<Shards>,
-    mut inbox: mpsc::UnboundedReceiver<News>,
-    link: watch::Sender<Link>,
+    mut inbox: mpsc::UnboundedReceiver<DriverEvent>,
+    link: watch::Sender<ConnectionState>,
 ) {
     let mut tasks: FuturesUnordered<Task> = FuturesUnordered::new();
-    let mut backoff = Backoff::new(Arc::clone(&shards.plan.settings.entropy));
+    let mut backoff = Backoff::new(Arc::clone(&shards.dialer.settings.entropy));
     let (mut servers, mut is_asking, mut has_begun) = (0_usize, false, false);
     let mut ask_at = Some(Instant::now());
     let (mut unknown, mut turn) = (None, 0);
@@ -56,36 +56,39 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             Some(done) = tasks.next(), if !tasks.is_empty() => match done {
-                Done::Server => servers -= 1,
-                Done::Slots(slots) => {
+                TaskOutput::ServerClosed => servers -= 1,
+                TaskOutput::Slots(slots) => {
                     is_asking = false;
-                    unknown = slots.map(|slots| shards.learn(slots)).err();
-                    unknown.iter().for_each(|fault| shards.miss(fault));
+                    unknown = slots.map(|slots| shards.update_slots(slots)).err();
+                    unknown.iter().for_each(|fault| shards.record_failure(fault));
                 }
             },
             Some(news) = inbox.recv() => match news {
-                News::Server(task) => {
+                DriverEvent::NewServer(task) => {
                     servers += 1;
                     tasks.push(task);
                 }
-                News::Moved => is_moved = true,
-                News::Link | News::Closed => {}
+                DriverEvent::Moved => is_moved = true,
+                DriverEvent::StateChanged | DriverEvent::Closed => {}
             },
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 (ask_at, is_asking) = (None, true);
                 let (shards, this_turn) = (Arc::clone(&shards), turn);
                 turn += 1;
-                tasks.push(Box::pin(async move { Done::Slots(shards.ask(this_turn).await) }));
+                tasks.push(Box::pin(async move { TaskOutput::Slots(shards.query_slots(this_turn).await) }));
             }
         }
-        let links = shards.links();
+        let links = shards.states();
         let whole = match &unknown {
-            Some(fault) if links.is_empty() => Link::Down(fault.clone()),
-            _ => link_of(&links, shards.epoch().unwrap_or(0), has_begun),
+            Some(fault) if links.is_empty() => ConnectionState::Down(fault.clone()),
+            _ => combine_states(&links, shards.epoch().unwrap_or(0), has_begun),
         };
-        has_begun |= matches!(whole, Link::Up { .. });
+        has_begun |= matches!(whole, ConnectionState::Up { .. });
         // Where a server is away, another may have its slots.
-        let is_whole = unknown.is_none() && !links.iter().any(|link| matches!(link, Link::Down(_)));
+        let is_whole = unknown.is_none()
+            && !links
+                .iter()
+                .any(|link| matches!(link, ConnectionState::Down(_)));
         if ask_at.is_none() && (is_moved || !is_whole && !is_asking) {
             let (Pause::Short(pause) | Pause::Long(pause)) = backoff.next();
             ask_at = Some(Instant::now() + pause);
@@ -98,5 +101,5 @@ pub(super) async fn run(
             is_news
         });
     }
-    link.send_replace(Link::Down(closed()));
+    link.send_replace(ConnectionState::Down(closed()));
 }

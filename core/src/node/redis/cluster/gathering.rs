@@ -3,39 +3,39 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::cluster::standing::compose;
-use crate::node::{Answer, Answered, Listener};
-use crate::protocol::{Facts, LeaseWord, Reply};
+use crate::node::redis::cluster::standing::combine_markers;
+use crate::node::{Listener, Responder, Response};
+use crate::protocol::{RenewStatus, Reply, ServerInfo};
 
-type Answers = Vec<Result<Reply, Fault>>;
-type Merge = Box<dyn FnOnce(Answers) -> Result<Reply, Fault> + Send>;
+type Results = Vec<Result<Reply, Fault>>;
+type Merge = Box<dyn FnOnce(Results) -> Result<Reply, Fault> + Send>;
 
 /// Answers as they come, until the last is there.
-pub(super) struct Gathering(Mutex<State>);
+pub(super) struct FanIn(Mutex<FanInState>);
 
-struct State {
+struct FanInState {
     parts: Vec<Option<Result<Reply, Fault>>>,
-    end: Option<(Answer, Merge)>,
+    end: Option<(Responder, Merge)>,
 }
 
-impl Gathering {
+impl FanIn {
     /// Waits for so many answers, and gives `answer` what `merge` makes of them; without any, a fault.
-    pub(super) fn new(count: usize, answer: Answer, merge: Merge) -> Arc<Self> {
+    pub(super) fn new(count: usize, answer: Responder, merge: Merge) -> Arc<Self> {
         let mut end = Some((answer, merge));
         if count == 0
             && let Some((answer, _)) = end.take()
         {
-            answer.give(Err(unknown()));
+            answer.respond(Err(slots_unknown()));
         }
-        Arc::new(Gathering(Mutex::new(State {
+        Arc::new(FanIn(Mutex::new(FanInState {
             parts: vec![None; count],
             end,
         })))
     }
 }
 
-impl Listener for Gathering {
-    fn answered(&self, answered: Answered) {
+impl Listener for FanIn {
+    fn on_response(&self, answered: Response) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.parts[answered.node] = Some(answered.result);
         if state.parts.iter().any(Option::is_none) {
@@ -45,19 +45,19 @@ impl Listener for Gathering {
         let end = state.end.take();
         drop(state);
         if let Some((answer, merge)) = end {
-            answer.give(merge(answers));
+            answer.respond(merge(answers));
         }
     }
 }
 
 /// What became of `count` leases, of which each answer is about those at some places. Where a server gave none,
 /// nothing is known of its leases, and the others' go on.
-pub(super) fn extended(
+pub(super) fn merge_renewals(
     count: usize,
     places: &[Vec<usize>],
-    answers: Answers,
+    answers: Results,
 ) -> Result<Reply, Fault> {
-    let mut words = vec![LeaseWord::Unheard; count];
+    let mut words = vec![RenewStatus::Unconfirmed; count];
     let mut fault = None;
     for (places, answer) in places.iter().zip(answers) {
         match answer {
@@ -71,13 +71,13 @@ pub(super) fn extended(
         }
     }
     match fault {
-        Some(fault) if words.iter().all(|word| *word == LeaseWord::Unheard) => Err(fault),
+        Some(fault) if words.iter().all(|word| *word == RenewStatus::Unconfirmed) => Err(fault),
         _ => Ok(Reply::Extended(words)),
     }
 }
 
 /// The markers of all servers as one.
-pub(super) fn marker(answers: Answers) -> Result<Reply, Fault> {
+pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
     let mut markers = Vec::with_capacity(answers.len());
     let mut fault = None;
     for answer in answers {
@@ -88,43 +88,43 @@ pub(super) fn marker(answers: Answers) -> Result<Reply, Fault> {
             Err(why) => fault = Some(why),
         }
     }
-    match compose(&markers) {
+    match combine_markers(&markers) {
         Some(marker) => Ok(Reply::Marker(Box::new(marker))),
-        None => Err(fault.unwrap_or_else(unknown)),
+        None => Err(fault.unwrap_or_else(slots_unknown)),
     }
 }
 
 /// Whether all servers take what a lock needs, for a lock may be on any of them.
-pub(super) fn tried(answers: Answers) -> Result<Reply, Fault> {
+pub(super) fn merge_trials(answers: Results) -> Result<Reply, Fault> {
     for answer in answers {
         answer?;
     }
-    Ok(Reply::Tried)
+    Ok(Reply::Ok)
 }
 
 /// What the servers say of themselves: of each fact the least good, for a lock may be on any of them.
-pub(super) fn facts(answers: Answers) -> Result<Reply, Fault> {
-    let mut all: Option<Facts> = None;
+pub(super) fn merge_info(answers: Results) -> Result<Reply, Fault> {
+    let mut all: Option<ServerInfo> = None;
     for answer in answers {
-        let Reply::Facts(one) = answer? else { continue };
+        let Reply::Info(one) = answer? else { continue };
         all = Some(match all {
             None => *one,
-            Some(all) => worse(all, *one),
+            Some(all) => worst_of(all, *one),
         });
     }
-    all.map(|facts| Reply::Facts(Box::new(facts)))
-        .ok_or_else(unknown)
+    all.map(|facts| Reply::Info(Box::new(facts)))
+        .ok_or_else(slots_unknown)
 }
 
-fn worse(all: Facts, one: Facts) -> Facts {
-    let evicts = |facts: &Facts| {
+fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
+    let evicts = |facts: &ServerInfo| {
         facts
             .eviction
             .as_deref()
             .is_some_and(|policy| policy != "noeviction")
     };
     let least = |a: Option<u64>, b: Option<u64>| a.zip(b).map(|(a, b)| a.min(b));
-    Facts {
+    ServerInfo {
         eviction: if evicts(&one) {
             one.eviction
         } else {
@@ -144,7 +144,7 @@ fn worse(all: Facts, one: Facts) -> Facts {
     }
 }
 
-fn unknown() -> Fault {
+fn slots_unknown() -> Fault {
     let why = "the slots of the cluster are not known yet";
     Fault::refused(FaultClass::Unreachable, why)
 }
@@ -155,24 +155,24 @@ mod tests {
 
     #[test]
     fn a_server_that_is_away_costs_only_its_own_leases() {
-        use LeaseWord::{Missing, Renewed, Unheard};
+        use RenewStatus::{Missing, Renewed, Unconfirmed};
         let away = || Err(Fault::refused(FaultClass::Unreachable, "gone"));
         let said = Ok(Reply::Extended(vec![Renewed, Missing]));
         let places = [vec![0, 2], vec![1]];
-        let merged = extended(3, &places, vec![said, away()]).expect("two are known");
-        assert_eq!(merged, Reply::Extended(vec![Renewed, Unheard, Missing]));
-        assert!(extended(3, &places, vec![away(), away()]).is_err());
+        let merged = merge_renewals(3, &places, vec![said, away()]).expect("two are known");
+        assert_eq!(merged, Reply::Extended(vec![Renewed, Unconfirmed, Missing]));
+        assert!(merge_renewals(3, &places, vec![away(), away()]).is_err());
     }
 
     #[test]
     fn of_each_fact_the_least_good_is_told() {
         let facts_of = |eviction: &str, append_only, replicas, run_id: &str| {
-            Ok(Reply::Facts(Box::new(Facts {
+            Ok(Reply::Info(Box::new(ServerInfo {
                 eviction: Some(eviction.to_owned()),
                 append_only: Some(append_only),
                 replicas,
                 run_id: Some(run_id.to_owned()),
-                ..Facts::default()
+                ..ServerInfo::default()
             })))
         };
         let all = vec![
@@ -181,7 +181,7 @@ mod tests {
             facts_of("noeviction", true, Some(3), "c"),
         ];
         let told = facts_of("allkeys-lru", false, Some(1), "a");
-        assert_eq!(facts(all), told);
-        assert!(facts(Vec::new()).is_err());
+        assert_eq!(merge_info(all), told);
+        assert!(merge_info(Vec::new()).is_err());
     }
 }

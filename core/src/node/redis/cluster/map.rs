@@ -3,15 +3,15 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::config::{Endpoint, SLOTS};
+use crate::config::{CLUSTER_SLOTS, Endpoint};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::dial::ask;
-use crate::node::redis::owner::Plan;
-use crate::protocol::{Raw, Speech, classify};
+use crate::node::redis::owner::Dialer;
+use crate::protocol::{Encoded, RespValue, classify};
 
 /// Slots in a row, both ends included, and the primary that has them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Range {
+pub(super) struct SlotRange {
     pub(super) first: u16,
     pub(super) last: u16,
     pub(super) at: Endpoint,
@@ -19,81 +19,92 @@ pub(super) struct Range {
 
 /// Slots in a row as one server tells them, which may not know how the one that has them is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Told {
+struct ReportedRange {
     first: u16,
     last: u16,
     /// What the cluster calls the server that has them.
     id: Vec<u8>,
-    host: Host,
+    host: ReportedHost,
     port: u16,
 }
 
 /// How a server is reached, as another one has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Host {
+enum ReportedHost {
     Known(String),
     /// As the one that was asked. What stands beside it is another way, for where that cannot be.
-    Same(Option<String>),
+    SameAsQueried(Option<String>),
     /// It has no name, and no address stands beside that.
     Unknown,
 }
 
 /// What the servers say, put together: the first good answer of any of `servers`. An old one does no harm: a server
 /// that has a slot no more names the one that has. Whom it does not know by an address, others may know.
-pub(super) async fn ask_slots(plan: &Plan, servers: &[Endpoint]) -> Result<Vec<Range>, Fault> {
-    let question = Speech::plain(&["CLUSTER", "SLOTS"]);
+pub(super) async fn fetch_slots(
+    plan: &Dialer,
+    servers: &[Endpoint],
+) -> Result<Vec<SlotRange>, Fault> {
+    let question = Encoded::plain(&["CLUSTER", "SLOTS"]);
     let answers = servers.iter().map(|at| {
         let question = &question;
         async move {
-            let identity = plan.identity(&plan.address.server(at.clone())).await?;
+            let identity = plan
+                .identity(&plan.address.member_address(at.clone()))
+                .await?;
             let (tls, login) = (identity.tls.as_ref(), &identity.login);
             let answer = ask(plan, at, tls, login, question).await;
-            let answer = plan.logins.judge(answer, &plan.settings.sources)?;
-            Ok((told(&answer)?, at))
+            let answer = plan.logins.record_login(answer, &plan.settings.sources)?;
+            Ok((parse_slots(&answer)?, at))
         }
     });
     let mut answers: FuturesUnordered<_> = answers.collect();
     let mut last = Fault::refused(FaultClass::Unreachable, "no server of the cluster is known");
-    let mut heard: Vec<(Vec<Told>, &Endpoint)> = Vec::new();
+    let mut heard: Vec<(Vec<ReportedRange>, &Endpoint)> = Vec::new();
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(answer) => heard.push(answer),
             Err(fault) => last = fault,
         }
-        if let Some(ranges) = ranges(&heard) {
+        if let Some(ranges) = resolve_ranges(&heard) {
             return Ok(ranges);
         }
     }
     // Who does not know its own address is most likely the one that was asked.
     for (told, _) in &mut heard {
-        let unknown = told.iter_mut().filter(|one| one.host == Host::Unknown);
-        unknown.for_each(|one| one.host = Host::Same(None));
+        let unknown = told
+            .iter_mut()
+            .filter(|one| one.host == ReportedHost::Unknown);
+        unknown.for_each(|one| one.host = ReportedHost::SameAsQueried(None));
     }
-    ranges(&heard).ok_or(last)
+    resolve_ranges(&heard).ok_or(last)
 }
 
 /// The first answer with an address for each server, as far as all answers together have them.
-fn ranges(heard: &[(Vec<Told>, &Endpoint)]) -> Option<Vec<Range>> {
+fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotRange>> {
     let (first, asked) = heard.first()?;
-    let address = |one: &Told, asked: &Endpoint, all: &[Told]| {
-        let same = |other: &Told| {
-            other.id != one.id && other.port == one.port && matches!(other.host, Host::Same(_))
+    let address = |one: &ReportedRange, asked: &Endpoint, all: &[ReportedRange]| {
+        let same = |other: &ReportedRange| {
+            other.id != one.id
+                && other.port == one.port
+                && matches!(other.host, ReportedHost::SameAsQueried(_))
         };
         match &one.host {
-            Host::Known(host) => Some(host.clone()),
+            ReportedHost::Known(host) => Some(host.clone()),
             // Two servers cannot be at one address.
-            Host::Same(Some(beside)) if all.iter().any(same) => Some(beside.clone()),
-            Host::Same(_) => Some(asked.host.clone()),
-            Host::Unknown => None,
+            ReportedHost::SameAsQueried(Some(beside)) if all.iter().any(same) => {
+                Some(beside.clone())
+            }
+            ReportedHost::SameAsQueried(_) => Some(asked.host.clone()),
+            ReportedHost::Unknown => None,
         }
     };
-    let range = |one: &Told| {
+    let range = |one: &ReportedRange| {
         let others = heard.iter().flat_map(|(told, asked)| {
             let alike = told.iter().filter(|other| other.id == one.id);
             alike.filter_map(|other| address(other, asked, told))
         });
         let host = address(one, asked, first).or_else(|| others.into_iter().next())?;
-        Some(Range {
+        Some(SlotRange {
             first: one.first,
             last: one.last,
             at: Endpoint {
@@ -106,28 +117,28 @@ fn ranges(heard: &[(Vec<Told>, &Endpoint)]) -> Option<Vec<Range>> {
 }
 
 /// What one server answers.
-fn told(answer: &Raw) -> Result<Vec<Told>, Fault> {
+fn parse_slots(answer: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
     let nonsense = || Fault::refused(FaultClass::Protocol, "the reply tells no slots");
     let list = match answer {
-        Raw::List(list) => list,
+        RespValue::List(list) => list,
         // Dragonfly says it with capitals.
-        Raw::Error(_, text) if text.contains("luster") && text.contains("disabled") => {
+        RespValue::Error(_, text) if text.contains("luster") && text.contains("disabled") => {
             let why = "the server is no member of a cluster; name it by redis://host";
             return Err(Fault::refused(FaultClass::Topology, why));
         }
-        Raw::Error(_, text) if text.starts_with("unknown command") => {
+        RespValue::Error(_, text) if text.starts_with("unknown command") => {
             let why = "the server knows no clusters; name it by redis://host, and a sentinel by \
                        redis+sentinel://host,host/name";
             return Err(Fault::refused(FaultClass::Topology, why));
         }
-        Raw::Error(code, _) if code == "NOPERM" => {
+        RespValue::Error(code, _) if code == "NOPERM" => {
             let why = "NOPERM: a cluster takes +cluster|slots in the user's rules";
             return Err(Fault::refused(FaultClass::Permission, why));
         }
-        Raw::Error(code, text) => return Err(classify(code, text)),
+        RespValue::Error(code, text) => return Err(classify(code, text)),
         _ => return Err(nonsense()),
     };
-    let told: Option<Vec<Told>> = list.iter().map(entry).collect();
+    let told: Option<Vec<ReportedRange>> = list.iter().map(parse_range).collect();
     match told {
         Some(told) if told.is_empty() => {
             let why = "no server of the cluster has slots yet";
@@ -137,24 +148,36 @@ fn told(answer: &Raw) -> Result<Vec<Told>, Fault> {
     }
 }
 
-fn entry(entry: &Raw) -> Option<Told> {
-    let Raw::List(entry) = entry else {
+fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
+    let RespValue::List(entry) = entry else {
         return None;
     };
-    let [Raw::Int(first), Raw::Int(last), Raw::List(primary), ..] = &entry[..] else {
+    let [
+        RespValue::Int(first),
+        RespValue::Int(last),
+        RespValue::List(primary),
+        ..,
+    ] = &entry[..]
+    else {
         return None;
     };
-    let [host, Raw::Int(port), more @ ..] = &primary[..] else {
+    let [host, RespValue::Int(port), more @ ..] = &primary[..] else {
         return None;
     };
-    let slot = |number: &i64| u16::try_from(*number).ok().filter(|slot| *slot < SLOTS);
+    let slot = |number: &i64| {
+        u16::try_from(*number)
+            .ok()
+            .filter(|slot| *slot < CLUSTER_SLOTS)
+    };
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).ok().map(str::to_owned);
     // Servers from version 7 put there what is not in the first place: an `ip`, a `hostname`.
     let beside = match more.get(1) {
-        Some(Raw::List(pairs)) => {
+        Some(RespValue::List(pairs)) => {
             let named = |name: &[u8]| {
                 pairs.chunks_exact(2).find_map(|pair| match pair {
-                    [Raw::Bytes(key), Raw::Bytes(value)] if key == name && !value.is_empty() => {
+                    [RespValue::Bytes(key), RespValue::Bytes(value)]
+                        if key == name && !value.is_empty() =>
+                    {
                         text(value)
                     }
                     _ => None,
@@ -164,19 +187,21 @@ fn entry(entry: &Raw) -> Option<Told> {
         }
         _ => None,
     };
-    Some(Told {
+    Some(ReportedRange {
         first: slot(first)?,
         last: slot(last)?,
         id: match more.first() {
-            Some(Raw::Bytes(id)) => id.clone(),
+            Some(RespValue::Bytes(id)) => id.clone(),
             _ => Vec::new(),
         },
         host: match host {
             // It is to have a name, and has none.
-            Raw::Bytes(host) if host == b"?" => beside.map_or(Host::Unknown, Host::Known),
-            Raw::Bytes(host) if !host.is_empty() => Host::Known(text(host)?),
+            RespValue::Bytes(host) if host == b"?" => {
+                beside.map_or(ReportedHost::Unknown, ReportedHost::Known)
+            }
+            RespValue::Bytes(host) if !host.is_empty() => ReportedHost::Known(text(host)?),
             // It does not know by what address it is reached, or all are reached by the same.
-            _ => Host::Same(beside),
+            _ => ReportedHost::SameAsQueried(beside),
         },
         port: u16::try_from(*port).ok()?,
     })
@@ -186,20 +211,25 @@ fn entry(entry: &Raw) -> Option<Told> {
 mod tests {
     use super::*;
 
-    fn bytes(text: &str) -> Raw {
-        Raw::Bytes(text.as_bytes().to_vec())
+    fn bytes(text: &str) -> RespValue {
+        RespValue::Bytes(text.as_bytes().to_vec())
     }
 
     /// Slots of the server `id`, with what stands beside its host.
-    fn slots(first: i64, last: i64, host: Raw, id: &str, beside: &[&str]) -> Raw {
-        let beside = Raw::List(beside.iter().map(|word| bytes(word)).collect());
-        let primary = Raw::List(vec![host, Raw::Int(7000), bytes(id), beside]);
+    fn slots(first: i64, last: i64, host: RespValue, id: &str, beside: &[&str]) -> RespValue {
+        let beside = RespValue::List(beside.iter().map(|word| bytes(word)).collect());
+        let primary = RespValue::List(vec![host, RespValue::Int(7000), bytes(id), beside]);
         let replica = primary.clone();
-        Raw::List(vec![Raw::Int(first), Raw::Int(last), primary, replica])
+        RespValue::List(vec![
+            RespValue::Int(first),
+            RespValue::Int(last),
+            primary,
+            replica,
+        ])
     }
 
     /// Where the slots are by these answers, given by the servers `a`, `b` and so on.
-    fn found(answers: &[&[Raw]]) -> Option<Vec<String>> {
+    fn found(answers: &[&[RespValue]]) -> Option<Vec<String>> {
         let asked: Vec<Endpoint> = ('a'..='z')
             .map(|name| Endpoint {
                 host: name.to_string(),
@@ -209,24 +239,30 @@ mod tests {
         let heard: Vec<_> = answers
             .iter()
             .zip(&asked)
-            .map(|(answer, at)| (told(&Raw::List(answer.to_vec())).expect("slots"), at))
+            .map(|(answer, at)| {
+                (
+                    parse_slots(&RespValue::List(answer.to_vec())).expect("slots"),
+                    at,
+                )
+            })
             .collect();
-        let ranges = ranges(&heard)?;
+        let ranges = resolve_ranges(&heard)?;
         Some(ranges.iter().map(|one| one.at.host.clone()).collect())
     }
 
     #[test]
     fn a_host_that_is_not_told_stands_beside_or_in_other_answers() {
         let named = || slots(0, 99, bytes("n"), "1", &["ip", "10.0.0.1"]);
-        let with =
-            |host: Raw, beside: &[&str]| found(&[&[named(), slots(100, 199, host, "2", beside)]]);
+        let with = |host: RespValue, beside: &[&str]| {
+            found(&[&[named(), slots(100, 199, host, "2", beside)]])
+        };
         let hosts = |host: &str| Some(vec!["n".to_owned(), host.to_owned()]);
         assert_eq!(with(bytes("m"), &["ip", "10.0.0.2"]), hosts("m"));
         assert_eq!(with(bytes("?"), &["ip", "10.0.0.2"]), hosts("10.0.0.2"));
         assert_eq!(with(bytes("?"), &["ip", "", "hostname", "m"]), hosts("m"));
         assert_eq!(with(bytes("?"), &[]), None, "others have to tell");
         assert_eq!(
-            with(Raw::Nil, &["ip", "10.0.0.2"]),
+            with(RespValue::Nil, &["ip", "10.0.0.2"]),
             hosts("a"),
             "as it was asked"
         );
@@ -239,7 +275,7 @@ mod tests {
             found(&[&[named(), unknown.clone()], &[named(), known]]),
             hosts("10.0.0.2")
         );
-        let itself = slots(100, 199, Raw::Nil, "2", &[]);
+        let itself = slots(100, 199, RespValue::Nil, "2", &[]);
         assert_eq!(
             found(&[&[named(), unknown], &[named(), itself]]),
             hosts("b")
@@ -248,7 +284,7 @@ mod tests {
 
     #[test]
     fn two_servers_are_never_at_one_address() {
-        let nameless = |first, id, ip| slots(first, first + 9, Raw::Nil, id, &["ip", ip]);
+        let nameless = |first, id, ip| slots(first, first + 9, RespValue::Nil, id, &["ip", ip]);
         let both = [nameless(0, "1", "10.0.0.1"), nameless(10, "2", "10.0.0.2")];
         let hosts = ["10.0.0.1", "10.0.0.2"].map(str::to_owned);
         assert_eq!(found(&[&both]), Some(hosts.to_vec()));
@@ -256,23 +292,30 @@ mod tests {
 
     #[test]
     fn what_tells_no_slots_is_a_fault() {
-        let error = |text: &str| Raw::Error("ERR".to_owned(), text.to_owned());
+        let error = |text: &str| RespValue::Error("ERR".to_owned(), text.to_owned());
         let cases = [
             (
                 error("This instance has cluster support disabled"),
                 FaultClass::Topology,
             ),
             (error("unknown command 'CLUSTER'"), FaultClass::Topology),
-            (Raw::List(Vec::new()), FaultClass::Transient),
+            (RespValue::List(Vec::new()), FaultClass::Transient),
             (
-                Raw::List(vec![slots(0, 16384, Raw::Nil, "1", &[])]),
+                RespValue::List(vec![slots(0, 16384, RespValue::Nil, "1", &[])]),
                 FaultClass::Protocol,
             ),
-            (Raw::List(vec![Raw::Int(1)]), FaultClass::Protocol),
-            (Raw::Okay, FaultClass::Protocol),
+            (
+                RespValue::List(vec![RespValue::Int(1)]),
+                FaultClass::Protocol,
+            ),
+            (RespValue::Okay, FaultClass::Protocol),
         ];
         for (answer, class) in cases {
-            assert_eq!(told(&answer).expect_err("none").class, class, "{answer:?}");
+            assert_eq!(
+                parse_slots(&answer).expect_err("none").class,
+                class,
+                "{answer:?}"
+            );
         }
     }
 }

@@ -18,21 +18,21 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::NodeAddress;
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::handshake::Grouping;
-use crate::node::redis::owner::Plan;
+use crate::node::redis::handshake::ClusterKind;
+use crate::node::redis::owner::Dialer;
 use crate::node::redis::{RedisPipeline, RedisSettings, closed};
-use crate::node::{Answer, Link, Node, Submission};
+use crate::node::{ConnectionState, Node, Responder, Submission};
 use crate::protocol::{Command, Renewal};
 
-use gathering::{Gathering, extended, facts, marker, tried};
+use gathering::{FanIn, merge_info, merge_markers, merge_renewals, merge_trials};
 use shards::Shards;
-use standing::{ids_of, word_for};
+use standing::{marker_id, op_for_shard};
 
 /// One cluster.
 pub struct ClusterNode {
-    shown: String,
+    display_address: String,
     shards: Arc<Shards>,
-    link: watch::Receiver<Link>,
+    state: watch::Receiver<ConnectionState>,
 }
 
 impl ClusterNode {
@@ -42,65 +42,69 @@ impl ClusterNode {
         settings: RedisSettings,
         wake: mpsc::UnboundedSender<u64>,
     ) -> (ClusterNode, impl Future<Output = ()> + Send + 'static) {
-        let (link, _) = watch::channel(Link::Connecting);
-        ClusterNode::found(address, Grouping::Cluster, settings, wake, link)
+        let (link, _) = watch::channel(ConnectionState::Connecting);
+        ClusterNode::discovered(address, ClusterKind::Announced, settings, wake, link)
     }
 
     /// The same for servers that were found behind an address; `link_tx` is told how they are reached.
-    pub(super) fn found(
+    pub(super) fn discovered(
         address: NodeAddress,
-        grouping: Grouping,
+        grouping: ClusterKind,
         settings: RedisSettings,
         wake: mpsc::UnboundedSender<u64>,
-        link_tx: watch::Sender<Link>,
+        link_tx: watch::Sender<ConnectionState>,
     ) -> (ClusterNode, impl Future<Output = ()> + Send + 'static) {
         let shown = address.to_string();
         let (news, inbox) = mpsc::unbounded_channel();
         let link = link_tx.subscribe();
-        let plan = Plan::new(address, settings, wake, RedisPipeline::default());
+        let plan = Dialer::new(address, settings, wake, RedisPipeline::default());
         let shards = Arc::new(Shards::new(plan, grouping, news));
         let driver = driver::run(Arc::clone(&shards), inbox, link_tx);
         let node = ClusterNode {
-            shown,
+            display_address: shown,
             shards,
-            link,
+            state: link,
         };
         (node, driver)
     }
 
     /// Asks every server, and makes one answer of theirs.
-    fn ask_all(&self, submission: Submission) {
+    fn broadcast(&self, submission: Submission) {
         let servers = self.shards.in_use();
         if servers.is_empty() {
-            return submission.answer.give(Err(self.shards.ignorance()));
+            return submission.responder.respond(Err(self.shards.no_route()));
         }
         let merge: fn(_) -> _ = match &**submission.command {
-            Command::Mark(_) => marker,
-            Command::Trial { .. } => tried,
-            _ => facts,
+            Command::Marker(_) => merge_markers,
+            Command::Trial { .. } => merge_trials,
+            _ => merge_info,
         };
-        let parts = Gathering::new(servers.len(), submission.answer, Box::new(merge));
+        let parts = FanIn::new(servers.len(), submission.responder, Box::new(merge));
         for (part, server) in servers.into_iter().enumerate() {
             let command = match &**submission.command {
-                Command::Mark(mark) => {
+                Command::Marker(mark) => {
                     let mut mark = mark.clone();
-                    mark.word = word_for(&mark.word, &ids_of(server.standing().as_ref()));
-                    Command::Mark(mark).into()
+                    mark.op = op_for_shard(&mark.op, &marker_id(server.vote_status().as_ref()));
+                    Command::Marker(mark).into()
                 }
                 _ => Arc::clone(&submission.command),
             };
             server.submit(Submission {
                 command,
                 connect_by: submission.connect_by,
-                void: submission.void.clone(),
-                answer: Answer::new(part, Arc::clone(&parts) as _),
+                cancelled: submission.cancelled.clone(),
+                responder: Responder::new(part, Arc::clone(&parts) as _),
             });
         }
     }
 
     /// Renews leases, those of each slot in a command of their own.
     fn extend(&self, submission: Submission, by_slot: BTreeMap<Option<u16>, Vec<usize>>) {
-        let Command::Extend { leases, fill_in } = &**submission.command else {
+        let Command::Extend {
+            leases,
+            restore_for: fill_in,
+        } = &**submission.command
+        else {
             return;
         };
         let count = leases.len();
@@ -109,17 +113,17 @@ impl ClusterNode {
             .iter()
             .map(|places| Command::Extend {
                 leases: places.iter().map(|&place| leases[place].clone()).collect(),
-                fill_in: fill_in.clone(),
+                restore_for: fill_in.clone(),
             })
             .collect();
-        let merge = Box::new(move |answers| extended(count, &places, answers));
-        let parts = Gathering::new(slots.len(), submission.answer, merge);
+        let merge = Box::new(move |answers| merge_renewals(count, &places, answers));
+        let parts = FanIn::new(slots.len(), submission.responder, merge);
         for (part, (slot, command)) in slots.into_iter().zip(commands).enumerate() {
             let submission = Submission {
                 command: command.into(),
                 connect_by: submission.connect_by,
-                void: submission.void.clone(),
-                answer: Answer::new(part, Arc::clone(&parts) as _),
+                cancelled: submission.cancelled.clone(),
+                responder: Responder::new(part, Arc::clone(&parts) as _),
             };
             self.send(submission, slot);
         }
@@ -128,27 +132,27 @@ impl ClusterNode {
     fn send(&self, submission: Submission, slot: Option<u16>) {
         match slot {
             Some(slot) => self.shards.send(submission, slot),
-            None => submission.answer.give(Err(scattered())),
+            None => submission.responder.respond(Err(cross_slot())),
         }
     }
 }
 
 impl Node for ClusterNode {
     fn address(&self) -> &str {
-        &self.shown
+        &self.display_address
     }
 
     fn submit(&self, submission: Submission) {
         if self.shards.is_closed() {
-            submission.answer.give(Err(closed()));
+            submission.responder.respond(Err(closed()));
             return;
         }
         match &**submission.command {
-            Command::Facts
-            | Command::Changes
-            | Command::Memory
+            Command::Info
+            | Command::RefreshInfo
+            | Command::MemoryInfo
             | Command::Trial { .. }
-            | Command::Mark(_) => self.ask_all(submission),
+            | Command::Marker(_) => self.broadcast(submission),
             Command::Extend { leases, .. } => {
                 let by_slot = by_slot(leases);
                 match by_slot.first_key_value() {
@@ -157,14 +161,14 @@ impl Node for ClusterNode {
                 }
             }
             command => {
-                let slot = command.keys().and_then(|keys| keys.slot());
+                let slot = command.keys().and_then(|keys| keys.cluster_slot());
                 self.send(submission, slot);
             }
         }
     }
 
-    fn link(&self) -> watch::Receiver<Link> {
-        self.link.clone()
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
+        self.state.clone()
     }
 
     /// From the connections themselves: the link is told of a change a moment later.
@@ -187,13 +191,16 @@ impl Drop for ClusterNode {
 fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
     let mut by_slot = BTreeMap::<_, Vec<usize>>::new();
     for (place, lease) in leases.iter().enumerate() {
-        by_slot.entry(lease.keys.slot()).or_default().push(place);
+        by_slot
+            .entry(lease.keys.cluster_slot())
+            .or_default()
+            .push(place);
     }
     by_slot
 }
 
 /// The fault of keys that no one server has.
-fn scattered() -> Fault {
+fn cross_slot() -> Fault {
     Fault::refused(
         FaultClass::Topology,
         "CROSSSLOT: in a cluster, several names need a common {tag}, and one name may have no } without a tag",

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::cluster::shards::Shards;
-use crate::node::{Answer, Answered, Listener, Submission, Void};
+use crate::node::{CancelFlag, Listener, Responder, Response, Submission};
 use crate::protocol::{Reply, Request};
 
 /// Servers that still disagree after so many hops are left to agree.
@@ -20,9 +20,9 @@ pub(super) struct RoutedCommand {
     /// The place of the server asked.
     pub(super) server: usize,
     connect_by: Instant,
-    void: Void,
+    cancelled: CancelFlag,
     hops: u8,
-    answer: Mutex<Option<Answer>>,
+    responder: Mutex<Option<Responder>>,
 }
 
 impl RoutedCommand {
@@ -38,48 +38,48 @@ impl RoutedCommand {
             slot,
             server,
             connect_by: submission.connect_by,
-            void: submission.void,
+            cancelled: submission.cancelled,
             hops: 0,
-            answer: Mutex::new(Some(submission.answer)),
+            responder: Mutex::new(Some(submission.responder)),
         }
     }
 
     /// The same command for another server; `None` where it was answered, or redirected too often.
-    pub(super) fn next(&self, server: usize, once: bool) -> Option<RoutedCommand> {
+    pub(super) fn redirected(&self, server: usize, once: bool) -> Option<RoutedCommand> {
         if self.hops == HOPS_MAX {
             return None;
         }
-        let command = Arc::new(self.command.elsewhere(once));
+        let command = Arc::new(self.command.redirected(once));
         Some(RoutedCommand {
             shards: Arc::clone(&self.shards),
             command,
             slot: self.slot,
             server,
             connect_by: self.connect_by,
-            void: self.void.clone(),
+            cancelled: self.cancelled.clone(),
             hops: self.hops + 1,
-            answer: Mutex::new(Some(self.take()?)),
+            responder: Mutex::new(Some(self.take_responder()?)),
         })
     }
 
     /// What is submitted to the server.
-    pub(super) fn submission(self) -> Submission {
+    pub(super) fn into_submission(self) -> Submission {
         Submission {
             command: Arc::clone(&self.command),
             connect_by: self.connect_by,
-            void: self.void.clone(),
-            answer: Answer::new(0, Arc::new(self)),
+            cancelled: self.cancelled.clone(),
+            responder: Responder::new(0, Arc::new(self)),
         }
     }
 
-    pub(super) fn give(&self, result: Result<Reply, Fault>) {
-        if let Some(answer) = self.take() {
-            answer.give(result);
+    pub(super) fn respond(&self, result: Result<Reply, Fault>) {
+        if let Some(answer) = self.take_responder() {
+            answer.respond(result);
         }
     }
 
-    fn take(&self) -> Option<Answer> {
-        self.answer
+    fn take_responder(&self) -> Option<Responder> {
+        self.responder
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
@@ -87,19 +87,19 @@ impl RoutedCommand {
 }
 
 impl Listener for RoutedCommand {
-    fn answered(&self, answered: Answered) {
+    fn on_response(&self, answered: Response) {
         match answered.result {
-            Ok(Reply::Elsewhere(redirect)) => self.shards.redirect(self, redirect),
+            Ok(Reply::Redirected(redirect)) => self.shards.redirect(self, redirect),
             // The cluster has given the server up, and not the client the cluster.
             Err(fault) if fault.class == FaultClass::Closed && !self.shards.is_closed() => {
                 let why = "the server has no part in the cluster any more";
-                self.give(Err(Fault {
+                self.respond(Err(Fault {
                     class: FaultClass::Disconnected,
                     detail: why.into(),
                     ..fault
                 }));
             }
-            result => self.give(result),
+            result => self.respond(result),
         }
     }
 }

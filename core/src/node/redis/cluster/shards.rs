@@ -6,31 +6,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::future::join;
 use tokio::sync::mpsc;
 
-use crate::config::{Endpoint, SLOTS, tag_of};
+use crate::config::{CLUSTER_SLOTS, Endpoint, tag_for_slot};
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::cluster::driver::{Done, News};
-use crate::node::redis::cluster::map::{Range, ask_slots};
+use crate::node::redis::cluster::driver::{DriverEvent, TaskOutput};
+use crate::node::redis::cluster::map::{SlotRange, fetch_slots};
 use crate::node::redis::cluster::routed_command::RoutedCommand;
 use crate::node::redis::dial::tcp;
-use crate::node::redis::handshake::Grouping;
-use crate::node::redis::owner::Plan;
-use crate::node::redis::{RedisNode, RedisSettings, Shard};
-use crate::node::{Link, Node, Submission};
+use crate::node::redis::handshake::ClusterKind;
+use crate::node::redis::owner::Dialer;
+use crate::node::redis::{RedisNode, RedisSettings, ShardSettings};
+use crate::node::{ConnectionState, Node, Submission};
 use crate::protocol::Redirect;
 
 /// So many servers are asked for the slots at a time.
-const ASKED_MAX: usize = 4;
+const QUERIED_SERVERS_MAX: usize = 4;
 
 /// What the cluster is known to be.
 pub(super) struct Shards {
-    pub(super) plan: Plan,
-    grouping: Grouping,
+    pub(super) dialer: Dialer,
+    kind: ClusterKind,
     is_closed: AtomicBool,
-    news: mpsc::UnboundedSender<News>,
-    known: Mutex<Known>,
+    events: mpsc::UnboundedSender<DriverEvent>,
+    known: Mutex<Topology>,
 }
 
-struct Known {
+struct Topology {
     /// By slot the place of its server.
     routes: Vec<Option<usize>>,
     /// All servers that ever had slots.
@@ -48,41 +48,45 @@ struct Server {
 }
 
 impl Shards {
-    pub(super) fn new(plan: Plan, grouping: Grouping, news: mpsc::UnboundedSender<News>) -> Self {
-        let known = Known {
-            routes: vec![None; usize::from(SLOTS)],
+    pub(super) fn new(
+        plan: Dialer,
+        grouping: ClusterKind,
+        news: mpsc::UnboundedSender<DriverEvent>,
+    ) -> Self {
+        let known = Topology {
+            routes: vec![None; usize::from(CLUSTER_SLOTS)],
             servers: Vec::new(),
             fault: None,
         };
         Shards {
-            plan,
-            grouping,
+            dialer: plan,
+            kind: grouping,
             is_closed: AtomicBool::new(false),
-            news,
+            events: news,
             known: Mutex::new(known),
         }
     }
 
     /// Hands a command to the server that has its slot.
     pub(super) fn send(self: &Arc<Self>, submission: Submission, slot: u16) {
-        let found = self.known().at(slot);
+        let found = self.known().server_for_slot(slot);
         match found {
             Some((place, node)) => {
-                node.submit(RoutedCommand::new(self, submission, slot, place).submission());
+                node.submit(RoutedCommand::new(self, submission, slot, place).into_submission());
             }
-            None => submission.answer.give(Err(self.ignorance())),
+            None => submission.responder.respond(Err(self.no_route())),
         }
     }
 
     /// Why it is not known which server to ask.
-    pub(super) fn ignorance(&self) -> Fault {
+    pub(super) fn no_route(&self) -> Fault {
         let why = "no server of the cluster is known for the key's slot";
         let unknown = || Fault::refused(FaultClass::Unreachable, why);
         self.known().fault.clone().unwrap_or_else(unknown)
     }
 
     /// Nobody has told who has which slots.
-    pub(super) fn miss(&self, fault: &Fault) {
+    pub(super) fn record_failure(&self, fault: &Fault) {
         self.known().fault = Some(Fault {
             may_have_run: false,
             ..fault.clone()
@@ -92,19 +96,20 @@ impl Shards {
     /// Hands a command on to the server that another one named. A claim whose release went there ahead of it
     /// was given up before, and is not said.
     pub(super) fn redirect(self: &Arc<Self>, routed: &RoutedCommand, to: Redirect) {
-        let there = self.named_by(routed, to.at, to.once);
-        let next = there.and_then(|(place, node)| Some((node, routed.next(place, to.once)?)));
+        let there = self.redirect_target(routed, to.target, to.is_ask);
+        let next =
+            there.and_then(|(place, node)| Some((node, routed.redirected(place, to.is_ask)?)));
         match next {
-            Some((node, next)) => node.submit(next.submission()),
+            Some((node, next)) => node.submit(next.into_submission()),
             None => {
                 let why = "the key's slot is on its way to another server of the cluster";
-                routed.give(Err(Fault::refused(FaultClass::Transient, why)));
+                routed.respond(Err(Fault::refused(FaultClass::Transient, why)));
             }
         }
     }
 
     /// The server at this address, which has the command's slot from now on or is to have it.
-    fn named_by(
+    fn redirect_target(
         self: &Arc<Self>,
         routed: &RoutedCommand,
         mut at: Endpoint,
@@ -116,7 +121,7 @@ impl Shards {
         }
         if at.host == "?" {
             // It is to have a name, and has none. Its address stands in the map, if only one can be meant.
-            let _ = self.news.send(News::Moved);
+            let _ = self.events.send(DriverEvent::Moved);
             let meant = |(place, server): &(usize, &Server)| {
                 server.node.is_some() && server.at.port == at.port && *place != routed.server
             };
@@ -134,37 +139,38 @@ impl Shards {
         };
         if !once {
             known.routes[usize::from(routed.slot)] = Some(place);
-            let _ = self.news.send(News::Moved);
+            let _ = self.events.send(DriverEvent::Moved);
         }
         known.server(place)
     }
 
     /// Who has which slots. Others are asked at each `turn`.
-    pub(super) async fn ask(&self, turn: usize) -> Result<Vec<Range>, Fault> {
-        match self.grouping {
-            Grouping::Cluster => {
-                let ranges = ask_slots(&self.plan, &self.endpoints(turn)).await?;
-                Ok(self.as_asked(ranges).await)
+    pub(super) async fn query_slots(&self, turn: usize) -> Result<Vec<SlotRange>, Fault> {
+        match self.kind {
+            ClusterKind::Announced => {
+                let ranges = fetch_slots(&self.dialer, &self.endpoints(turn)).await?;
+                Ok(self.fall_back_to_seed(ranges).await)
             }
-            Grouping::OneAddress => Ok(vec![Range {
+            ClusterKind::SingleEndpoint => Ok(vec![SlotRange {
                 first: 0,
-                last: SLOTS - 1,
-                at: self.plan.address.itself(),
+                last: CLUSTER_SLOTS - 1,
+                at: self.dialer.address.own_endpoint(),
             }]),
         }
     }
 
     /// Where one server has all slots and is not to be reached by what it calls itself, as behind a port that is
     /// mapped or forwarded, it is reached as it was asked.
-    async fn as_asked(&self, mut ranges: Vec<Range>) -> Vec<Range> {
-        let [asked] = self.plan.address.target.seeds() else {
+    async fn fall_back_to_seed(&self, mut ranges: Vec<SlotRange>) -> Vec<SlotRange> {
+        let [asked] = self.dialer.address.target.seeds() else {
             return ranges;
         };
         let named = ranges.first().map(|range| range.at.clone());
         let Some(named) = named.filter(|at| at != asked) else {
             return ranges;
         };
-        if ranges.iter().all(|range| range.at == named) && tcp(&self.plan, &named).await.is_err() {
+        if ranges.iter().all(|range| range.at == named) && tcp(&self.dialer, &named).await.is_err()
+        {
             for range in &mut ranges {
                 range.at = asked.clone();
             }
@@ -173,9 +179,9 @@ impl Shards {
     }
 
     /// Takes in who has which slots. Servers left without any are let go.
-    pub(super) fn learn(self: &Arc<Self>, ranges: Vec<Range>) {
+    pub(super) fn update_slots(self: &Arc<Self>, ranges: Vec<SlotRange>) {
         let mut known = self.known();
-        let mut routes = vec![None; usize::from(SLOTS)];
+        let mut routes = vec![None; usize::from(CLUSTER_SLOTS)];
         for range in ranges {
             let place = known.find(&range.at);
             let place = place.unwrap_or_else(|| self.add(&mut known, range.at, range.first));
@@ -186,9 +192,9 @@ impl Shards {
         }
         // By the smallest of its tags, every client names a server's own keys alike.
         let mut tags = vec![u32::MAX; known.servers.len()];
-        for (slot, place) in (0..SLOTS).zip(&routes) {
+        for (slot, place) in (0..CLUSTER_SLOTS).zip(&routes) {
             if let Some(place) = place {
-                tags[*place] = tags[*place].min(tag_of(slot));
+                tags[*place] = tags[*place].min(tag_for_slot(slot));
             }
         }
         (known.routes, known.fault) = (routes, None);
@@ -202,32 +208,32 @@ impl Shards {
     }
 
     /// A connection to a server that is to have `slot`; its place.
-    fn add(self: &Arc<Self>, known: &mut Known, at: Endpoint, slot: u16) -> usize {
-        let plan = &self.plan;
-        let tag = Arc::new(AtomicU32::new(tag_of(slot)));
+    fn add(self: &Arc<Self>, known: &mut Topology, at: Endpoint, slot: u16) -> usize {
+        let plan = &self.dialer;
+        let tag = Arc::new(AtomicU32::new(tag_for_slot(slot)));
         let settings = RedisSettings {
-            shard: Some(Shard {
+            shard: Some(ShardSettings {
                 tag: Arc::clone(&tag),
                 hosts: plan.address.target.hosts().into(),
-                is_announced: self.grouping == Grouping::Cluster
+                is_announced: self.kind == ClusterKind::Announced
                     && !plan.address.target.seeds().contains(&at),
             }),
             ..plan.settings.clone()
         };
-        let address = plan.address.server(at.clone());
+        let address = plan.address.member_address(at.clone());
         let (node, driver) = RedisNode::new(address, settings, plan.wake.clone());
-        let (mut link, news) = (node.link(), self.news.clone());
+        let (mut link, news) = (node.connection_state(), self.events.clone());
         let watch = async move {
             while link.changed().await.is_ok() {
-                let _ = news.send(News::Link);
+                let _ = news.send(DriverEvent::StateChanged);
             }
         };
         let both = async move {
             join(driver, watch).await;
-            Done::Server
+            TaskOutput::ServerClosed
         };
         // The driver of the cluster ends after all its servers' are closed.
-        let _ = self.news.send(News::Server(Box::pin(both)));
+        let _ = self.events.send(DriverEvent::NewServer(Box::pin(both)));
         if self.is_closed() {
             node.close();
         }
@@ -257,11 +263,11 @@ impl Shards {
     }
 
     /// The ways to them.
-    pub(super) fn links(&self) -> Vec<Link> {
+    pub(super) fn states(&self) -> Vec<ConnectionState> {
         let servers = self.in_use();
         servers
             .iter()
-            .map(|node| node.link().borrow().clone())
+            .map(|node| node.connection_state().borrow().clone())
             .collect()
     }
 
@@ -269,15 +275,15 @@ impl Shards {
     fn endpoints(&self, turn: usize) -> Vec<Endpoint> {
         let known = self.known();
         let in_use = known.servers.iter().filter(|server| server.node.is_some());
-        let mut all: Vec<Endpoint> = self.plan.address.target.seeds().to_vec();
+        let mut all: Vec<Endpoint> = self.dialer.address.target.seeds().to_vec();
         for server in in_use {
             if !all.contains(&server.at) {
                 all.push(server.at.clone());
             }
         }
-        let first = turn.wrapping_mul(ASKED_MAX) % all.len().max(1);
+        let first = turn.wrapping_mul(QUERIED_SERVERS_MAX) % all.len().max(1);
         all.rotate_left(first);
-        all.truncate(ASKED_MAX);
+        all.truncate(QUERIED_SERVERS_MAX);
         all
     }
 
@@ -307,17 +313,17 @@ impl Shards {
             node.close();
         }
         // A driver that has ended needs no telling.
-        let _ = self.news.send(News::Closed);
+        let _ = self.events.send(DriverEvent::Closed);
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, Topology> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Known {
+impl Topology {
     /// The server that has a slot, and its place.
-    fn at(&self, slot: u16) -> Option<(usize, Arc<RedisNode>)> {
+    fn server_for_slot(&self, slot: u16) -> Option<(usize, Arc<RedisNode>)> {
         self.server(self.routes[usize::from(slot)]?)
     }
 

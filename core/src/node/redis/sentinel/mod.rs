@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::Target;
 use crate::error::Fault;
-use crate::node::redis::owner::Plan;
+use crate::node::redis::owner::Dialer;
 use crate::node::redis::tls::Tls;
 
 pub(super) use view::Primary;
@@ -62,7 +62,7 @@ impl Sentinels {
 
 /// Watches the node's sentinels and never returns. Must run in the same task as the node's connection, and be polled
 /// first: a notification then takes effect before any reply that arrived after it.
-pub(super) async fn watch_sentinels(plan: &Plan) {
+pub(super) async fn watch_sentinels(plan: &Dialer) {
     if let Target::Sentinel {
         sentinels, primary, ..
     } = &plan.address.target
@@ -75,7 +75,7 @@ pub(super) async fn watch_sentinels(plan: &Plan) {
 
 /// Returns the primary that a majority of the sentinels names. A single sentinel may be partitioned from the others
 /// and still name a primary that they have replaced.
-pub(super) async fn find_primary(plan: &Plan, tls: Option<&Tls>) -> Result<Primary, Fault> {
+pub(super) async fn find_primary(plan: &Dialer, tls: Option<&Tls>) -> Result<Primary, Fault> {
     let (sentinels, bound) = (&plan.sentinels, plan.settings.connect_timeout);
     sentinels.tls.send_replace(tls.cloned());
     let view = &sentinels.view;

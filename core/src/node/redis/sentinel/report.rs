@@ -2,7 +2,7 @@
 
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
-use crate::protocol::{Raw, classify, setting};
+use crate::protocol::{RespValue, classify, config_value};
 
 /// The channels on which a sentinel publishes an [`Event`].
 pub(super) const CHANNELS: [&str; 2] = ["+try-failover", "+switch-master"];
@@ -40,35 +40,35 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Returns `None` if the sentinel rejected the command.
-    pub(super) fn read(reply: &Raw) -> Option<Progress> {
-        let mut flags = setting(reply, "flags")?.split(',');
-        let state = setting(reply, "failover-state");
+    pub(super) fn read(reply: &RespValue) -> Option<Progress> {
+        let mut flags = config_value(reply, "flags")?.split(',');
+        let state = config_value(reply, "failover-state");
         let has_promoted = matches!(state, Some("reconf_slaves" | "update_config"));
         Some(Progress {
-            epoch: setting(reply, "config-epoch")?.parse().ok()?,
+            epoch: config_value(reply, "config-epoch")?.parse().ok()?,
             is_promoting: flags.any(|flag| flag == "failover_in_progress") && !has_promoted,
         })
     }
 }
 
 /// The address in a sentinel's answer.
-pub(super) fn endpoint(answer: &Raw) -> Result<Endpoint, Fault> {
+pub(super) fn endpoint(answer: &RespValue) -> Result<Endpoint, Fault> {
     match answer {
-        Raw::List(words) => match &words[..] {
-            [Raw::Bytes(host), Raw::Bytes(port)] => {
+        RespValue::List(words) => match &words[..] {
+            [RespValue::Bytes(host), RespValue::Bytes(port)] => {
                 read(host, port).ok_or_else(|| fault(FaultClass::Protocol, "it names no address"))
             }
             _ => Err(fault(FaultClass::Protocol, "it names no address")),
         },
-        Raw::Nil => Err(fault(
+        RespValue::Nil => Err(fault(
             FaultClass::Topology,
             "it watches no primary of this name",
         )),
-        Raw::Error(_, text) if text.starts_with("unknown command") => Err(fault(
+        RespValue::Error(_, text) if text.starts_with("unknown command") => Err(fault(
             FaultClass::Topology,
             "it is a server and no sentinel; name a server itself by redis://host",
         )),
-        Raw::Error(code, text) => Err(classify(code, text)),
+        RespValue::Error(code, text) => Err(classify(code, text)),
         _ => Err(fault(FaultClass::Protocol, "it names no address")),
     }
 }
@@ -92,8 +92,8 @@ fn fault(class: FaultClass, why: &'static str) -> Fault {
 mod tests {
     use super::*;
 
-    fn bytes(text: &str) -> Raw {
-        Raw::Bytes(text.as_bytes().to_vec())
+    fn bytes(text: &str) -> RespValue {
+        RespValue::Bytes(text.as_bytes().to_vec())
     }
 
     #[test]
@@ -112,26 +112,27 @@ mod tests {
 
     #[test]
     fn a_sentinel_names_an_address_or_says_why_not() {
-        let named = endpoint(&Raw::List(vec![bytes("::1"), bytes("7000")])).expect("an address");
+        let named =
+            endpoint(&RespValue::List(vec![bytes("::1"), bytes("7000")])).expect("an address");
         assert_eq!(named.to_string(), "[::1]:7000");
         let cases = [
-            (Raw::Nil, FaultClass::Topology),
+            (RespValue::Nil, FaultClass::Topology),
             (
-                Raw::Error("ERR".to_owned(), "unknown command 'SENTINEL'".to_owned()),
+                RespValue::Error("ERR".to_owned(), "unknown command 'SENTINEL'".to_owned()),
                 FaultClass::Topology,
             ),
             (
-                Raw::List(vec![bytes("h"), bytes("x")]),
+                RespValue::List(vec![bytes("h"), bytes("x")]),
                 FaultClass::Protocol,
             ),
             (
-                Raw::List(vec![bytes("a\nb"), bytes("1")]),
+                RespValue::List(vec![bytes("a\nb"), bytes("1")]),
                 FaultClass::Protocol,
             ),
-            (Raw::List(vec![bytes("h")]), FaultClass::Protocol),
-            (Raw::Okay, FaultClass::Protocol),
+            (RespValue::List(vec![bytes("h")]), FaultClass::Protocol),
+            (RespValue::Okay, FaultClass::Protocol),
             (
-                Raw::Error("NOAUTH".to_owned(), String::new()),
+                RespValue::Error("NOAUTH".to_owned(), String::new()),
                 FaultClass::Permission,
             ),
         ];

@@ -14,12 +14,12 @@ use crate::error::{Fault, FaultClass};
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::connection::Connection;
 use crate::node::redis::dial::{reach, within};
-use crate::node::redis::owner::Plan;
-use crate::node::redis::scheme::with_tls;
+use crate::node::redis::owner::Dialer;
+use crate::node::redis::scheme::probe_for_tls;
 use crate::node::redis::sentinel::report::{CHANNELS, Event, Progress, endpoint};
 use crate::node::redis::sentinel::view::Sentinel;
 use crate::node::redis::tls::Tls;
-use crate::protocol::{Raw, Speech};
+use crate::protocol::{Encoded, RespValue};
 
 /// The polling interval while events arrive by subscription.
 const POLL_SUBSCRIBED: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ const REPLY_WAIT: Duration = Duration::from_millis(40);
 
 /// Watches one sentinel.
 pub(super) struct Watcher<'a> {
-    plan: &'a Plan,
+    dialer: &'a Dialer,
     /// The sentinel's position in the URL.
     index: usize,
     at: &'a Endpoint,
@@ -45,9 +45,9 @@ pub(super) struct Watcher<'a> {
 }
 
 impl<'a> Watcher<'a> {
-    pub(super) fn new(plan: &'a Plan, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
+    pub(super) fn new(plan: &'a Dialer, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
         Watcher {
-            plan,
+            dialer: plan,
             index,
             at,
             name,
@@ -58,7 +58,7 @@ impl<'a> Watcher<'a> {
 
     /// Connects, and reconnects after every failure. Never returns.
     pub(super) async fn run(mut self) {
-        let plan = self.plan;
+        let plan = self.dialer;
         let mut shared_tls = plan.sentinels.tls.subscribe();
         if plan.address.target.is_tls() {
             let _ = shared_tls.wait_for(Option::is_some).await;
@@ -78,7 +78,7 @@ impl<'a> Watcher<'a> {
     }
 
     fn update(&self, change: impl FnOnce(&mut Sentinel)) {
-        let view = &self.plan.sentinels.view;
+        let view = &self.dialer.sentinels.view;
         view.send_modify(|view| change(&mut view.0[self.index]));
     }
 
@@ -87,15 +87,15 @@ impl<'a> Watcher<'a> {
         let (mut connection, is_subscribed) = self.connect(tls).await?;
         let mut questions = vec![
             // In this order: if the promotion happens between the two, the failover still counts as in progress.
-            Speech::plain(&["SENTINEL", "MASTER", self.name]),
-            Speech::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name]),
+            Encoded::plain(&["SENTINEL", "MASTER", self.name]),
+            Encoded::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name]),
         ];
         let since = Instant::now();
         loop {
             self.was_notified.store(false, Ordering::Relaxed);
             let asked = Instant::now();
             let (mut replies, is_prompt) = self.poll(&mut connection, &questions).await?;
-            let at = endpoint(&replies.pop().unwrap_or(Raw::Other))?;
+            let at = endpoint(&replies.pop().unwrap_or(RespValue::Other))?;
             let progress = replies.pop().as_ref().and_then(Progress::read);
             if progress.is_none() && questions.len() > 1 {
                 questions.remove(0);
@@ -123,7 +123,7 @@ impl<'a> Watcher<'a> {
 
     /// Logs in and subscribes. Also returns whether the sentinel allowed every subscription.
     async fn connect(&self, tls: Option<&Tls>) -> Result<(Connection, bool), Fault> {
-        let plan = self.plan;
+        let plan = self.dialer;
         let (stream, _) = reach(plan, self.at, tls).await?;
         let (view, was_notified) = (plan.sentinels.view.clone(), Arc::clone(&self.was_notified));
         let (index, name) = (self.index, self.name.to_owned());
@@ -138,15 +138,15 @@ impl<'a> Watcher<'a> {
             connection.log_in(&plan.address.sentinel_login).await?;
             let mut is_subscribed = true;
             for channel in CHANNELS {
-                connection.will_subscribe();
-                let subscribe = Speech::plain(&["SUBSCRIBE", channel]);
-                is_subscribed &= connection.exchange(&[subscribe]).await? == [Raw::Okay];
+                connection.expect_subscription();
+                let subscribe = Encoded::plain(&["SUBSCRIBE", channel]);
+                is_subscribed &= connection.exchange(&[subscribe]).await? == [RespValue::Okay];
             }
             Ok(is_subscribed)
         };
         match within(plan.settings.connect_timeout, NO_REPLY, subscribed).await {
             Ok(is_subscribed) => Ok((connection, is_subscribed)),
-            Err(fault) if tls.is_none() => Err(with_tls(plan, self.at, fault).await),
+            Err(fault) if tls.is_none() => Err(probe_for_tls(plan, self.at, fault).await),
             Err(fault) => Err(fault),
         }
     }
@@ -155,14 +155,14 @@ impl<'a> Watcher<'a> {
     async fn poll(
         &self,
         connection: &mut Connection,
-        questions: &[Speech],
-    ) -> Result<(Vec<Raw>, bool), Fault> {
+        questions: &[Encoded],
+    ) -> Result<(Vec<RespValue>, bool), Fault> {
         let mut exchange = pin!(connection.exchange(questions));
         if let Ok(replies) = timeout(REPLY_WAIT, &mut exchange).await {
             return Ok((replies?, true));
         }
         self.update(|sentinel| sentinel.fresh_until = None);
-        let replies = within(self.plan.settings.connect_timeout, NO_REPLY, exchange).await?;
+        let replies = within(self.dialer.settings.connect_timeout, NO_REPLY, exchange).await?;
         Ok((replies, false))
     }
 }

@@ -51,7 +51,7 @@ impl LockType {
             LockType::Semaphore { limit, permits } => {
                 vec![Keys::semaphore("", name, limit, permits)]
             }
-            LockType::ReadWrite(_) => vec![Keys::shared("", name)],
+            LockType::ReadWrite(_) => vec![Keys::rwlock("", name)],
         };
         let keys = keys.into_iter();
         keys.map(|keys| keys.expect("a valid name")).collect()

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorlock::blocking::{Client, Guard};
 use quorlock::testing::config::Keys;
-use quorlock::testing::quorum::Homes;
+use quorlock::testing::quorum::NodeRanking;
 use quorlock_server_tests::Dice;
 use quorlock_test_support::{Flow, NewConnections, Proxy, ServerKind, Servers, holds_within};
 
@@ -251,7 +251,7 @@ impl Rig {
     fn queued(&self, case: &Case, name: &str) -> usize {
         let mut waiters = 0;
         for keys in case.holder.queued_keys(name) {
-            let queues = match keys.is_shared() {
+            let queues = match keys.is_rwlock() {
                 true => vec![keys.reader_queue(), keys.writer_queue()],
                 false => vec![keys.queue()],
             };
@@ -264,7 +264,7 @@ impl Rig {
 
     fn queue_node(&self, keys: &Keys) -> usize {
         let urls: Vec<String> = self.proxies.iter().map(Proxy::url).collect();
-        let homes = Homes::new(urls.iter().map(String::as_str));
+        let homes = NodeRanking::new(urls.iter().map(String::as_str));
         homes.first(keys.hash(), |_| true).expect("there are nodes")
     }
 
