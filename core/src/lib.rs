@@ -27,9 +27,15 @@
 //! another process, [`Guard::detach`] gives a [`Ticket`] and [`Client::adopt`] takes it.
 #![forbid(unsafe_code)]
 
+mod acquire;
+pub mod blocking;
 mod client;
 mod config;
+mod engine;
 mod error;
+mod guard;
+mod lease;
+mod locks;
 mod node;
 #[cfg_attr(unix, path = "platform/unix.rs")]
 #[cfg_attr(windows, path = "platform/windows.rs")]
@@ -37,23 +43,28 @@ mod node;
 mod platform;
 mod protocol;
 mod quorum;
+mod report;
+mod runtime;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod types;
 
+pub use crate::client::{Client, ClientBuilder, span_from_ms, span_from_seconds};
 #[doc(hidden)]
-pub use client::lose_engine;
-pub use client::{
-    Canceller, Client, ClientBuilder, Election, Event, EventKind, FullInspection, Guard, Health,
-    HeldSlot, Inspection, Lock, LockState, ModeLock, Multi, Mutex, NodeHealth, NodeView, Once,
-    Pending, Process, Pulse, RwLock, Semaphore, SharerView, Stats, Warning, blocking, kind,
-    span_from_ms, span_from_seconds,
+pub use crate::config::CredentialsReply;
+pub use crate::config::{
+    AcquireOptions, Credentials, CredentialsRequest, RestartGuard, split_nodes,
+};
+pub use crate::guard::Guard;
+pub use crate::locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore, kind};
+pub use crate::report::{
+    Event, EventKind, FullInspection, Health, HeldSlot, Inspection, LockState, NodeHealth,
+    NodeView, SharerView, Stats, Warning,
 };
 #[doc(hidden)]
-pub use config::CredentialsReply;
-pub use config::{
-    AcquireOptions, Credentials, CredentialsRequest, Fencing, FencingToken, Mode, RestartGuard,
-    Ticket, split_nodes,
-};
+pub use crate::runtime::lose_engine;
+pub use crate::runtime::{Canceller, Pending, Process, Pulse};
+pub use crate::types::{Fencing, FencingToken, Mode, Ticket};
 pub use error::{
     Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Renamed, Result, TicketState,
 };

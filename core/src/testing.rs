@@ -5,6 +5,10 @@
 pub mod config {
     pub use crate::config::*;
 }
+/// Value types.
+pub mod types {
+    pub use crate::types::*;
+}
 /// One server as the engine sees it.
 pub mod node {
     pub use crate::node::*;
@@ -17,4 +21,5 @@ pub mod protocol {
 pub mod quorum {
     pub use crate::quorum::*;
 }
-pub use crate::client::{Parts, owner_of};
+pub use crate::engine::Parts;
+pub use crate::guard::owner_of;

@@ -5,35 +5,23 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The rooms from left to right; each may use those before it. `client` is what of the client is in no room of its own.
-const ROOMS: [&str; 14] = [
-    "platform",
-    "error",
-    "config",
-    "protocol",
-    "node",
-    "quorum",
-    "client::runtime",
-    "client::report",
-    "client::lease",
-    "client::engine",
-    "client::waiting",
-    "client",
-    "client::locks",
-    "client::blocking",
+const ROOMS: [&str; 16] = [
+    "platform", "error", "types", "config", "protocol", "node", "quorum", "runtime", "report",
+    "lease", "engine", "acquire", "guard", "client", "locks", "blocking",
 ];
 
 /// What may be named in one place only: the word, and the path it may stand in.
 const ONE_PLACE: [(&str, &str); 9] = [
     ("redis::", "node/redis/connection.rs"),
-    ("tokio::spawn", "client/runtime/thread.rs"),
-    ("handle.spawn(", "client/runtime/thread.rs"),
-    ("thread::Builder", "client/runtime/thread.rs"),
+    ("tokio::spawn", "runtime/thread.rs"),
+    ("handle.spawn(", "runtime/thread.rs"),
+    ("thread::Builder", "runtime/thread.rs"),
     // What may block has a thread of its own.
     ("thread::Builder", "node/aside.rs"),
     ("clock_gettime", "platform/unix.rs"),
-    ("SystemTime", "client/runtime/system.rs"),
+    ("SystemTime", "runtime/system.rs"),
     ("std::time::Instant", "platform/plain.rs"),
-    ("getrandom::", "client/runtime/system.rs"),
+    ("getrandom::", "runtime/system.rs"),
 ];
 
 fn sources() -> Vec<(String, String)> {

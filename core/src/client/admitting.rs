@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::client::runtime::pending::Pending;
 use crate::config::NodeAddress;
 use crate::error::{Error, ErrorKind, Result};
 use crate::protocol::{Command, MarkerOp, Reply};
 use crate::quorum::{NodeSet, Round};
+use crate::runtime::Pending;
 
 impl Client {
     /// Lets a node vote that is kept from voting because it came back without its data. Every client

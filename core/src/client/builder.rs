@@ -7,20 +7,25 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use crate::client::Client;
 #[cfg(feature = "testing")]
-use crate::client::engine::Engine;
-use crate::client::engine::HostHooks;
-#[cfg(feature = "testing")]
-use crate::client::runtime::process::ProcessLocal;
-use crate::client::{Client, Event, Pulse};
-#[cfg(feature = "testing")]
-use crate::client::{Parts, Shared};
+use crate::client::Shared;
 use crate::config::{
-    Credentials, CredentialsProvider, CredentialsReply, CredentialsRequest, Fencing, RestartGuard,
-    Settings, Ttl, parse_nodes,
+    Credentials, CredentialsProvider, CredentialsReply, CredentialsRequest, RestartGuard, Settings,
+    parse_nodes,
 };
+#[cfg(feature = "testing")]
+use crate::engine::Engine;
+use crate::engine::HostHooks;
+#[cfg(feature = "testing")]
+use crate::engine::Parts;
 use crate::error::{Error, Result};
 use crate::node::{check_identity, run_on_thread};
+use crate::report::Event;
+#[cfg(feature = "testing")]
+use crate::runtime::ProcessLocal;
+use crate::runtime::Pulse;
+use crate::types::{Fencing, Ttl};
 
 /// So many calls for credentials of one client may be under way that block.
 const CALLS_MAX: usize = 64;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::client::runtime::pending::Pending;
 use crate::config::{NodeAddress, node_change_wait, parse_nodes};
 use crate::error::Result;
 use crate::node::check_urls;
+use crate::runtime::Pending;
 
 impl Client {
     /// Goes on to another list of nodes, while locks are held and waited for: `nodes` is the whole new list, as

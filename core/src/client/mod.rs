@@ -1,16 +1,9 @@
 //! The client: what users call. Its rooms, and which may import which, are in `docs/architecture.md`.
 
 mod admitting;
-pub mod blocking;
 mod builder;
 mod changing;
-mod engine;
-mod lease;
-mod locks;
-mod report;
-mod runtime;
 mod spans;
-mod waiting;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,32 +12,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 pub use builder::ClientBuilder;
-#[cfg(feature = "testing")]
-pub use engine::start::Parts;
-pub use locks::election::Election;
-pub use locks::lock::{Lock, Multi, Mutex, kind};
-pub use locks::once::Once;
-pub use locks::rwlock::{ModeLock, RwLock};
-pub use locks::semaphore::Semaphore;
-pub use report::events::{Event, EventKind};
-pub use report::full_inspection::FullInspection;
-pub use report::health::{Health, NodeHealth, Warning};
-pub use report::inspection::{HeldSlot, Inspection, NodeView, SharerView};
-pub use report::lock_state::LockState;
-pub use report::stats::Stats;
-pub use runtime::pending::{Canceller, Pending};
-pub use runtime::process::Process;
-pub use runtime::thread::lose_engine;
-pub use runtime::watchdog::Pulse;
 pub use spans::{span_from_ms, span_from_seconds};
-pub use waiting::guard::Guard;
-#[cfg(feature = "testing")]
-pub use waiting::guard::owner_of;
 
-use crate::config::{AcquireOptions, Keys, NodeAddress, PERMITS_MAX, Settings, Ticket};
+use crate::config::{AcquireOptions, NodeAddress, Settings};
+use crate::engine::{Engine, HostHooks};
 use crate::error::{ErrorKind, Result};
-use engine::{Engine, HostHooks};
-use runtime::process::{ProcessEpoch, ProcessLocal, current_epoch};
+use crate::guard::Guard;
+use crate::report::{FullInspection, Health, Inspection, Stats};
+use crate::runtime::{Pending, ProcessEpoch, ProcessLocal, current_epoch};
+use crate::types::{Keys, PERMITS_MAX, Ticket};
 
 /// A client of N independent servers. Cloning it is cheap and shares everything.
 ///
@@ -147,7 +123,7 @@ impl Client {
         };
         let call = ("adopt", Some(ticket.resource()));
         self.start_call(call, ready(), |engine, (wanted, ticket, relock)| {
-            let adopting = waiting::adopting::adopt(engine.clone(), wanted, ticket, relock);
+            let adopting = crate::acquire::adopt(engine.clone(), wanted, ticket, relock);
             engine.calls.run(adopting)
         })
     }
@@ -198,16 +174,16 @@ impl Client {
         self.start_call(call, keys, |engine, (mutex, semaphore)| {
             let nodes = engine.membership.current();
             engine.calls.run(async move {
-                Ok(report::full_inspection::inspect_all(&nodes, &mutex, &semaphore).await)
+                Ok(crate::report::inspect_all(&nodes, &mutex, &semaphore).await)
             })
         })
     }
 
     /// Begins to look at what `keys` stand for.
-    fn start_inspect_keys(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
+    pub(crate) fn start_inspect_keys(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
         self.start_call(("inspect", Some(name)), keys, |engine, keys| {
             let nodes = engine.membership.current();
-            let looking = async move { Ok(report::inspection::inspect(&nodes, &keys).await) };
+            let looking = async move { Ok(crate::report::inspect(&nodes, &keys).await) };
             engine.calls.run(looking)
         })
     }
@@ -225,7 +201,7 @@ impl Client {
     pub fn start_health(&self) -> Pending<Health> {
         self.start_call(("health", None), Ok(()), |engine, ()| {
             let (nodes, known) = (engine.membership.current(), Arc::clone(&engine.info_cache));
-            let checking = async move { Ok(report::health::check_health(&nodes, &known).await) };
+            let checking = async move { Ok(crate::report::check_health(&nodes, &known).await) };
             engine.calls.run(checking)
         })
     }
@@ -259,7 +235,7 @@ impl Client {
 
     /// Begins a call that was checked: `run` has the engine run it with what is `ready`. What keeps it from
     /// beginning names the operation, and the resource if there is one.
-    fn start_call<R, T>(
+    pub(crate) fn start_call<R, T>(
         &self,
         (operation, resource): (&'static str, Option<&str>),
         ready: Result<R>,
@@ -284,10 +260,10 @@ impl Client {
     /// This process's engine, started if this is the first use here.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         let shared = &self.shared;
-        runtime::calls::usable(&shared.closed)?;
-        runtime::thread::check_descriptors();
+        crate::runtime::usable(&shared.closed)?;
+        crate::runtime::check_descriptors();
         shared.engine.get_or_try_init(|| {
-            engine::start::start_engine(
+            crate::engine::start_engine(
                 &shared.nodes.load(),
                 &shared.settings,
                 shared.external_runtime(),

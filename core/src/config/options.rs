@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::config::{Fencing, RestartGuard, SecretSources, TlsSettings, Ttl};
+use crate::config::{RestartGuard, SecretSources, TlsSettings};
 use crate::error::{Error, Result};
+use crate::types::{Fencing, Ttl};
 
 /// The most local waiters of one client, over all resources.
 pub const WAITERS_MAX: usize = 10_000;

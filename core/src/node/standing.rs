@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{Entropy, Ttl, random_hex};
 use crate::error::{Fault, FaultClass};
 use crate::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, RenewStatus, Reply};
+use crate::types::{Entropy, Ttl, random_hex};
 
 /// What is wrong where a run of a server is back that another had replaced.
 pub(crate) const ALTERNATING_SERVERS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
@@ -297,8 +297,8 @@ impl LastMarkerCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Keys, OwnerToken, TicketId};
     use crate::protocol::Renewal;
+    use crate::types::{Keys, OwnerToken, TicketId};
 
     fn marked(state: MarkerState) -> VoteStatus {
         VoteStatus::Marked(Arc::new(Marker {

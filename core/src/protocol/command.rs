@@ -1,7 +1,7 @@
 //! What the engine asks of one node, as data.
 
-use crate::config::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 use crate::protocol::marker::MarkerUpdate;
+use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 
 /// One request to one node. Nodes run a connection's commands in the order they were submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]

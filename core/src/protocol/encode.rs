@@ -2,17 +2,14 @@
 
 use std::borrow::Cow;
 
-use crate::config::{FencingToken, Keys, TicketId};
 use crate::error::{Fault, FaultClass};
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, Renewal, WaiterId, Wake};
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
-use crate::protocol::plain;
-use crate::protocol::script;
-use crate::protocol::shared;
 use crate::protocol::shown::SETTINGS;
 use crate::protocol::speech::Encoded;
-use crate::protocol::trial;
 use crate::protocol::wire::Capabilities;
+use crate::protocol::{plain, script, shared, trial};
+use crate::types::{FencingToken, Keys, TicketId};
 
 /// The words for `command`; a fault where this server cannot serve it.
 pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::config::Ttl;
 use crate::error::{Fault, FaultClass};
 use crate::protocol::parse::unexpected_reply;
 use crate::protocol::{Reply, RespValue};
+use crate::types::Ttl;
 
 /// The format of what clients keep on servers that this version reads, with all before it. A server may need a
 /// later one: its marker says so.

@@ -1,18 +1,15 @@
 //! The words that come back, as replies.
 
-use crate::config::{FencingToken, Keys, OwnerToken};
 use crate::error::{Fault, FaultClass};
-use crate::protocol::classify;
 use crate::protocol::command::{Command, Renewal};
 use crate::protocol::marker::Marker;
-use crate::protocol::plain;
 use crate::protocol::reply::{
     FenceStatus, Grant, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
 };
-use crate::protocol::shared;
 use crate::protocol::shown::{parse_info, parse_refresh, parse_slot, parse_view};
-use crate::protocol::trial;
 use crate::protocol::wire::{Capabilities, RespValue};
+use crate::protocol::{classify, plain, shared, trial};
+use crate::types::{FencingToken, Keys, OwnerToken};
 
 /// The reply to `command` in the server's words, of which there is one per line of [`encode`].
 ///

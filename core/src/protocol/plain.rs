@@ -4,7 +4,6 @@
 //! Each line is a command of its own. That a fencing counter went up while the keys were the owner's is
 //! sure by their order, on one connection: first the keys, then the counters.
 
-use crate::config::{FencingToken, Keys, TicketId, is_newer_format, is_own_format};
 use crate::error::Fault;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
 use crate::protocol::parse::{granted, per_lease, to_fault, unexpected_reply};
@@ -14,6 +13,7 @@ use crate::protocol::reply::{
 use crate::protocol::script;
 use crate::protocol::speech::Encoded;
 use crate::protocol::wire::{Capabilities, CompareDelete, RespValue};
+use crate::types::{FencingToken, Keys, TicketId, is_newer_format, is_own_format};
 
 impl Claim {
     /// True where plain commands suffice. A semaphore's home picks the slots by script.

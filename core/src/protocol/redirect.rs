@@ -61,7 +61,7 @@ fn endpoint(text: &str) -> Option<Endpoint> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Keys;
+    use crate::types::Keys;
 
     fn error(code: &str, text: &str) -> RespValue {
         RespValue::Error(code.to_owned(), text.to_owned())

@@ -1,8 +1,8 @@
 //! What one node answers, as data.
 
-use crate::config::{FencingToken, Mode};
 use crate::protocol::marker::Marker;
 use crate::protocol::redirect::Redirect;
+use crate::types::{FencingToken, Mode};
 
 /// A node's answer to a [`crate::protocol::Command`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! Commands about read/write locks as words, and what only they are answered with.
 
-use crate::config::{Keys, Mode, OwnerToken, RwState};
 use crate::error::{Fault, FaultClass};
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, WaiterId, Wake};
 use crate::protocol::encode::{channel_prefix_arg, counter_arg, fence_target, proposal_arg};
@@ -8,6 +7,7 @@ use crate::protocol::reply::{RwLockHolder, RwLockView};
 use crate::protocol::script::{self, Script};
 use crate::protocol::speech::Encoded;
 use crate::protocol::wire::{Capabilities, RespValue};
+use crate::types::{Keys, Mode, OwnerToken, RwState};
 
 /// What a waiter of a read/write lock waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

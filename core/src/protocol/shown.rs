@@ -1,11 +1,11 @@
 //! What servers show of themselves and of locks, as data.
 
-use crate::config::Keys;
 use crate::error::Fault;
 use crate::protocol::classify;
 use crate::protocol::parse::{parse_fence, unexpected_reply};
 use crate::protocol::reply::{LockView, Reply, ServerInfo, SlotView};
 use crate::protocol::wire::RespValue;
+use crate::types::Keys;
 
 /// The lines of `INFO` that matter to a lock.
 pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {

@@ -1,7 +1,6 @@
 //! The trial lock of `health`: acquires, renews and releases a reserved key with the same commands and scripts as a real
 //! mutex, so that the trial fails if locking would.
 
-use crate::config::{FencingToken, Keys, OwnerToken, Ttl};
 use crate::error::{Fault, FaultClass};
 use crate::protocol::classify;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
@@ -10,6 +9,7 @@ use crate::protocol::parse::unexpected_reply;
 use crate::protocol::reply::Reply;
 use crate::protocol::speech::Encoded;
 use crate::protocol::wire::{Capabilities, RespValue};
+use crate::types::{FencingToken, Keys, OwnerToken, Ttl};
 
 /// All clients use one owner token, so concurrent trials do not block each other.
 const OWNER: &str = "q1.0000000000000000000000000000000000000000.health/0/rust/";

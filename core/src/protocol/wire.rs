@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FencingToken, Keys};
+use crate::types::{FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FencingToken, Keys};
 
 /// What a server and its user can do, found out at connect without any secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

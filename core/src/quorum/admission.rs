@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::config::Ttl;
 use crate::node::{ConnectionState, VoteStatus};
 use crate::protocol::{Marker, MarkerOp, MarkerState};
+use crate::types::Ttl;
 
 /// One node as the warden sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
-use crate::config::{InjectedBug, LeaseOptions, OwnerToken, RwState, Ticket};
+use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
 use crate::protocol::{Claim, Command, RefusalKind, Reply, Request, SpentTicket};
 use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
 use crate::quorum::refusals::AdoptRefusals;
 use crate::quorum::{Cleanup, NodeSet, Sent, Verdict, Vote};
+use crate::types::{InjectedBug, OwnerToken, RwState, Ticket};
 
 /// An adoption not won; what it changed is being rolled back.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub enum AdoptFailReason {
 /// Tries to adopt, once. Cancelled at any point, it is rolled back.
 pub async fn adopt(
     nodes: &Arc<NodeSet>,
-    keys: &crate::config::Keys,
+    keys: &crate::types::Keys,
     ticket: &Ticket,
     terms: &LeaseOptions,
     token: OwnerToken,

@@ -5,7 +5,7 @@
 //! lock to no other client before that deadline: either the node has the key, or the guard blocks it. Such a node may
 //! extend its own confirmation. See "Renewal on a guarded node" in `docs/proofs.md`.
 
-use crate::config::BootTime;
+use crate::types::BootTime;
 
 /// A set of nodes that grant the lock to no other client before a deadline. The default is the empty set.
 #[derive(Debug, Clone, Copy, Default)]

@@ -149,7 +149,7 @@ async fn drain(nodes: Arc<NodeSet>, node: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Keys;
+    use crate::types::Keys;
 
     #[test]
     fn the_oldest_marks_are_dropped_at_the_limit() {

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use smallvec::smallvec;
 
-use crate::config::{
-    BootTime, Fencing, FencingToken, InjectedBug, Keys, LeaseOptions, OwnerToken, deadline,
-};
+use crate::config::LeaseOptions;
 use crate::error::Error;
 use crate::node::CancelFlag;
 use crate::protocol::{Claim, Command, FenceStatus, Reply, Request, SpentTicket};
 use crate::quorum::fencing::{Agreement, agree};
 use crate::quorum::tally::PerNode;
 use crate::quorum::{HeldLock, NodeSet, Round, Tally, TaskToken, Vote, VoteFailure};
+use crate::types::{BootTime, Fencing, FencingToken, InjectedBug, Keys, OwnerToken, deadline};
 
 /// A lock won.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{InjectedBug, Keys, LeaseOptions, Mode, OwnerToken, RwState};
+use crate::config::LeaseOptions;
 use crate::error::{Error, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::Response;
 use crate::protocol::{
@@ -16,6 +16,7 @@ use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
 use crate::quorum::queue_nodes::{NodeMask, queue_nodes, witnesses};
 use crate::quorum::release::{downgrade, undo_claim};
 use crate::quorum::{NodeSet, RoundEvent, Verdict, Vote, VoteFailure};
+use crate::types::{InjectedBug, Keys, Mode, OwnerToken, RwState};
 
 /// What is claimed, and by whom.
 #[derive(Debug, Clone)]

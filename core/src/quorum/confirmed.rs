@@ -4,8 +4,8 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::config::FencingToken;
 use crate::quorum::NodeSet;
+use crate::types::FencingToken;
 
 /// The connections over which leases were renewed.
 pub struct ConnectionEpochs {

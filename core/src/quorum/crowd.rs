@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::Keys;
+use crate::types::Keys;
 
 /// How long a resource counts as wanted after it last showed.
 const DEFAULT_LIFETIME: Duration = Duration::from_millis(300);

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use crate::config::{
-    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, OwnerLabel, OwnerToken, Settings,
-};
+use crate::config::Settings;
 use crate::node::MarkerConfig;
 use crate::quorum::{ContentionCache, TaskTracker, TokenProposer};
+use crate::types::{
+    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, OwnerLabel, OwnerToken,
+};
 
 /// A task that outlives the call which started it.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

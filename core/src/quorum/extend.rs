@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::config::{BootTime, InjectedBug, TicketId};
 use crate::node::Response;
 use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request, SpentTicket};
 use crate::quorum::worker::WorkerRenewals;
 use crate::quorum::{Backing, ConnectionEpochs, HeldLock, LeaseVotes, NodeSet, Round, Sent};
+use crate::types::{BootTime, InjectedBug, TicketId};
 
 /// What the nodes said about each lease of a batch.
 pub struct RenewalVotes {

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::config::FencingToken;
 use crate::protocol::{Command, FenceStatus, Reply, Request};
 use crate::quorum::{HeldLock, NodeSet, Round};
+use crate::types::FencingToken;
 
 /// Proposals of one client: unix time in microseconds, moved to the tokens that took a second round,
 /// so that clients whose wall clocks differ agree in one round all the same.

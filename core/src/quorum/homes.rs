@@ -3,7 +3,7 @@
 //! Rendezvous hashing (Thaler and Ravishankar, 1996): every node has a score for every resource, and the highest
 //! is its home. Clients agree however they order their nodes, and a node more or less moves few resources.
 
-use crate::config::fnv_1a;
+use crate::types::fnv_1a;
 
 /// What the nodes' scores are made of.
 pub struct NodeRanking(Vec<u64>);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::config::{Keys, OwnerToken, random_hex};
 use crate::node::{CancelFlag, Mailbox, Node, Responder, Submission};
 use crate::protocol::{Claim, Command, Release, ReleaseStatus, Reply, Wake};
 use crate::quorum::Environment;
+use crate::types::{Keys, OwnerToken, random_hex};
 
 /// The minimum time to wait for each reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);

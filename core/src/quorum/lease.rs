@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::config::{BootTime, Ttl, deadline};
 use crate::error::words;
+use crate::types::{BootTime, Ttl, deadline};
 
 /// Why a lease was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

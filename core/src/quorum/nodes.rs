@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::config::{InjectedBug, Keys, NodeAddress, quorum};
+use crate::config::NodeAddress;
 use crate::error::{Fault, FaultClass, NodeOutcome};
 use crate::node::{CancelFlag, ConnectionState, Listener, Mailbox, Node, Responder, Submission};
 use crate::protocol::Request;
 use crate::quorum::backlog::Backlog;
 use crate::quorum::{Aliases, Environment, NodeRanking, TaskTracker};
+use crate::types::{InjectedBug, Keys, quorum};
 
 /// How long a node that is about to vote is waited for where a majority does.
 const SETTLE_MAX: Duration = Duration::from_millis(200);

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::config::Keys;
 use crate::protocol::{Command, QueuePosition, WaiterId};
 use crate::quorum::NodeSet;
+use crate::types::Keys;
 
 /// How long a holder may remain in the queue.
 const WINDOW: Duration = Duration::from_millis(10);

@@ -10,10 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Keys;
 use crate::node::ConnectionState;
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::{NodeSet, Round};
+use crate::types::Keys;
 
 /// A set of nodes, by their index in the list.
 #[derive(Debug, Clone, Copy, Default)]

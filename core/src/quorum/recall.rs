@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{InjectedBug, Keys, OwnerToken, RETENTION_MAX};
+use crate::config::RETENTION_MAX;
 use crate::error::NodeOutcome;
 use crate::protocol::{Command, Reply, Request};
 use crate::quorum::{NodeSet, Round, Tally, Verdict, Vote, VoteFailure};
+use crate::types::{InjectedBug, Keys, OwnerToken};
 
 /// Why it could not be told whether a job is done.
 #[derive(Debug)]

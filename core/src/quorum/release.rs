@@ -6,12 +6,12 @@ use std::time::Duration;
 use smallvec::smallvec;
 use tokio::time::sleep;
 
-use crate::config::{BootTime, FencingToken, InjectedBug, Keys, Mode, OwnerToken, RwState, Ttl};
 use crate::error::{Fault, NodeOutcome, NodeStatus, words};
 use crate::node::CancelFlag;
 use crate::protocol::{Command, QueuePosition, Release, ReleaseStatus, SpentTicket, Wake};
 use crate::quorum::tally::PerNode;
 use crate::quorum::{Cleanup, HolderPosition, NodeSet, Sent};
+use crate::types::{BootTime, FencingToken, InjectedBug, Keys, Mode, OwnerToken, RwState, Ttl};
 
 /// What became of a release.
 ///

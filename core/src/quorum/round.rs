@@ -8,13 +8,13 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::config::{BootTime, Keys};
 use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::{
     CancelFlag, ConnectionState, Listener, Mailbox, Responder, Response, Submission,
 };
 use crate::protocol::{RefusalKind, Reply, Request};
 use crate::quorum::NodeSet;
+use crate::types::{BootTime, Keys};
 
 /// A round under way. Dropping it leaves the commands to run to their ends unheard.
 pub struct Round<'a> {

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::config::{Settings, Ttl};
+use crate::config::Settings;
 use crate::error::{FaultClass, NodeOutcome, NodeStatus};
 use crate::quorum::NodeSet;
+use crate::types::Ttl;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(40);

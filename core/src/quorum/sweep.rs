@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::config::{Keys, Ttl};
 use crate::error::{Fault, FaultClass};
 use crate::node::{ConnectionState, Listener, Mailbox, Response};
 use crate::protocol::{Command, ReleaseStatus, Reply, Request};
@@ -14,6 +13,7 @@ use crate::quorum::backlog::send_mark_later;
 use crate::quorum::nodes::CleanupGuard;
 use crate::quorum::tally::PerNode;
 use crate::quorum::{NodeSet, Sent};
+use crate::types::{Keys, Ttl};
 
 /// A timer that fires this late means that the process was stopped, or the machine suspended.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(50);

@@ -129,7 +129,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::quorum;
+    use crate::types::quorum;
 
     /// Every combination of votes up to five nodes, against the definition written a second way.
     #[test]

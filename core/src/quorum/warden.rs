@@ -12,12 +12,12 @@ use futures_util::future::select_all;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::config::InjectedBug;
 use crate::error::FaultClass;
 use crate::node::{ConnectionState, Mailbox, MarkerConfig, Node};
 use crate::protocol::{Command, Marker, MarkerOp, MarkerState, Reply};
 use crate::quorum::NodeSet;
 use crate::quorum::admission::{Decision, MarkerRequest, NodeView, Policy, decide, view};
+use crate::types::InjectedBug;
 
 /// How often a node that does not vote is looked at: others may have admitted it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

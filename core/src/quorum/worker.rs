@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{InjectedBug, Keys};
 use crate::protocol::{Claim, Command, RefusalKind, Renewal, Reply, Request};
 use crate::quorum::extend::RenewalReport;
 use crate::quorum::refusals::AdoptRefusals;
@@ -16,6 +15,7 @@ use crate::quorum::{
     AdoptFailReason, AdoptFailure, Backing, FailReason, HeldLock, LeaseVotes, NodeSet,
     RenewalRound, Round, Tally, Verdict, Vote, undo_claim,
 };
+use crate::types::{InjectedBug, Keys};
 
 impl HeldLock {
     /// Returns the worker lock of this lease's ticket, if the lock type needs one.

@@ -5,9 +5,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{BootTime, Clock, Entropy, InjectedBugs, Settings};
+use quorlock::testing::config::Settings;
 use quorlock::testing::node::{MemoryServer, Node};
 use quorlock::testing::quorum::{Spawn, Task};
+use quorlock::testing::types::{BootTime, Clock, Entropy, InjectedBugs};
 use quorlock::{AcquireOptions, Client, Loss};
 use tokio::time::Instant;
 

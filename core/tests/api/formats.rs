@@ -5,16 +5,17 @@
 //! format is changed.
 
 use quorlock::Ticket;
-use quorlock::testing::config::{
-    Entropy, Keys, Mode, NodeAddress, OwnerLabel, OwnerToken, RwState, TicketId, Ttl, marker_key,
-    trial_key, wake_channel,
-};
+use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
     Capabilities, Claim, ClientId, Command, MarkerOp, MarkerUpdate, QueuePosition, Release, Reply,
     SpentTicket, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::{
+    Entropy, Keys, Mode, OwnerLabel, OwnerToken, RwState, TicketId, Ttl, marker_key, trial_key,
+    wake_channel,
+};
 use serde_json::{Value, json};
 
 use crate::vectors::{Row, hold, rows, text, with};

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{BootTime, Clock, Entropy, InjectedBugs, Keys, Settings};
+use quorlock::testing::config::Settings;
 use quorlock::testing::node::{
     ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission,
 };
 use quorlock::testing::protocol::{Capabilities, Command};
 use quorlock::testing::quorum::{Spawn, Task};
+use quorlock::testing::types::{BootTime, Clock, Entropy, InjectedBugs, Keys};
 use quorlock::{AcquireOptions, Client, ErrorKind, Fault, FaultClass, Guard, Mode};
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorlock::testing::config::{Entropy, Keys, OwnerLabel, OwnerToken, TicketId};
+use quorlock::testing::types::{Entropy, Keys, OwnerLabel, OwnerToken, TicketId};
 use quorlock::{AcquireOptions, Client, ErrorKind, Fencing};
 
 struct Ones;

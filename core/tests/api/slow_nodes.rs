@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{BootTime, Clock, InjectedBugs, Keys, Settings};
+use quorlock::testing::config::Settings;
 use quorlock::testing::node::{
     ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission,
 };
 use quorlock::testing::protocol::{Capabilities, Command};
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::{BootTime, Clock, InjectedBugs, Keys};
 use quorlock::{
     AcquireOptions, Client, ErrorKind, Fault, FaultClass, NodeStatus, Released, TicketState,
 };

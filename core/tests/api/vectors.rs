@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorlock::blocking::Client;
-use quorlock::testing::config::{BootTime, Keys, Settings, Ttl, deadline, quorum};
+use quorlock::testing::config::Settings;
+use quorlock::testing::types::{BootTime, Keys, Ttl, deadline, quorum};
 use quorlock::{
     AcquireOptions, ClientBuilder, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode,
     NodeStatus, Released, RestartGuard, Ticket, Warning,

@@ -3,10 +3,10 @@
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorlock::testing::config::{Keys, OwnerToken, Ttl};
 use quorlock::testing::protocol::{
     Capabilities, Claim, Command, CompareDelete, Release, Wake, encode,
 };
+use quorlock::testing::types::{Keys, OwnerToken, Ttl};
 use quorlock_test_support::ServerKind;
 use redis::{Cmd, Pipeline, Value};
 

@@ -1,6 +1,6 @@
 //! Every planted bug with the scenario that shows it.
 
-use quorlock::testing::config::InjectedBug;
+use quorlock::testing::types::InjectedBug;
 
 use crate::scenario::Scenario;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use quorlock::testing::config::InjectedBug;
+use quorlock::testing::types::InjectedBug;
 
 use crate::counts::Counts;
 use crate::plan::Order;

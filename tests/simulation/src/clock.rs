@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use quorlock::testing::config::{BootTime, Clock};
+use quorlock::testing::types::{BootTime, Clock};
 use tokio::time::Instant;
 
 /// Unix time at the beginning of every run, in microseconds.

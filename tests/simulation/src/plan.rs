@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use quorlock::testing::config::{InjectedBug, Settings, Ttl, marker_key};
+use quorlock::testing::config::Settings;
 use quorlock::testing::node::MarkerConfig;
+use quorlock::testing::types::{InjectedBug, Ttl, marker_key};
 use quorlock::{Fencing, RestartGuard};
 
 use crate::judge::Oracle;

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use quorlock::testing::config::Entropy;
+use quorlock::testing::types::Entropy;
 
 /// A range with both ends in it.
 pub type Span = (u64, u64);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorlock::testing::Parts;
-use quorlock::testing::config::{InjectedBugs, OwnerLabel, OwnerToken};
 use quorlock::testing::node::Node;
 use quorlock::testing::protocol::Capabilities;
+use quorlock::testing::types::{InjectedBugs, OwnerLabel, OwnerToken};
 use quorlock::{AcquireOptions, Client};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

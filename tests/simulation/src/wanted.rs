@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::testing::config::Keys;
+use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Client, Guard, Multi, Mutex, Result, Semaphore};
 
 use crate::judge::order::Subject;

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorlock::testing::config::OwnerToken;
 use quorlock::testing::node::Submission;
+use quorlock::testing::types::OwnerToken;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 

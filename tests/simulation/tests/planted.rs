@@ -1,7 +1,7 @@
 //! Every planted bug is caught, by an oracle that the clean engine does not call up on the same
 //! seeds.
 
-use quorlock::testing::config::InjectedBug;
+use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::bugs::{first_seed, scenario_of};
 use quorlock_simulation::campaign::{Campaign, cores};
 

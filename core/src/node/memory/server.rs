@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::config::Clock;
 use crate::error::Fault;
 use crate::node::memory::node::{CAPABILITIES, MemoryNode};
 use crate::node::memory::store::MemoryStore;
 use crate::protocol::{Claim, ClientId, Command, Reply, Request, max_proposal};
+use crate::types::Clock;
 
 /// A server inside this process, shared by all clients that connect to it.
 pub struct MemoryServer {

@@ -1,17 +1,17 @@
 //! A server's data and what is said to it, in the words that a real server gets. No clock and no randomness: time
 //! is an argument.
 
-use crate::config::{InjectedBug, InjectedBugs, Keys};
 use crate::error::Fault;
 use crate::node::memory::commands::{Commands, Publish};
 use crate::node::memory::keyspace::Keyspace;
 use crate::node::memory::lua::{self, Value};
 use crate::protocol::{Capabilities, Encoded, Frame, Reply, Request, RespValue, parse};
+use crate::types::{InjectedBug, InjectedBugs, Keys};
 
 #[cfg(any(test, feature = "testing"))]
-use crate::config::is_own_format;
-#[cfg(any(test, feature = "testing"))]
 use crate::node::memory::keyspace::Data;
+#[cfg(any(test, feature = "testing"))]
+use crate::types::is_own_format;
 
 /// One server's data. Every line runs to its end before the next one begins, as on a server.
 #[derive(Debug, Clone, Default)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Entropy;
+use crate::types::Entropy;
 
 /// So long at most after a break: many clients that lose one server shall not dial in one instant.
 const FIRST_PAUSE_MAX: Duration = Duration::from_millis(5);

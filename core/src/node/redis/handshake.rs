@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::config::{FIRST_AND_LAST_SLOT_TAGS, Target, fence_key};
+use crate::config::Target;
 use crate::error::{Fault, FaultClass};
 use crate::node::VoteStatus;
 use crate::node::redis::connection::Connection;
@@ -17,6 +17,7 @@ use crate::protocol::{
     Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, PROBE, RespValue, ServerInfo,
     classify, max_proposal,
 };
+use crate::types::{FIRST_AND_LAST_SLOT_TAGS, fence_key};
 
 /// What a handshake found behind an address.
 pub(super) enum HandshakeOutcome {

@@ -4,10 +4,10 @@
 //! answered and its connection could not be killed, the key can drop to that renewal's TTL at any time. This node's
 //! confirmation of a longer TTL for the same owner therefore does not count.
 
-use crate::config::{OwnerToken, Ttl};
 use crate::error::Fault;
 use crate::node::redis::pipe::InFlight;
 use crate::protocol::{Command, RenewStatus, Reply};
+use crate::types::{OwnerToken, Ttl};
 
 /// The unanswered renewals of one node.
 #[derive(Default)]

@@ -48,10 +48,11 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::config::{Entropy, NodeAddress, SecretSources, TlsSettings};
+use crate::config::{NodeAddress, SecretSources, TlsSettings};
 use crate::error::{Fault, FaultClass};
 use crate::node::{ConnectionState, MarkerConfig, Node, Submission};
 use crate::protocol::Capabilities;
+use crate::types::Entropy;
 
 pub use batch::Batch;
 pub use cluster::ClusterNode;

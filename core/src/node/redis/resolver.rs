@@ -84,10 +84,11 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::config::{Entropy, NodeAddress};
+    use crate::config::NodeAddress;
     use crate::node::redis::RedisSettings;
     use crate::node::redis::dial::tcp;
     use crate::node::redis::owner::Dialer;
+    use crate::types::Entropy;
 
     #[tokio::test(start_paused = true)]
     async fn a_resolver_that_hangs_is_asked_once_and_heard_late() {

@@ -11,10 +11,10 @@ mod shared;
 mod step;
 mod target;
 
-use quorlock::testing::config::{FencingToken, TicketId};
 use quorlock::testing::protocol::{
     Capabilities, Claim, Command, CompareDelete, QueuePosition, Release, Renewal, SpentTicket,
 };
+use quorlock::testing::types::{FencingToken, TicketId};
 
 use crate::random::Random;
 use crate::rig::{ABLE, Rig};

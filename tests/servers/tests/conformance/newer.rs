@@ -1,6 +1,6 @@
 //! What only a newer version can read: servers and the embedded node refuse it alike.
 
-use quorlock::testing::config::Mode::{Read, Upgradeable, Write};
+use quorlock::testing::types::Mode::{Read, Upgradeable, Write};
 
 use crate::rig::{ABLE, Rig};
 use crate::step::*;

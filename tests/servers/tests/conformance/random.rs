@@ -1,9 +1,9 @@
 //! Random steps from a seed.
 
-use quorlock::testing::config::{FencingToken, Mode};
 use quorlock::testing::protocol::{
     Claim, Command, QueuePosition, Release, Renewal, SpentTicket, Wake,
 };
+use quorlock::testing::types::{FencingToken, Mode};
 
 use crate::step::*;
 
@@ -215,11 +215,11 @@ impl Random {
         self.one_in(3).then(|| token(self.number(TOKEN_MAX)))
     }
 
-    fn ticket(&mut self) -> quorlock::testing::config::TicketId {
+    fn ticket(&mut self) -> quorlock::testing::types::TicketId {
         ticket(u8::try_from(self.number(TICKETS)).expect("few"))
     }
 
-    fn ttl(&mut self) -> quorlock::testing::config::Ttl {
+    fn ttl(&mut self) -> quorlock::testing::types::Ttl {
         // Far enough apart to show which one counts.
         ttl([LONG_MS, 2 * LONG_MS, 4 * LONG_MS][self.below(3)])
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorlock::FaultClass;
-use quorlock::testing::config::Keys;
 use quorlock::testing::protocol::{
     Capabilities, Command, QueuePosition, RenewStatus, Reply, WaiterId,
 };
+use quorlock::testing::types::Keys;
 use quorlock_test_support::ServerKind;
 
 use crate::step::{OWN_SCORE, PREFIX, Step};

@@ -1,7 +1,7 @@
 //! The read/write lock, command by command.
 
-use quorlock::testing::config::Mode::{self, Read, Upgradeable, Write};
 use quorlock::testing::protocol::{Capabilities, Claim, Command, QueuePosition, Release, Renewal};
+use quorlock::testing::types::Mode::{self, Read, Upgradeable, Write};
 
 use crate::random::Random;
 use crate::rig::{ABLE, Rig};
@@ -111,7 +111,7 @@ fn places_are_set_again_where_they_harm_nobody() {
             ]
             .into_iter()
             .map(|lease| Renewal {
-                rw_state: Some(quorlock::testing::config::RwState::initial(Read)),
+                rw_state: Some(quorlock::testing::types::RwState::initial(Read)),
                 ..lease
             })
             .collect(),

@@ -1,10 +1,10 @@
 //! What is done to every target in turn, and the small world it is done in.
 
-use quorlock::testing::config::{
-    Entropy, FencingToken, Keys, Mode, OwnerToken, RwState, TicketId, Ttl,
-};
 use quorlock::testing::protocol::{
     Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
+};
+use quorlock::testing::types::{
+    Entropy, FencingToken, Keys, Mode, OwnerToken, RwState, TicketId, Ttl,
 };
 
 /// Clients that are subscribed to their channels; every other one is gone.

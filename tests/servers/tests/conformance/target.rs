@@ -3,12 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorlock::Fault;
-use quorlock::testing::config::wake_channel;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
     Capabilities, ClientId, Command, CompareDelete, Encoded, Frame, Reply, Request, RespValue,
     encode, parse, waiter_number,
 };
+use quorlock::testing::types::wake_channel;
 use quorlock_test_support::{Reply as Resp, RespConnection, Server, ServerKind};
 
 use crate::step::LISTENING;

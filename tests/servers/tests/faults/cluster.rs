@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::{Keys, tag_for_slot};
+use quorlock::testing::types::{Keys, tag_for_slot};
 use quorlock::{ErrorKind, NodeStatus, RestartGuard, Warning, blocking};
 use quorlock_test_support::{
     Flow, PortReservation, Proxy, Reply, Server, ServerKind, ServerOptions, Servers, eventually,

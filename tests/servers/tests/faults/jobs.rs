@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::{Keys, TicketId};
+use quorlock::testing::types::{Keys, TicketId};
 use quorlock::{ErrorKind, Released};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{Server, ServerKind, Servers, eventually};

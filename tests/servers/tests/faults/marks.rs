@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::testing::config::{Keys, TicketId};
+use quorlock::testing::types::{Keys, TicketId};
 use quorlock::{AcquireOptions, ErrorKind, Ticket, TicketState, blocking};
 use quorlock_server_tests::leftovers;
 use quorlock_test_support::{NewConnections, Server, ServerKind, Servers, eventually};

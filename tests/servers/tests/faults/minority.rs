@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::Keys;
 use quorlock::{ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking};
 use quorlock_test_support::{LyingServer, Phase, Server, ServerKind, Servers, in_measured_time};
 

@@ -4,8 +4,8 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use quorlock::blocking::{Client, Guard};
-use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::Keys;
 use quorlock_server_tests::locks;
 use quorlock_test_support::{
     Flow, Proxy, Reply, Scope, Server, ServerKind, Servers, eventually, holds_within,

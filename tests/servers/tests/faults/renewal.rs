@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::{FENCE_COUNTERS, Keys};
+use quorlock::testing::types::{FENCE_COUNTERS, Keys};
 use quorlock::{AcquireOptions, Client, ErrorKind, Guard, Loss};
 use quorlock_test_support::{
     Flow, Monitor, Proxy, Server, ServerKind, Servers, eventually, eventually_async,

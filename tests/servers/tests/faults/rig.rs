@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::Keys;
 use quorlock::{
     AcquireOptions, Client, ClientBuilder, ErrorKind, FaultClass, NodeStatus, blocking,
 };

@@ -4,8 +4,8 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use quorlock::blocking::Client;
-use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::Keys;
 use quorlock::{ErrorKind, FaultClass, Released};
 use quorlock_test_support::{Flow, ServerKind, Servers, eventually, repeat_if_paused};
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::testing::config::Keys;
+use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Result, blocking};
 use quorlock_server_tests::requests;
 use quorlock_test_support::{

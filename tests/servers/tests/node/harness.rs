@@ -4,10 +4,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorlock::testing::config::{
-    Entropy, FencingToken, Keys, NodeAddress, OwnerLabel, OwnerToken, SecretSources, TlsSettings,
-    Ttl,
-};
+use quorlock::testing::config::{NodeAddress, SecretSources, TlsSettings};
 use quorlock::testing::node::{
     CancelFlag, ConnectionState, Mailbox, Node, RedisNode, RedisPipeline, RedisSettings, Responder,
     Submission,
@@ -15,6 +12,7 @@ use quorlock::testing::node::{
 use quorlock::testing::protocol::{
     Capabilities, Claim, ClientId, Command, QueuePosition, Release, Reply, WaiterId, Wake,
 };
+use quorlock::testing::types::{Entropy, FencingToken, Keys, OwnerLabel, OwnerToken, Ttl};
 use quorlock::{Fault, FaultClass};
 use quorlock_test_support::Server;
 use tokio::sync::mpsc;

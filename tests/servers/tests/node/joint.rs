@@ -1,8 +1,8 @@
 //! Releases that share one call of a script, on servers without a compare-and-delete command.
 
-use quorlock::testing::config::OwnerToken;
 use quorlock::testing::node::CancelFlag;
 use quorlock::testing::protocol::{Command, Release, ReleaseStatus, Reply, Wake};
+use quorlock::testing::types::OwnerToken;
 use quorlock::{Fault, FaultClass};
 use quorlock_test_support::{Server, ServerKind, ServerOptions};
 

@@ -1,12 +1,12 @@
 //! Every command on every kind of server: what the scripts answer and leave behind.
 
 use quorlock::FaultClass;
-use quorlock::testing::config::{FENCE_COUNTERS, Keys, TicketId, Ttl};
 use quorlock::testing::node::ConnectionState;
 use quorlock::testing::protocol::{
     Claim, Command, FenceStatus, Grant, RefusalKind, Release, ReleaseStatus, RenewStatus, Renewal,
     Reply, SpentTicket, Wake,
 };
+use quorlock::testing::types::{FENCE_COUNTERS, Keys, TicketId, Ttl};
 use quorlock_test_support::{Server, ServerKind};
 
 use crate::harness::{
@@ -35,7 +35,7 @@ fn refused(reply: Result<Reply, quorlock::Fault>) -> quorlock::testing::protocol
     }
 }
 
-fn fenced(name: &str, token: &quorlock::testing::config::OwnerToken, proposal: u64) -> Command {
+fn fenced(name: &str, token: &quorlock::testing::types::OwnerToken, proposal: u64) -> Command {
     Command::Acquire(Claim {
         proposal: Some(proposal),
         ..claim(name, token)
@@ -343,7 +343,7 @@ async fn adoption_swaps_and_swaps_back() {
     on_every_server(async |_, node| {
         let (old, new, late) = (token(), token(), token());
         let ticket = TicketId::random(&Dice);
-        let adopt = |to: &quorlock::testing::config::OwnerToken| Command::Adopt {
+        let adopt = |to: &quorlock::testing::types::OwnerToken| Command::Adopt {
             claim: Claim {
                 proposal: Some(50),
                 ..claim("t", to)

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use quorlock::testing::config::InjectedBug;
+use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::campaign::{Campaign, Summary, cores};
 use quorlock_simulation::counts::Count;
 use quorlock_simulation::plan::{Breakage, Order};

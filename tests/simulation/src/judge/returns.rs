@@ -1,6 +1,6 @@
 //! What was released is free, unless another caller of the same client has it.
 
-use quorlock::testing::config::OwnerToken;
+use quorlock::testing::types::OwnerToken;
 
 use crate::judge::{Judge, Oracle};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use quorlock::testing::config::{Keys, OwnerToken, quorum};
 use quorlock::testing::protocol::{Command, ReleaseStatus, RenewStatus, Reply};
+use quorlock::testing::types::{Keys, OwnerToken, quorum};
 use quorlock::{Fault, Guard};
 
 use crate::counts::Count;

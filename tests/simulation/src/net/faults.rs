@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use quorlock::testing::config::{Keys, OwnerLabel, OwnerToken, RwState, Ttl};
 use quorlock::testing::protocol::{Claim, Command, Reply};
+use quorlock::testing::types::{Keys, OwnerLabel, OwnerToken, RwState, Ttl};
 use quorlock::{FaultClass, Mode};
 
 use crate::counts::Count;

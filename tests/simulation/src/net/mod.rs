@@ -16,9 +16,9 @@ mod words;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorlock::testing::config::{InjectedBug, OwnerToken};
 use quorlock::testing::node::{ConnectionState, MarkerConfig, Responder, VoteStatus};
 use quorlock::testing::protocol::{ClientId, Command, Marker, MarkerState, Reply};
+use quorlock::testing::types::{InjectedBug, OwnerToken};
 use quorlock::{Fault, FaultClass};
 
 use crate::clock::Pace;

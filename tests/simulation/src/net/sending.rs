@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorlock::testing::config::{InjectedBug, Ttl};
 use quorlock::testing::node::{CancelFlag, Mailbox, Responder, Submission};
 use quorlock::testing::protocol::{Command, Encoded};
+use quorlock::testing::types::{InjectedBug, Ttl};
 use quorlock::{Fault, FaultClass};
 use tokio::time::Instant;
 

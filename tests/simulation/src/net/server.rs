@@ -3,12 +3,12 @@
 use std::sync::{Arc, LazyLock};
 
 use quorlock::Fault;
-use quorlock::testing::config::{InjectedBug, InjectedBugs, Ttl};
 use quorlock::testing::node::{LiveLock, MemoryStore, VoteStatus};
 use quorlock::testing::protocol::{
     Capabilities, ClientId, Command, Encoded, Marker, MarkerOp, MarkerUpdate, Reply, Request,
     RespValue, Script, parse,
 };
+use quorlock::testing::types::{InjectedBug, InjectedBugs, Ttl};
 
 use crate::clock::Pace;
 use crate::net::calendar::Arrival;

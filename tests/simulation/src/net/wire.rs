@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use quorlock::testing::config::InjectedBug;
 use quorlock::testing::node::{
     ConnectionState, LastMarkerCheck, Responder, Submission, VoteStatus,
 };
 use quorlock::testing::protocol::{
     Capabilities, Claim, Command, RenewStatus, Reply, Request, RespValue, max_proposal, parse,
 };
+use quorlock::testing::types::InjectedBug;
 use quorlock::{Fault, FaultClass};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;

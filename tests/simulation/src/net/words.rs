@@ -1,8 +1,8 @@
 //! Commands and replies in one word or number, for the trace.
 
 use quorlock::Fault;
-use quorlock::testing::config::OwnerToken;
 use quorlock::testing::protocol::{Command, FenceStatus, RenewStatus, Reply};
+use quorlock::testing::types::OwnerToken;
 
 /// A command in one word.
 pub(crate) fn word_of(command: &Command) -> &'static str {

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
-use crate::config::{InjectedBug, InjectedBugs};
 use crate::node::memory::commands::Commands;
 use crate::protocol::{RespValue, Script};
+use crate::types::{InjectedBug, InjectedBugs};
 
 pub(super) use value::{LuaResult, Value};
 

@@ -1,7 +1,7 @@
 //! Acquire, and fencing tokens.
 
 use super::*;
-use crate::config::FENCE_COUNTERS;
+use crate::types::FENCE_COUNTERS;
 
 #[test]
 fn a_free_key_is_granted_and_a_held_one_is_not() {

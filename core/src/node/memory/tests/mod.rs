@@ -7,7 +7,6 @@ mod newer;
 mod node;
 mod queue;
 
-use crate::config::{FencingToken, Keys, OwnerToken, TicketId, Ttl};
 use crate::error::{Fault, FaultClass};
 use crate::node::memory::node::CAPABILITIES;
 use crate::node::memory::store::MemoryStore;
@@ -15,6 +14,7 @@ use crate::protocol::{
     Capabilities, Claim, ClientId, Command, FenceStatus, Grant, LockView, QueuePosition, Refusal,
     RefusalKind, Release, ReleaseStatus, RenewStatus, Renewal, Reply, SpentTicket, WaiterId, Wake,
 };
+use crate::types::{FencingToken, Keys, OwnerToken, TicketId, Ttl};
 
 /// Where every rig's clock begins.
 const WALL: u64 = 1_700_000_000_000_000;
@@ -118,7 +118,7 @@ fn ticket(id: &str) -> TicketId {
 
 struct Same(u8);
 
-impl crate::config::Entropy for Same {
+impl crate::types::Entropy for Same {
     fn fill(&self, bytes: &mut [u8]) {
         bytes.fill(self.0);
     }

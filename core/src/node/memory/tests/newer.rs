@@ -1,8 +1,8 @@
 //! What a newer version may write one day is somebody else's, and never free.
 
 use super::*;
-use crate::config::{Mode, RwState};
 use crate::protocol::Encoded;
+use crate::types::{Mode, RwState};
 
 fn shared(mode: Mode, command: Command) -> Command {
     Command::RwLock(RwState::initial(mode), Box::new(command))

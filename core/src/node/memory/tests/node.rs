@@ -9,11 +9,11 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
 use super::*;
-use crate::config::{BootTime, Clock};
 use crate::node::{
     CancelFlag, ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Response,
     Submission,
 };
+use crate::types::{BootTime, Clock};
 
 struct Still;
 

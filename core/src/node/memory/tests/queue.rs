@@ -344,7 +344,7 @@ fn who_can_be_served_beside_the_first_is_called_past_who_wants_too_much() {
 /// The writer won on the other nodes, because this node still has a reader that is gone.
 #[test]
 fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
-    use crate::config::{Mode, RwState};
+    use crate::types::{Mode, RwState};
     let keys = Keys::rwlock("t:", "page").expect("valid");
     let shared = |mode, command| Command::RwLock(RwState::initial(mode), Box::new(command));
     let claim = |owner| Claim {
@@ -374,7 +374,7 @@ fn readers_get_their_turn_after_a_writer_that_this_node_never_granted() {
 
 #[test]
 fn a_writer_becomes_first_when_the_waiter_ahead_dies_while_the_lock_is_held() {
-    use crate::config::{Mode, RwState};
+    use crate::types::{Mode, RwState};
     let write = |command| Command::RwLock(RwState::initial(Mode::Write), Box::new(command));
     let claim = |owner| Claim {
         keys: Keys::rwlock("t:", "page").expect("valid"),

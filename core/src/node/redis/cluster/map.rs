@@ -3,11 +3,12 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::config::{CLUSTER_SLOTS, Endpoint};
+use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::dial::ask;
 use crate::node::redis::owner::Dialer;
 use crate::protocol::{Encoded, RespValue, classify};
+use crate::types::CLUSTER_SLOTS;
 
 /// Slots in a row, both ends included, and the primary that has them.
 #[derive(Debug, Clone, PartialEq, Eq)]

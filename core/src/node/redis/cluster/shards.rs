@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::future::join;
 use tokio::sync::mpsc;
 
-use crate::config::{CLUSTER_SLOTS, Endpoint, tag_for_slot};
+use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::cluster::driver::{DriverEvent, TaskOutput};
 use crate::node::redis::cluster::map::{SlotRange, fetch_slots};
@@ -17,6 +17,7 @@ use crate::node::redis::owner::Dialer;
 use crate::node::redis::{RedisNode, RedisSettings, ShardSettings};
 use crate::node::{ConnectionState, Node, Submission};
 use crate::protocol::Redirect;
+use crate::types::{CLUSTER_SLOTS, tag_for_slot};
 
 /// So many servers are asked for the slots at a time.
 const QUERIED_SERVERS_MAX: usize = 4;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{Endpoint, quorum};
+use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::sentinel::report::{Event, Progress};
+use crate::types::quorum;
 
 /// How long a failover is assumed to continue if its sentinel stops reporting on it.
 const FAILOVER_REMEMBERED: Duration = Duration::from_secs(10);

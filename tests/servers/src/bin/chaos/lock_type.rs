@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::blocking::{Client, Guard};
-use quorlock::testing::config::Keys;
+use quorlock::testing::types::Keys;
 use quorlock::{AcquireOptions, Mode};
 
 #[derive(Debug, Clone, Copy)]

@@ -11,8 +11,8 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use quorlock::blocking::{Client, Guard};
-use quorlock::testing::config::Keys;
 use quorlock::testing::quorum::NodeRanking;
+use quorlock::testing::types::Keys;
 use quorlock_server_tests::Dice;
 use quorlock_test_support::{Flow, NewConnections, Proxy, ServerKind, Servers, holds_within};
 

@@ -1,0 +1,640 @@
+//! Acquiring: one round where the lock is free, a place in the queue where it is not.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::acquire::intents::WriteIntents;
+use crate::acquire::taking_over::LockSource;
+use crate::acquire::upgrading::try_upgrade;
+use crate::acquire::waiter::Waiter;
+use crate::config::LeaseOptions;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, NodeOutcome, Result};
+use crate::guard::Guard;
+use crate::lease::{Lease, LocalWaiter, neighbours};
+use crate::protocol::SpentTicket;
+use crate::quorum::{
+    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, SlowNodeRetry, Strategy,
+    TaskToken, VoteFailure, claim, has_waiters,
+};
+use crate::runtime::return_to_engine;
+use crate::types::{BootTime, InjectedBug, Keys, Mode, RwState, TicketId};
+
+/// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
+const SLOT_ATTEMPTS_MAX: usize = 4;
+
+/// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
+const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
+
+/// Why nobody gets a lock where a majority of the nodes says no, as they do until somebody changes that.
+pub(crate) const MAJORITY_REJECTED: &str =
+    "a majority of the nodes refuses for good: access rights, passwords or topology";
+
+/// The lock that a caller asks for, and how it wants to hold it.
+#[derive(Clone)]
+pub(crate) struct LockRequest {
+    pub(crate) keys: Keys,
+    /// The mode wanted of a read/write lock; `None` for every other lock.
+    pub(crate) rw_state: Option<RwState>,
+    /// The ticket whose work is done under the lock, and how long to remember that.
+    pub(crate) consumes_ticket: Option<(TicketId, u64)>,
+    /// A candidate in an election asks. It queues again while somebody else leads, which is no failure.
+    pub(crate) is_campaign: bool,
+}
+
+impl From<Keys> for LockRequest {
+    fn from(keys: Keys) -> Self {
+        LockRequest {
+            keys,
+            rw_state: None,
+            consumes_ticket: None,
+            is_campaign: false,
+        }
+    }
+}
+
+impl LockRequest {
+    /// A request for a read/write lock in this stance.
+    pub(crate) fn for_rwlock(keys: Keys, stance: Option<RwState>) -> Self {
+        LockRequest {
+            rw_state: stance,
+            ..keys.into()
+        }
+    }
+
+    /// True where others may have the same at the same time.
+    fn is_read(&self) -> bool {
+        self.rw_state
+            .is_some_and(|stance| stance.mode == Mode::Read)
+    }
+}
+
+/// One call that acquires a lock, from its start to the guard.
+pub(crate) struct Acquisition {
+    pub(super) engine: Arc<Engine>,
+    /// The nodes that are asked.
+    nodes: Arc<NodeSet>,
+    pub(super) request: LockRequest,
+    /// The lease that is to be upgraded, where it is had already.
+    upgraded_lease: Option<Arc<Lease>>,
+    pub(super) options: LeaseOptions,
+    operation: &'static str,
+    pub(super) started: BootTime,
+    pub(super) deadline: Instant,
+    pub(super) attempts: u32,
+}
+
+/// Takes the lock if it can be had in one round; `None` where somebody else has it.
+pub(crate) async fn try_acquire(
+    engine: Arc<Engine>,
+    request: impl Into<LockRequest>,
+    terms: LeaseOptions,
+) -> Result<Option<Guard>> {
+    let mut acquisition = Acquisition::new(engine, request.into(), terms, "try_acquire");
+    let Ok(local_waiter) = acquisition.join_queue() else {
+        return Ok(acquisition.contended());
+    };
+    // Readers need not stand behind each other.
+    let reads = acquisition.request.is_read();
+    let turn = local_waiter.try_turn().filter(|_| !reads);
+    // Of a semaphore others may have a slot to spare while one is being asked for.
+    if turn.is_none() && !reads && !acquisition.request.keys.is_slot_choice_pending() {
+        return Ok(acquisition.contended());
+    }
+    acquisition.connect().await?;
+    let _voting = acquisition.refresh_nodes();
+    match acquisition.try_once().await {
+        Ok(won) => acquisition.create_guard(won, local_waiter).map(Some),
+        Err(not_won) => match acquisition.check_retryable(not_won) {
+            Ok(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
+                Ok(acquisition.contended())
+            }
+            Ok(not_won) => Err(acquisition.final_error(&not_won)),
+            Err(error) => Err(error),
+        },
+    }
+}
+
+/// Takes the lock, waiting for it as long as the terms allow, and no longer than the client is open.
+pub(crate) async fn acquire(
+    engine: Arc<Engine>,
+    request: impl Into<LockRequest>,
+    terms: LeaseOptions,
+) -> Result<Guard> {
+    let request = request.into();
+    let operation = match request.consumes_ticket {
+        Some(_) => "adopt",
+        None => "acquire",
+    };
+    let mut acquisition = Acquisition::new(engine, request, terms, operation);
+    let full = |error| acquisition.report_failure(error, Vec::new());
+    let mut local_waiter = acquisition.join_queue().map_err(full)?;
+    if acquisition.accepts_handover() {
+        local_waiter.expect_hand_over();
+    }
+    // Readers need not stand behind each other.
+    let reads = acquisition.request.is_read();
+    let turn = match local_waiter.try_turn().filter(|_| !reads) {
+        Some(turn) => Some(turn),
+        None if reads => None,
+        None => Some(acquisition.turn(&local_waiter).await?),
+    };
+    acquisition.connect().await?;
+    if local_waiter.is_held_locally() && acquisition.accepts_handover() {
+        let soon = Box::pin(
+            acquisition.unless_closed(acquisition.wait_briefly_for_handover(&local_waiter)),
+        );
+        if let Some(handed) = soon.await? {
+            // The next local caller is there when this one passes the lock on.
+            drop(turn);
+            return Ok(acquisition.take_over(handed, local_waiter));
+        }
+    }
+    let mut last = None;
+    let wanted = acquisition
+        .engine
+        .membership
+        .contention
+        .contains(&acquisition.request.keys.queue_key());
+    let many = acquisition.request.keys.is_slot_choice_pending();
+    // Slots are many: the next local caller need not wait to ask for another one.
+    let turn = turn.filter(|_| !many || wanted);
+    let in_vain = wanted || !many && local_waiter.is_held_locally();
+    if reads || !in_vain {
+        let _voting = acquisition.refresh_nodes();
+        let first = match many && acquisition.options.wait.is_zero() {
+            true => Box::pin(acquisition.try_once()).await,
+            false => acquisition.attempt(Strategy::Newcomer).await,
+        };
+        match first {
+            Ok(won) => return acquisition.create_guard(won, local_waiter),
+            Err(not_won) => last = Some(acquisition.check_retryable(not_won)?),
+        }
+    }
+    let turn = match turn {
+        None if !reads => Some(acquisition.turn(&local_waiter).await?),
+        turn => turn,
+    };
+    let got = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
+    // The next local caller may stand in the queue while this one works.
+    drop(turn);
+    match got? {
+        LockSource::Nodes(won) => acquisition.create_guard(won, local_waiter),
+        LockSource::LocalHolder(handed) => Ok(acquisition.take_over(handed, local_waiter)),
+    }
+}
+
+impl Acquisition {
+    fn new(
+        engine: Arc<Engine>,
+        request: LockRequest,
+        terms: LeaseOptions,
+        operation: &'static str,
+    ) -> Self {
+        let started = engine.membership.clock.now();
+        let limit = Instant::now() + terms.wait;
+        Acquisition {
+            nodes: engine.membership.current(),
+            engine,
+            request,
+            upgraded_lease: None,
+            options: terms,
+            operation,
+            started,
+            deadline: limit,
+            attempts: 0,
+        }
+    }
+
+    /// An acquisition that makes `lease` a writer's.
+    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, terms: LeaseOptions) -> Self {
+        let request = LockRequest {
+            keys: lease.held.keys.clone(),
+            // As the queue knows it: behind the first operation it is an upgrade.
+            rw_state: Some(RwState {
+                mode: Mode::Write,
+                op: u64::MAX,
+            }),
+            consumes_ticket: None,
+            is_campaign: false,
+        };
+        let acquisition = Acquisition::new(engine, request, terms, "upgrade");
+        Acquisition {
+            upgraded_lease: Some(lease),
+            ..acquisition
+        }
+    }
+
+    /// True where another caller of this client may pass the lock on to this one.
+    pub(super) fn accepts_handover(&self) -> bool {
+        let request = &self.request;
+        let is_plain = request.rw_state.is_none() && request.consumes_ticket.is_none();
+        self.options.local_handover && is_plain && !request.keys.is_multi()
+    }
+
+    fn contended<T>(&self) -> Option<T> {
+        self.engine.events.contended(&self.request.keys);
+        None
+    }
+
+    pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
+        let most = self.engine.membership.settings.waiters_max;
+        // Of a semaphore those that want as many permits stand behind each other: who wants few may pass who waits
+        // for many, and whether it does is for the home to say.
+        self.engine.local_queues.join(&self.request.keys, most)
+    }
+
+    /// Waits for the turn to talk to the servers.
+    async fn turn(&self, local_waiter: &LocalWaiter) -> Result<OwnedSemaphorePermit> {
+        // By itself in memory, as is every step that is seldom taken: what all callers share stays small, and is
+        // copied and allocated for each call.
+        let turn = Box::pin(self.unless_closed(timeout_at(self.deadline, local_waiter.turn())));
+        match turn.await? {
+            Ok(Some(turn)) => Ok(turn),
+            // Who is first waits for servers that are away.
+            _ if !self.engine.membership.current().can_vote() => {
+                Err(self.report_failure(self.no_quorum_error(), Vec::new()))
+            }
+            _ => {
+                let why = "other callers of this client were first";
+                Err(self.contention_error(Vec::new(), why))
+            }
+        }
+    }
+
+    /// Lets a first connection come about: it must not eat the time of a round.
+    async fn connect(&mut self) -> Result<()> {
+        self.nodes = self.engine.membership.current();
+        let nodes = &self.nodes;
+        if nodes.is_connected() {
+            return Ok(());
+        }
+        let by = Instant::now() + nodes.settings.connect_timeout;
+        Box::pin(self.unless_closed(nodes.wait_connected(by))).await
+    }
+
+    /// Goes on with the list of nodes that the client uses now, or that the lease to be upgraded stands on. What it
+    /// returns is kept until the attempt on that list is over.
+    #[must_use]
+    fn refresh_nodes(&mut self) -> Option<TaskToken> {
+        if let Some(lease) = &self.upgraded_lease {
+            self.nodes = lease.nodes();
+            return None;
+        }
+        let (nodes, voting) = self.engine.membership.current_for_vote();
+        self.nodes = nodes;
+        Some(voting)
+    }
+
+    /// What may take long runs in the engine, and ends when the client is closed.
+    async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
+        return_to_engine();
+        tokio::select! {
+            biased;
+            done = waiting => Ok(done),
+            closed = self.engine.calls.closed() => Err(self.report_failure(closed, Vec::new())),
+        }
+    }
+
+    /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
+    pub(super) async fn attempt(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
+        let retry = SlowNodeRetry::start(&self.nodes.settings, self.options.ttl);
+        match self.attempt_once(approach.clone()).await {
+            Err(not_won) if self.lacked_responses(&approach, &not_won) => {
+                Box::pin(self.retry_for_slow_nodes(approach, not_won, retry)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Returns true if an attempt failed because nodes that it cannot do without did not respond.
+    fn lacked_responses(&self, approach: &Strategy, not_won: &ClaimFailure) -> bool {
+        match not_won.reason {
+            FailReason::Vote(VoteFailure::Unavailable) => true,
+            FailReason::QueueNodeFailed => approach
+                .queue_node()
+                .is_some_and(|home| self.nodes.is_needed(home)),
+            _ => false,
+        }
+    }
+
+    /// Returns true if a call that is about to give up must first ask the other nodes, because only the queue node `home`
+    /// has failed. An explicit node timeout allows no further attempt.
+    fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &ClaimFailure) -> bool {
+        let has_failed =
+            matches!(not_won.reason, FailReason::QueueNodeFailed) && !not_won.refusals.foreign;
+        let is_spare = home.is_some_and(|home| !self.nodes.is_needed(home));
+        has_failed && is_spare && self.nodes.settings.node_timeout.is_none()
+    }
+
+    async fn retry_for_slow_nodes(
+        &mut self,
+        approach: Strategy,
+        mut last: ClaimFailure,
+        mut retry: SlowNodeRetry,
+    ) -> Result<Acquired, ClaimFailure> {
+        while let Some(pause) = retry.next_pause(&self.nodes, &last.outcomes) {
+            return_to_engine();
+            sleep(pause).await;
+            if self.engine.calls.check_open().is_err() {
+                break;
+            }
+            match timeout_at(retry.deadline(), self.attempt_once(approach.clone())).await {
+                Ok(Err(not_won)) if self.lacked_responses(&approach, &not_won) => last = not_won,
+                Ok(result) => return result,
+                Err(_) => break,
+            }
+        }
+        Err(last)
+    }
+
+    async fn attempt_once(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
+        self.attempts += 1;
+        if let Some(lease) = &self.upgraded_lease {
+            return Box::pin(try_upgrade(lease, &self.nodes, &self.options, approach)).await;
+        }
+        let keys = &self.request.keys;
+        let picked = (keys.is_slot_choice_pending() && matches!(approach, Strategy::Newcomer))
+            .then(|| keys.with_slots(&self.engine.context.slot_hints.take(keys)));
+        let bid = ClaimTarget {
+            keys: picked.as_ref().unwrap_or(keys),
+            rw_state: self.request.rw_state,
+            upgrade: None,
+        };
+        Box::pin(claim(&self.nodes, bid, &self.options, approach)).await
+    }
+
+    fn waiter(&self) -> Waiter {
+        let request = &self.request;
+        Waiter::new(&self.engine, &self.nodes, &request.keys, request.rw_state)
+    }
+
+    /// None yet; `None` of whoever does not want to write.
+    fn intents(&self) -> Option<WriteIntents> {
+        let request = &self.request;
+        let writes = request
+            .rw_state
+            .is_some_and(|stance| stance.mode == Mode::Write);
+        writes.then(|| WriteIntents::new(&self.nodes, &request.keys, self.upgraded_lease.is_some()))
+    }
+
+    /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
+    /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
+    async fn yields_to_waiters(&self) -> bool {
+        let (crowd, keys) = (&self.engine.membership.contention, &self.request.keys);
+        // This check would hide the two injected bugs from most newcomers.
+        let bugs = [
+            InjectedBug::WaitingFlagIgnored,
+            InjectedBug::PositionLeftEarly,
+        ];
+        let is_injected = bugs.into_iter().any(|bug| self.nodes.bugs.has(bug));
+        if is_injected || self.request.is_read() || !crowd.contains(&keys.queue_key()) {
+            return false;
+        }
+        // A semaphore may have slots to spare, which its queue node decides in the next step.
+        keys.is_slot_choice_pending() && self.nodes.queue_node(keys, |_| false).is_some()
+            || Box::pin(has_waiters(&self.nodes, keys)).await == Some(true)
+    }
+
+    /// One try at all nodes; of a semaphore, where the slots asked for are taken, one more by its home.
+    async fn try_once(&mut self) -> Result<Acquired, ClaimFailure> {
+        let first = match self.yields_to_waiters().await {
+            true => Err(ClaimFailure {
+                reason: FailReason::Vote(VoteFailure::Contended),
+                refusals: Refusals::default(),
+                outcomes: Vec::new(),
+            }),
+            false => self.attempt(Strategy::Newcomer).await,
+        };
+        if !self.request.keys.is_slot_choice_pending() {
+            return first;
+        }
+        match first {
+            Err(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
+                let mut waiter = self.waiter();
+                let (mut last, mut all_taken_at) = (not_won, None);
+                for _ in 0..SLOT_ATTEMPTS_MAX {
+                    let home = match all_taken_at {
+                        Some(home) => Some(waiter.alternative_to(home)),
+                        None => waiter.queue_node(),
+                    };
+                    let Some(home) = home else { break };
+                    let place = waiter.position_on(home);
+                    last = match self.attempt(Strategy::QueueFirst(home, place)).await {
+                        Ok(won) => return Ok(won),
+                        Err(not_won) => not_won,
+                    };
+                    if self.can_do_without_queue_node(Some(home), &last) {
+                        waiter.leave_queues();
+                        return self.attempt(Strategy::Newcomer).await;
+                    }
+                    let is_contended =
+                        matches!(last.reason, FailReason::Vote(VoteFailure::Contended));
+                    if !is_contended {
+                        break;
+                    }
+                    // The home alone took the slot for free; another may be. Or all are taken there, of which some may
+                    // have been left behind: one more node is asked.
+                    let nodes = &self.nodes;
+                    let is_last = all_taken_at.is_some() || nodes.size() == nodes.quorum();
+                    if let Some(place) = last.refusals.waiters_ahead {
+                        // With waiters ahead, a slot that is free on the other nodes is theirs.
+                        if is_last || place > 0 {
+                            break;
+                        }
+                        all_taken_at = Some(home);
+                    }
+                    waiter.record_failure(Some(home), &last);
+                }
+                Err(last)
+            }
+            first => first,
+        }
+    }
+
+    fn create_guard(&self, mut won: Acquired, local_waiter: LocalWaiter) -> Result<Guard> {
+        if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
+            won.held.ticket = Some(SpentTicket {
+                ticket: ticket.clone(),
+                from: won.held.token.clone(),
+                retention_ms: *retention_ms,
+            });
+        }
+        let lease = Lease::begin(&self.engine.context, won, self.options, Some(local_waiter));
+        let share = lease.map_err(|closed| self.report_failure(closed, Vec::new()))?;
+        let waited = self.engine.membership.clock.now().since(self.started);
+        self.engine
+            .events
+            .acquired(&self.request.keys, waited, self.attempts);
+        Ok(Guard::new(&self.engine, share))
+    }
+
+    /// Waits in the queue, or by jittered retry where no node can keep one.
+    pub(super) async fn wait(
+        &mut self,
+        local_waiter: &LocalWaiter,
+        mut last: Option<ClaimFailure>,
+    ) -> Result<Acquired> {
+        let mut waiter = self.waiter();
+        let mut intents = self.intents();
+        let (mut tries, mut seen) = (0, local_waiter.releases());
+        loop {
+            let mut called = false;
+            if let Some(not_won) = &last {
+                if Instant::now() >= self.deadline {
+                    return Err(self.final_error(not_won));
+                }
+                tries += 1;
+                let pause = waiter.pause(not_won, tries);
+                if !pause.is_zero() {
+                    let until = waiter.poll_by(Instant::now() + pause).min(self.deadline);
+                    called = self
+                        .unless_closed(waiter.sleep(until, local_waiter, seen))
+                        .await?;
+                    if !called && Instant::now() >= self.deadline {
+                        return Err(self.final_error(not_won));
+                    }
+                }
+                let open = self.engine.calls.check_open();
+                open.map_err(|closed| self.report_failure(closed, not_won.outcomes.clone()))?;
+            }
+            let _voting = self.refresh_nodes();
+            if waiter.switch_nodes(&self.nodes) {
+                // It was called to a queue that it has left.
+                called = false;
+                intents = self.intents();
+            }
+            called &= waiter.may_skip_poll();
+            let (home, doubts) = (waiter.queue_node(), !called && waiter.is_recheck_due());
+            if let Some(home) = home {
+                waiter.announce(home, called);
+            }
+            let picks = self.request.keys.is_slot_choice_pending();
+            // Which slot is free the others cannot be asked at once: one of them is asked to pick.
+            let home = home.map(|home| match doubts && picks {
+                true => waiter.alternative_to(home),
+                false => home,
+            });
+            let place = home.map(|home| (home, waiter.position_on(home)));
+            if let (Some(intents), Some((home, place))) = (&mut intents, &place) {
+                intents.renew(*home, place);
+            }
+            let approach = match place {
+                Some((home, place)) if called => Strategy::Notified(home, place),
+                Some((home, place)) if doubts => Strategy::BypassQueueNode(home, place),
+                Some((home, place)) => Strategy::QueueFirst(home, place),
+                None => {
+                    waiter.leave_queues();
+                    Strategy::Newcomer
+                }
+            };
+            seen = local_waiter.releases();
+            match self.attempt(approach).await {
+                Ok(mut won) => {
+                    won.queued = home.is_some() && last.is_some();
+                    won.held.position = home.and_then(|home| waiter.depart(home));
+                    if won.bypassed_queue_node || doubts && picks {
+                        let subject = self.request.keys.queue_key();
+                        self.engine
+                            .bypassed_queue_nodes
+                            .insert_for(&subject, STALE_KEY_SUSPECTED);
+                    }
+                    return Ok(won);
+                }
+                Err(not_won) => {
+                    let mut not_won = self.check_retryable(not_won)?;
+                    if Instant::now() >= self.deadline
+                        && self.can_do_without_queue_node(home, &not_won)
+                    {
+                        waiter.leave_queues();
+                        drop(intents);
+                        return match self.attempt(Strategy::Newcomer).await {
+                            Ok(won) => Ok(won),
+                            Err(not_won) => Err(self.final_error(&self.check_retryable(not_won)?)),
+                        };
+                    }
+                    waiter.record_failure(home, &not_won);
+                    // The waiter may have moved to the front.
+                    if let Some(home) = home.filter(|_| not_won.refusals.waiters_ahead.is_some()) {
+                        waiter.announce(home, false);
+                    }
+                    waiter.doubt(home, &not_won, (called, doubts));
+                    if doubts && picks {
+                        waiter.require_poll();
+                    }
+                    if let Some(earlier) = &last {
+                        not_won.inherit_outcomes(earlier);
+                    }
+                    last = Some(not_won);
+                }
+            }
+        }
+    }
+
+    /// An error where trying again cannot help; else the attempt's result as it is.
+    pub(super) fn check_retryable(&self, not_won: ClaimFailure) -> Result<ClaimFailure> {
+        match not_won.reason {
+            FailReason::Misconfigured(error) => Err(self.report_failure(error, not_won.outcomes)),
+            FailReason::Vote(VoteFailure::Permanent) => Err(self.report_failure(
+                Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED),
+                not_won.outcomes,
+            )),
+            _ => Ok(not_won),
+        }
+    }
+
+    pub(super) fn final_error(&self, not_won: &ClaimFailure) -> Error {
+        let outcomes = not_won.outcomes.clone();
+        match &not_won.reason {
+            FailReason::Vote(VoteFailure::Contended) => {
+                self.contention_error(outcomes, "somebody else has it")
+            }
+            // A key of another type: the one node that was asked cannot keep a queue beside it.
+            FailReason::QueueNodeFailed if not_won.refusals.foreign => {
+                self.contention_error(outcomes, "somebody else has it")
+            }
+            FailReason::ValidityExpired => {
+                let message = "a majority granted, but later than the ttl allows";
+                self.report_failure(Error::new(ErrorKind::QuorumUnavailable, message), outcomes)
+            }
+            _ => self.report_failure(self.no_quorum_error(), outcomes),
+        }
+    }
+
+    fn no_quorum_error(&self) -> Error {
+        let (size, quorum) = (self.nodes.size(), self.nodes.quorum());
+        let message = format!("too few nodes answered: it takes {quorum} of {size}");
+        Error::new(ErrorKind::QuorumUnavailable, message)
+    }
+
+    fn contention_error(&self, outcomes: Vec<NodeOutcome>, why: &'static str) -> Error {
+        let own = self.upgraded_lease.as_ref().map(|had| had.id);
+        let why = neighbours::describe_local_holder(&self.engine.context, &self.request.keys, own)
+            .unwrap_or(why);
+        if self.options.wait.is_zero() {
+            return self.report_failure(Error::new(ErrorKind::Contended, why), outcomes);
+        }
+        let message = format!(
+            "not acquired within {} ms: {why}",
+            self.options.wait.as_millis()
+        );
+        self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)
+    }
+
+    pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
+        let elapsed = self.engine.membership.clock.now().since(self.started);
+        let error = error
+            .with_operation(self.operation)
+            .with_resource(self.request.keys.name())
+            .with_attempts(self.attempts, elapsed)
+            .with_outcomes(outcomes);
+        if !self.request.is_campaign || error.kind() != ErrorKind::Timeout {
+            self.engine.events.failed(&self.request.keys, &error);
+        }
+        error
+    }
+}

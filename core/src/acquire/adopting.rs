@@ -1,0 +1,223 @@
+//! Adopting: a handed-over lock is taken by exactly one of those who got the ticket.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::acquire::acquiring::{LockRequest, MAJORITY_REJECTED, acquire};
+use crate::config::LeaseOptions;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
+use crate::guard::Guard;
+use crate::lease::{Lease, extend};
+use crate::quorum::{
+    AdoptFailReason, AdoptFailure, FailReason, VoteFailure, adopt as try_once, register_worker,
+    retry_on_slow_nodes,
+};
+use crate::types::{InjectedBug, Keys, RwState, Ticket};
+
+/// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
+const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Takes over the lock that `ticket` stands for; with `relock`, takes it afresh where the ticket has run out.
+pub(crate) async fn adopt(
+    engine: Arc<Engine>,
+    (keys, terms): (Keys, LeaseOptions),
+    ticket: Ticket,
+    relock: bool,
+) -> Result<Guard> {
+    let nodes = &engine.membership;
+    let started = nodes.clock.now();
+    let limit = match relock {
+        true => Instant::now() + terms.wait,
+        false => Instant::now() + terms.wait.min(ADOPT_WAIT_MAX),
+    };
+    let connected_by = Instant::now() + nodes.settings.connect_timeout;
+    nodes.current().wait_connected(connected_by).await;
+    let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
+        let error = error
+            .with_operation("adopt")
+            .with_resource(keys.name())
+            .with_attempts(attempts, nodes.clock.now().since(started))
+            .with_outcomes(outcomes);
+        engine.events.failed(&keys, &error);
+        error
+    };
+    let mut token = nodes.fresh_token();
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let (list, voting) = nodes.current_for_vote();
+        let mut first_token = Some(token.clone());
+        let round = || {
+            let token = first_token.take().unwrap_or_else(|| nodes.fresh_token());
+            try_once(&list, &keys, &ticket, &terms, token)
+        };
+        let tried = retry_on_slow_nodes(&list, terms.ttl, round, unanswered).await;
+        drop(voting);
+        let mut refused = match tried {
+            Ok(won) => {
+                let share = Lease::begin(&engine.context, won, terms, None)
+                    .map_err(|closed| sign(closed, attempts, Vec::new()))?;
+                let guard = Guard::new(&engine, share);
+                let lease = guard.lease();
+                if lease.held.ttl > terms.ttl {
+                    // The keys live as long as the job might have waited in its queue: too long, should this
+                    // process die over it. Where that fails, the next renewal tries again.
+                    drop(extend(lease, None).await);
+                }
+                if !guard.is_held() {
+                    return Err(sign(
+                        rejection_error(AdoptFailReason::NoQuorum(FailReason::ValidityExpired)),
+                        attempts,
+                        Vec::new(),
+                    ));
+                }
+                let waited = nodes.clock.now().since(started);
+                engine.events.adopted(&keys, waited, attempts);
+                return Ok(guard);
+            }
+            Err(not_adopted) => not_adopted,
+        };
+        if let Err(closed) = engine.calls.check_open() {
+            return Err(sign(closed, attempts, refused.outcomes));
+        }
+        if relock
+            && matches!(
+                refused.reason,
+                AdoptFailReason::Expired | AdoptFailReason::Overtaken
+            )
+        {
+            let guard = Box::pin(reacquire(&engine, &keys, &ticket, terms, limit)).await?;
+            match Box::pin(become_worker(&engine, &guard)).await {
+                Ok(()) => return Ok(guard),
+                // Dropping the guard releases the lock without marking the ticket as spent.
+                Err(not_worker) => refused = not_worker,
+            }
+        }
+        let AdoptFailure {
+            reason: why,
+            outcomes,
+        } = refused;
+        let again = match &why {
+            AdoptFailReason::NoQuorum(
+                FailReason::Misconfigured(_) | FailReason::Vote(VoteFailure::Permanent),
+            ) => false,
+            AdoptFailReason::NoQuorum(_) => true,
+            _ => false,
+        };
+        if !again || Instant::now() >= limit {
+            return Err(sign(rejection_error(why), attempts, outcomes));
+        }
+        // The roll-back is on its way ahead of the next try; jitter lets one adopter come through.
+        let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
+        sleep_until(limit.min(Instant::now() + most / 4 + nodes.jitter(most))).await;
+        if !nodes.bugs.has(InjectedBug::AdoptWithOneToken) {
+            token = nodes.fresh_token();
+        }
+    }
+}
+
+/// Returns the outcomes of a round that failed because too few nodes responded.
+fn unanswered(error: &AdoptFailure) -> Option<&[NodeOutcome]> {
+    let is_unanswered = matches!(
+        error.reason,
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Unavailable))
+    );
+    is_unanswered.then_some(&error.outcomes)
+}
+
+/// Acquires the lock of an expired ticket, waiting until `limit`. Releasing the guard marks the ticket as spent.
+async fn reacquire(
+    engine: &Arc<Engine>,
+    keys: &Keys,
+    ticket: &Ticket,
+    mut terms: LeaseOptions,
+    limit: Instant,
+) -> Result<Guard> {
+    // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
+    engine.context.slot_hints.record_release(keys);
+    let request = LockRequest {
+        keys: match keys.is_semaphore() {
+            true => keys.with_slots(&[]),
+            false => keys.clone(),
+        },
+        rw_state: ticket.mode().map(RwState::initial),
+        consumes_ticket: Some((ticket.id.clone(), terms.ticket_retention_ms)),
+        is_campaign: false,
+    };
+    // Keep a non-zero wait non-zero, so that the error is still a timeout.
+    let left = limit.saturating_duration_since(Instant::now());
+    terms.wait = terms.wait.min(left + Duration::from_millis(1));
+    acquire(Arc::clone(engine), request, terms).await
+}
+
+/// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
+async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailure> {
+    if engine
+        .membership
+        .bugs
+        .has(InjectedBug::RelockChecksTooEarly)
+    {
+        return Ok(());
+    }
+    let (list, _voting) = engine.membership.current_for_vote();
+    let held = &guard.lease().held;
+    let round = || register_worker(&list, held);
+    retry_on_slow_nodes(&list, held.ttl, round, unanswered).await?;
+    match guard.is_held() {
+        true => Ok(()),
+        false => Err(AdoptFailure {
+            reason: AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
+            outcomes: Vec::new(),
+        }),
+    }
+}
+
+fn rejection_error(why: AdoptFailReason) -> Error {
+    let not_held = |state, message: &'static str| {
+        Error::new(ErrorKind::NotHeld, message).with_ticket_state(state)
+    };
+    match why {
+        AdoptFailReason::Spent => not_held(
+            TicketState::Spent,
+            "the ticket was used and its work is done: a duplicate can stop",
+        ),
+        AdoptFailReason::Adopted => not_held(
+            TicketState::Adopted,
+            "another adopter of this ticket holds the lock",
+        ),
+        AdoptFailReason::NewerFormat => not_held(
+            TicketState::Adopted,
+            "a newer version of Quorlock is at work, and this one cannot read what has become of the ticket there",
+        ),
+        AdoptFailReason::Overtaken => not_held(
+            TicketState::Expired,
+            "the lease of this ticket has run out, and somebody else holds the lock: acquire it afresh",
+        ),
+        AdoptFailReason::Expired => not_held(
+            TicketState::Expired,
+            "the lease of this ticket has run out or was released, if these are the nodes that it was made on: acquire the \
+             lock afresh",
+        ),
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
+            ErrorKind::Contended,
+            "several adopters of this ticket split the votes",
+        ),
+        AdoptFailReason::NoQuorum(
+            FailReason::Vote(VoteFailure::Unavailable) | FailReason::QueueNodeFailed,
+        ) => Error::new(
+            ErrorKind::QuorumUnavailable,
+            "too few nodes answered to adopt the ticket",
+        ),
+        AdoptFailReason::NoQuorum(FailReason::ValidityExpired) => Error::new(
+            ErrorKind::QuorumUnavailable,
+            "a majority agreed, but later than the ttl allows",
+        ),
+        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Permanent)) => {
+            Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED)
+        }
+        AdoptFailReason::NoQuorum(FailReason::Misconfigured(error)) => error,
+    }
+}

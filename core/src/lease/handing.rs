@@ -1,0 +1,230 @@
+//! Renewing by hand and handing over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::lease::Lease;
+use crate::protocol::Renewal;
+use crate::quorum::{
+    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, release_worker_lock,
+    start_release,
+};
+use crate::runtime::locked;
+use crate::types::{Ticket, TicketId, Ttl};
+
+/// What other guards of a lease would lose it to, without a word.
+const DETACH_ACTION: &str = "it is handed over";
+
+/// Renews `lease` now: for `ttl` from now on, where one is given.
+pub(crate) async fn extend(lease: &Arc<Lease>, ttl: Option<Ttl>) -> Result<()> {
+    renew(lease, ttl, None, "extend").await
+}
+
+/// As [`extend`], to make sure that `lease` is still there before its work is said to be done.
+pub(super) async fn confirm(lease: &Arc<Lease>) -> Result<()> {
+    renew(lease, None, None, "complete").await
+}
+
+/// Renews `lease` on all nodes with `ttl`, ends it here, and gives the ticket to it, for the holder `by`:
+/// meanwhile it may be released and passed on to another. A `ttl` below the lease's own is raised to that, unless it
+/// `is_exact`.
+pub(crate) async fn detach(
+    lease: &Arc<Lease>,
+    by: u32,
+    ttl: Ttl,
+    is_exact: bool,
+) -> Result<Ticket> {
+    let asked = ttl;
+    // A shorter one would end the keys before the deadline the guard counts on if this fails.
+    let ttl = ttl.max(lease.ttl());
+    let sign = |error| lease.annotate("detach", error);
+    lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
+    if lease.options.once_retention_ms.is_some() {
+        let error = Error::invalid("guard", "a job that runs once cannot be handed over");
+        return Err(sign(error));
+    }
+    let nodes = &lease.context.nodes;
+    let id = TicketId::random(&*nodes.entropy);
+    let offer = PendingDetach::new(lease, ttl);
+    renew(lease, Some(ttl), Some(id.clone()), "detach").await?;
+    if !lease.end_as_detached(by) {
+        lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
+        return Err(sign(lease.ended_error()));
+    }
+    offer.commit();
+    lease.held.cancel.set();
+    if lease.held.ticket.is_some() {
+        // The ticket this lease came by is used up as well, and no release of this lease will say so.
+        // An owner that owns nothing gives nothing back and leaves the mark.
+        let (reached, held) = lease.snapshot();
+        let mut nobody = HeldLock {
+            token: nodes.fresh_token(),
+            ..held.clone().into_owned()
+        };
+        // Locked afresh, it had nobody before it but itself, and its keys are the new ticket's now.
+        let before = nobody.ticket.as_mut();
+        if let Some(spent) = before.filter(|spent| spent.from == lease.held.token) {
+            spent.from = nobody.token.clone();
+        }
+        drop(start_release(&reached, &nobody));
+        release_worker_lock(&reached, &held);
+    }
+    lease.context.events.detached(&lease.held.keys, id.as_str());
+    let fence = lease.snapshot().1.fence;
+    let ttl = if is_exact { asked } else { ttl };
+    if ttl < lease.ttl() {
+        // The guard counts on nothing any more. Where this comes behind an adoption, it says nothing there.
+        let renewal = Renewal {
+            fence: None,
+            worker_lock: None,
+            ..lease.renewal(&mut locked(&lease.state), ttl)
+        };
+        let timeout = nodes.settings.node_timeout(lease.ttl());
+        drop(RenewalRound::start(
+            &lease.nodes(),
+            vec![renewal],
+            u32::MAX,
+            None,
+            timeout,
+        ));
+    }
+    Ok(
+        Ticket::new(id, &lease.held.keys, &lease.held.token, ttl, fence)
+            .with_rwlock_mode(lease.mode()),
+    )
+}
+
+/// A hand-over under way. Dropped, it has come to nothing: the keys are to live as long as the lease's again, for
+/// should this process die they would be nobody's until the ticket's time is over.
+struct PendingDetach<'a>(&'a Arc<Lease>);
+
+impl<'a> PendingDetach<'a> {
+    fn new(lease: &'a Arc<Lease>, ttl: Ttl) -> Self {
+        let mut state = locked(&lease.state);
+        state.offered_ttl = state.offered_ttl.max(Some(ttl));
+        drop(state);
+        PendingDetach(lease)
+    }
+
+    /// The keys are the ticket's now.
+    fn commit(self) {
+        locked(&self.0.state).offered_ttl = None;
+    }
+}
+
+impl Drop for PendingDetach<'_> {
+    fn drop(&mut self) {
+        let lease = self.0;
+        let nodes = &lease.nodes();
+        let _gate = locked(&lease.context.renewal_gate);
+        if lease.status() != LeaseStatus::Held {
+            return;
+        }
+        // Else the renewal under way says the same.
+        let ttl = lease.ttl();
+        if let Some((turn, renewal)) = lease.begin_renewal(nodes, ttl) {
+            let timeout = nodes.settings.node_timeout(ttl);
+            let unsure = turn.unsure;
+            drop(RenewalRound::start(
+                nodes,
+                vec![renewal],
+                unsure,
+                None,
+                timeout,
+            ));
+            drop(turn);
+        }
+    }
+}
+
+/// Renews `lease` for `ttl`, or for as long as it lives anyway. With `fill_in` that is the ticket's time, and else the
+/// lease's own from now on.
+async fn renew(
+    lease: &Arc<Lease>,
+    ttl: Option<Ttl>,
+    fill_in: Option<TicketId>,
+    operation: &'static str,
+) -> Result<()> {
+    let settings = &lease.context.nodes.settings;
+    let mut retry = SlowNodeRetry::start(settings, lease.ttl());
+    let mut by = Instant::now() + settings.node_timeout(lease.ttl());
+    loop {
+        let error = match renew_once(lease, ttl, fill_in.clone(), by, operation).await {
+            Err(error) if error.kind() == ErrorKind::QuorumUnavailable => error,
+            result => return result,
+        };
+        match retry.next_pause(&lease.nodes(), error.outcomes()) {
+            Some(pause) => sleep(pause).await,
+            None => return Err(error),
+        }
+        by = retry.deadline();
+    }
+}
+
+/// Runs one round of [`renew`]. Waits until `by` for a background renewal that is in progress.
+async fn renew_once(
+    lease: &Arc<Lease>,
+    ttl: Option<Ttl>,
+    fill_in: Option<TicketId>,
+    by: Instant,
+    operation: &'static str,
+) -> Result<()> {
+    let mut nodes;
+    let sets_again = fill_in.is_some();
+    let (turn, mut extension) = loop {
+        // The background renewal is more patient than a caller.
+        if timeout_at(by, lease.renewal_over()).await.is_err() {
+            return Err(lease.annotate(operation, unconfirmed_error()));
+        }
+        // As in the background renewal: nothing of this lease is sent after its end.
+        let _gate = locked(&lease.context.renewal_gate);
+        lease
+            .check()
+            .map_err(|error| lease.annotate(operation, error))?;
+        let asked = ttl.unwrap_or_else(|| lease.ttl());
+        nodes = lease.nodes();
+        if let Some((turn, renewal)) = lease.begin_renewal(&nodes, asked) {
+            if ttl.is_some() && !sets_again {
+                lease.set_ttl(asked);
+            }
+            let timeout = match nodes.settings.node_timeout {
+                Some(_) => nodes.settings.node_timeout(lease.ttl()),
+                None => by.saturating_duration_since(Instant::now()),
+            };
+            let (leases, unsure) = (vec![renewal], turn.unsure);
+            let mut extension =
+                RenewalRound::start(&nodes, leases, unsure, fill_in.clone(), timeout);
+            extension.set_backings(vec![turn.backing]);
+            break (turn.into_manual(), extension);
+        }
+    };
+    let extended = extension.finish().await;
+    let Some(votes) = extended.votes.first() else {
+        return Ok(());
+    };
+    let renewed = turn.end(extended.sent_at, *votes, &extended.outcomes);
+    if !sets_again {
+        // Who extends often leaves nothing to the background renewal, which does this else.
+        let missing = extension.collect_remaining(Duration::ZERO).await.missing;
+        lease.refill(
+            &nodes,
+            missing.into_iter().map(|(_, node, word)| (node, word)),
+        );
+    }
+    let error = match renewed {
+        RenewOutcome::Extended => return Ok(()),
+        RenewOutcome::Lost(_) | RenewOutcome::Ended => lease.ended_error(),
+        RenewOutcome::Unknown => unconfirmed_error(),
+    };
+    Err(lease
+        .annotate(operation, error)
+        .with_outcomes(extended.outcomes))
+}
+
+fn unconfirmed_error() -> Error {
+    let message = "too few nodes confirmed in time; the lock is still held until its old deadline";
+    Error::new(ErrorKind::QuorumUnavailable, message)
+}

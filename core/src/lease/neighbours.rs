@@ -1,0 +1,66 @@
+//! The clients of this process, so that an error can say where a lock's holder is: people would look for it on
+//! other machines.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::lease::context::LeaseContext;
+use crate::runtime::{ProcessLocal, locked};
+use crate::types::Keys;
+
+type Clients = Arc<Mutex<Vec<Weak<LeaseContext>>>>;
+
+static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
+
+/// `client` is one of this process.
+pub(crate) fn register_client(client: &Arc<LeaseContext>) {
+    // Without it errors say less, and nothing else.
+    if let Ok(clients) = CLIENTS.get_or_try_init(|| Ok(Clients::default())) {
+        let mut clients = locked(&clients);
+        clients.retain(|client| client.strong_count() > 0);
+        clients.push(Arc::downgrade(client));
+    }
+}
+
+/// Who of this process is in the way of a caller of `client` that wants `keys`, in words; `None` where nobody is.
+/// The caller's `own` lease, if it has one, is not.
+pub(crate) fn describe_local_holder(
+    client: &Arc<LeaseContext>,
+    keys: &Keys,
+    own: Option<u64>,
+) -> Option<&'static str> {
+    if holds(client, keys, own) {
+        return Some(
+            "this very client has it, in another call: work that has it already gets it again by its guard's reenter(); \
+             work with several locks takes them in the same order everywhere",
+        );
+    }
+    let others: Vec<_> = {
+        let clients = CLIENTS.get()?;
+        let clients = locked(&clients);
+        clients.iter().filter_map(Weak::upgrade).collect()
+    };
+    let is_in_the_way =
+        |other: &Arc<LeaseContext>| shares_nodes(client, other) && holds(other, keys, None);
+    others
+        .iter()
+        .any(is_in_the_way)
+        .then_some("another client of this very process has it")
+}
+
+fn holds(client: &LeaseContext, keys: &Keys, but: Option<u64>) -> bool {
+    let meets = |held: &Keys| {
+        held.queue_key() == keys.queue_key()
+            || held.parts().iter().any(|part| keys.parts().contains(part))
+    };
+    let leases = client.leases.all();
+    leases
+        .iter()
+        .any(|lease| Some(lease.id) != but && lease.is_held() && meets(&lease.held.keys))
+}
+
+fn shares_nodes(one: &LeaseContext, other: &LeaseContext) -> bool {
+    let others = other.nodes.current();
+    let is_node_of_other = |address: &str| others.all.iter().any(|node| node.address() == address);
+    let ours = one.nodes.current();
+    ours.all.iter().any(|node| is_node_of_other(node.address()))
+}

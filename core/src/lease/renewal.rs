@@ -1,0 +1,655 @@
+//! Renewal: one task for all leases of a client, one timer, and one command per node for many
+//! leases. It runs on the engine's thread, so it goes on while the caller's thread, event loop or
+//! interpreter is blocked.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::error::NodeOutcome;
+use crate::lease::context::Leases;
+use crate::lease::following::migration_votes;
+use crate::lease::held_mode::HeldMode;
+use crate::lease::{Lease, State};
+use crate::protocol::{RenewStatus, Renewal};
+use crate::quorum::{
+    Acquired, Backing, HeldLock, LastRenewal, LeaseStatus, LeaseVotes, Loss, Membership, NodeSet,
+    RenewOutcome, RenewalRound, restore_keys,
+};
+use crate::runtime::locked;
+use crate::types::{BootTime, FencingToken, InjectedBug, RwState, TicketId, Ttl, deadline};
+
+/// Keys in one command; more would hold the server's one thread for too long at a time.
+const BATCH_KEYS_MAX: usize = 64;
+
+/// Renewals due within this of each other travel together.
+const BATCH_WINDOW: Duration = Duration::from_millis(10);
+
+/// So many appointments are not worth clearing out.
+const COMPACT_THRESHOLD_MIN: usize = 1024;
+
+/// What a lease wants from the renewal when its time comes.
+pub(crate) enum Due {
+    /// Nothing any more.
+    Nothing,
+    /// To be looked at again then.
+    Later(BootTime),
+    /// To be renewed.
+    Renew,
+}
+
+/// When to look at each lease.
+struct Schedule {
+    leases: Arc<Leases>,
+    due_at: HashMap<u64, BootTime>,
+    heap: BinaryHeap<Reverse<(BootTime, u64)>>,
+    /// How many entries of `times` are too many to keep void ones among them.
+    compact_threshold: usize,
+}
+
+impl Schedule {
+    /// Sets when to look at a lease next; an earlier appointment is void.
+    fn set(&mut self, number: u64, when: BootTime) {
+        self.due_at.insert(number, when);
+        self.heap.push(Reverse((when, number)));
+        if self.heap.len() > self.compact_threshold {
+            self.compact();
+        }
+    }
+
+    /// Forgets ended leases and void appointments: left alone, those of a lease with a ttl of a day
+    /// would stay for hours.
+    fn compact(&mut self) {
+        self.due_at
+            .retain(|number, _| self.leases.contains(*number));
+        let kept = self.due_at.iter();
+        self.heap = kept
+            .map(|(number, when)| Reverse((*when, *number)))
+            .collect();
+        self.compact_threshold = COMPACT_THRESHOLD_MIN.max(2 * self.heap.len());
+    }
+
+    fn next(&self) -> Option<BootTime> {
+        self.heap.peek().map(|Reverse((when, _))| *when)
+    }
+
+    /// Leases to renew now. Those of the next moments come along where that saves them a command of their own.
+    fn due(&mut self, now: BootTime) -> Vec<(u64, Arc<Lease>)> {
+        let (mut batch, mut later) = (Vec::new(), Vec::new());
+        while let Some(&Reverse((when, number))) = self.heap.peek() {
+            if when > now && (batch.is_empty() || when > now + BATCH_WINDOW) {
+                break;
+            }
+            self.heap.pop();
+            if self.due_at.get(&number) != Some(&when) {
+                continue;
+            }
+            self.due_at.remove(&number);
+            let Some(lease) = self.leases.get(number) else {
+                continue;
+            };
+            let slack = (lease.ttl().as_duration() / 30).min(BATCH_WINDOW);
+            match lease.due(now, slack) {
+                Due::Nothing => {}
+                Due::Later(when) => later.push((number, when)),
+                Due::Renew => batch.push((number, lease)),
+            }
+        }
+        for (number, when) in later {
+            self.set(number, when);
+        }
+        batch
+    }
+}
+
+/// Renews what `inbox` brings until the engine is gone.
+pub(crate) async fn run(
+    nodes: Arc<Membership>,
+    leases: Arc<Leases>,
+    mut inbox: mpsc::UnboundedReceiver<u64>,
+) {
+    let mut schedule = Schedule {
+        leases,
+        due_at: HashMap::new(),
+        heap: BinaryHeap::new(),
+        compact_threshold: COMPACT_THRESHOLD_MIN,
+    };
+    let mut under_way = FuturesUnordered::new();
+    loop {
+        let now = nodes.now();
+        let due = schedule.due(now);
+        for (list, batch) in batches(due, &nodes.current()) {
+            for (id, lease) in &batch {
+                // Whatever the servers do, the end of the validity is noticed.
+                schedule.set(*id, now + lease.remaining());
+            }
+            under_way.push(renew(list, batch));
+        }
+        let now = nodes.now();
+        let pause = schedule
+            .next()
+            .map(|when| when.since(now).min(nodes.clock.max_sleep()));
+        let unseen = schedule
+            .leases
+            .take_unscheduled(pause.map(|pause| now + pause));
+        if !unseen.is_empty() {
+            for number in unseen {
+                schedule.set(number, now);
+            }
+            continue;
+        }
+        tokio::select! {
+            biased;
+            number = inbox.recv() => match number {
+                Some(number) => schedule.set(number, now),
+                None => return,
+            },
+            Some(done) = under_way.next(), if !under_way.is_empty() => {
+                for (id, when) in done {
+                    schedule.set(id, when);
+                }
+            }
+            () = sleep(pause.unwrap_or(Duration::MAX)), if pause.is_some() => {}
+        }
+    }
+}
+
+/// Leases that are renewed together, by number.
+type Batch = Vec<(u64, Arc<Lease>)>;
+
+/// Leases that go in one command each, and the nodes that it goes to. One that holds more keys than that goes alone.
+fn batches(due: Batch, present: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
+    let mut batches: Vec<(Arc<NodeSet>, Batch)> = Vec::new();
+    let mut keys = 0;
+    for (id, lease) in due {
+        keys += lease.held.keys.parts().len();
+        let list = lease.next_nodes(present);
+        match batches.last_mut() {
+            Some((last, batch))
+                if keys <= BATCH_KEYS_MAX
+                    && Arc::ptr_eq(last, &list)
+                    && is_same_kind(batch, &lease) =>
+            {
+                batch.push((id, lease));
+            }
+            _ => {
+                keys = lease.held.keys.parts().len();
+                batches.push((list, vec![(id, lease)]));
+            }
+        }
+    }
+    batches
+}
+
+/// True where the leases of a batch are read/write locks' as `lease` is, or are not as it is not: a
+/// command speaks of one kind.
+fn is_same_kind(batch: &[(u64, Arc<Lease>)], lease: &Arc<Lease>) -> bool {
+    let is_shared = |lease: &Lease| lease.held.rw_state.is_some();
+    let mut batch = batch.iter();
+    batch.all(|(_, other)| is_shared(other) == is_shared(lease))
+}
+
+/// Renews one batch; tells when to look at each lease again.
+async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
+    let Some(context) = batch.first().map(|(_, lease)| Arc::clone(&lease.context)) else {
+        return Vec::new();
+    };
+    context.run_watchdog();
+    let sets_again = nodes.bugs.has(InjectedBug::RenewAfterRelease);
+    let fill_in = sets_again.then(|| TicketId::random(&*nodes.entropy));
+    let (turns, mut extension) = {
+        // No lease of the batch can end between being found held and being on its way.
+        let _gate = locked(&context.renewal_gate);
+        let (mut turns, mut renewals, mut unsure) = (Vec::new(), Vec::new(), 0);
+        let mut timeout = Duration::MAX;
+        for (id, lease) in batch {
+            timeout = timeout.min(lease.renewal_timeout());
+            if let Some((turn, renewal)) = lease.begin_renewal(&nodes, lease.renewal_ttl()) {
+                renewals.push(renewal);
+                unsure |= turn.unsure;
+                turns.push((id, turn));
+            }
+        }
+        if renewals.is_empty() {
+            return Vec::new();
+        }
+        let backings = turns.iter().map(|(_, turn)| turn.backing).collect();
+        let mut extension = RenewalRound::start(&nodes, renewals, unsure, fill_in, timeout);
+        extension.set_backings(backings);
+        (turns, extension)
+    };
+    let extended = extension.finish().await;
+    let (mut leases, mut spare) = (Vec::new(), Duration::MAX);
+    for ((id, turn), votes) in turns.into_iter().zip(extended.votes) {
+        spare = spare.min(min_renewal_interval(turn.lease.ttl()));
+        let (lease, fence, number) = (Arc::clone(&turn.lease), turn.fence, turn.sequence);
+        let is_renewed =
+            turn.end(extended.sent_at, votes, &extended.outcomes) == RenewOutcome::Extended;
+        leases.push((id, lease, fence, number, is_renewed));
+    }
+    // The next renewal is not appointed before that, and must not wait for a node that hangs.
+    let heard = extension.collect_remaining(spare).await;
+    let mut next = Vec::new();
+    for (index, (id, lease, fence, number, is_renewed)) in leases.into_iter().enumerate() {
+        let mut state = locked(&lease.state);
+        // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
+        state.renews_exactly |= heard.outlives_ttl[index];
+        // One that began meanwhile may have found a key gone.
+        if state.renewal_sequence == number {
+            let over = Arc::clone(&heard.connections);
+            state.confirmed = LastRenewal::new(fence, heard.confirmed[index], over);
+            // Nodes that answered after the majority back the new deadline too.
+            if is_renewed && state.backed_by != 0 {
+                state.backed_by |= heard.renewed_by[index];
+            }
+        }
+        drop(state);
+        let missing = heard.missing.iter().filter(|(of, ..)| *of == index);
+        lease.refill(&nodes, missing.map(|(_, node, word)| (*node, *word)));
+        let now = nodes.now();
+        match lease.due(now, Duration::ZERO) {
+            Due::Later(when) => next.push((id, when)),
+            Due::Renew | Due::Nothing => next.push((id, now)),
+        }
+    }
+    next
+}
+
+impl Lease {
+    /// What to do about this lease at `now`; notices that it ran out. A renewal due within `slack`
+    /// is taken as due.
+    pub(crate) fn due(&self, now: BootTime, slack: Duration) -> Due {
+        let mut state = locked(&self.state);
+        let planted = &self.context.nodes.bugs;
+        if planted.has(InjectedBug::RenewAfterRelease) && state.lease.status() == LeaseStatus::Ended
+        {
+            return if state.renewing.is_some() {
+                Due::Later(now + min_renewal_interval(state.ttl))
+            } else if now >= state.next_renewal {
+                Due::Renew
+            } else {
+                Due::Later(state.next_renewal)
+            };
+        }
+        if state.lease.status() != LeaseStatus::Held {
+            return Due::Nothing;
+        }
+        if !planted.has(InjectedBug::ExtendAfterExpiry) && self.expire(&mut state) {
+            return Due::Nothing;
+        }
+        let hold_end = state.held_since + self.options.hold_max;
+        let end = if planted.has(InjectedBug::ExtendAfterExpiry) {
+            hold_end
+        } else {
+            state.lease.deadline()
+        };
+        // Also where only the holder extends it, by hand.
+        if now >= hold_end {
+            self.lose(&mut state, Loss::HoldLimit);
+            return Due::Nothing;
+        }
+        if self.options.renew && self.context.host_is_silent(state.held_since, now) {
+            self.lose(&mut state, Loss::HostSilent);
+            return Due::Nothing;
+        }
+        if !(self.auto_renews(&state) || self.needs_migration(&state)) || state.renewing.is_some() {
+            return Due::Later(end.min(hold_end));
+        }
+        if now + slack >= state.next_renewal {
+            return Due::Renew;
+        }
+        Due::Later(state.next_renewal.min(end).min(hold_end))
+    }
+
+    /// The turn to renew with `ttl`, if the lease is held and no other renewal is under way.
+    pub(crate) fn begin_renewal(
+        self: &Arc<Self>,
+        nodes: &Arc<NodeSet>,
+        ttl: Ttl,
+    ) -> Option<(RenewalTurn, Renewal)> {
+        let mut state = locked(&self.state);
+        if !state.nodes.is_on(nodes) && !self.context.nodes.is_current(nodes) {
+            // It has followed its client from there.
+            return None;
+        }
+        let planted = &self.context.nodes.bugs;
+        let held = state.lease.status() == LeaseStatus::Held;
+        if state.renewing.is_some() || !(held || planted.has(InjectedBug::RenewAfterRelease)) {
+            return None;
+        }
+        state.renewing = Some(ttl);
+        let unsure = mem::take(&mut state.confirmed).unconfirmed(nodes, state.fence);
+        let renewal = self.renewal(&mut state, ttl);
+        let backing = match state.nodes.is_on(nodes) {
+            true => Backing::new(state.backed_by, state.lease.deadline()),
+            false => Backing::default(),
+        };
+        let turn = RenewalTurn {
+            lease: Arc::clone(self),
+            nodes: Arc::clone(nodes),
+            fence: state.fence,
+            unsure,
+            backing,
+            sequence: state.renewal_sequence,
+            kind: RenewalKind::Background,
+        };
+        Some((turn, renewal))
+    }
+
+    /// Returns the next renewal of this lease, with `ttl`.
+    pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
+        let planted = &self.context.nodes.bugs;
+        let unfenced = planted.has(InjectedBug::FenceFromGrantsOnly);
+        let first_only = planted.has(InjectedBug::RenewFirstOfMulti);
+        let longest = state.ttl_longest.max(self.held.ttl);
+        let longest = state
+            .offered_ttl
+            .map_or(longest, |offered| offered.max(longest));
+        state.renewal_sequence += 1;
+        state.renews_exactly |= ttl < longest;
+        Renewal {
+            keys: self.held.keys.first_only_if(first_only),
+            token: self.held.token.clone(),
+            ttl,
+            needs_script: false,
+            sequence: state.renewal_sequence,
+            is_exact: state.renews_exactly,
+            fence: state.fence.filter(|_| !unfenced),
+            rw_state: state.mode.as_ref().map(HeldMode::stance),
+            worker_lock: self.held.worker_lock(),
+        }
+    }
+
+    /// The turn under way has ended, with or without an answer, and makes room for the next: soon where nothing was
+    /// renewed.
+    fn end_turn(&self, by: RenewalKind) {
+        let mut state = locked(&self.state);
+        state.renewing = None;
+        if by == RenewalKind::Upgrade {
+            state.mode.iter_mut().for_each(HeldMode::end_upgrade);
+        } else {
+            let soonest = self.context.nodes.now() + min_renewal_interval(state.ttl);
+            state.next_renewal = state.next_renewal.max(soonest);
+        }
+        drop(state);
+        self.renewal_over.notify_waiters();
+    }
+
+    /// Ends once no renewal is under way.
+    pub(crate) async fn renewal_over(&self) {
+        loop {
+            let over = self.renewal_over.notified();
+            if locked(&self.state).renewing.is_none() {
+                return;
+            }
+            over.await;
+        }
+    }
+
+    /// Counts the answers to the renewal of a turn, sent at `sent`.
+    fn end_renewal(
+        &self,
+        turn: &RenewalTurn,
+        sent: BootTime,
+        mut votes: LeaseVotes,
+        outcomes: &[NodeOutcome],
+    ) -> RenewOutcome {
+        let nodes = &self.context.nodes;
+        let now = nodes.now();
+        let mut state = locked(&self.state);
+        let follows = !state.nodes.is_on(&turn.nodes);
+        if follows {
+            votes = migration_votes(votes, turn.fence == state.fence);
+        }
+        let (before, was_held) = (
+            state.lease.deadline(),
+            state.lease.status() == LeaseStatus::Held,
+        );
+        // A hand-over asks for longer, and counts on nothing before the ticket is made.
+        let ttl = state
+            .renewing
+            .map_or(state.ttl, |asked| asked.min(state.ttl));
+        let renewed = if nodes.bugs.has(InjectedBug::ExtendAfterExpiry)
+            && votes.renewed >= votes.quorum
+        {
+            state.lease.revive(deadline(sent, ttl));
+            RenewOutcome::Extended
+        } else if nodes.bugs.has(InjectedBug::LossNeverSignalled) && votes.renewed < votes.quorum {
+            let until = now + ttl.as_duration();
+            state.lease.revive(until);
+            RenewOutcome::Extended
+        } else {
+            state.lease.renew(sent, now, ttl, votes)
+        };
+        // Ahead of a loss, which is told with them.
+        state.renewal_failures = match renewed {
+            RenewOutcome::Extended => Vec::new(),
+            RenewOutcome::Lost(_) if !was_held => std::mem::take(&mut state.renewal_failures),
+            _ => outcomes.to_vec(),
+        };
+        state
+            .nodes
+            .record_renewal(&turn.nodes, renewed == RenewOutcome::Extended);
+        let mut left = None;
+        match renewed {
+            RenewOutcome::Extended => {
+                state.renewals += 1;
+                if follows {
+                    left = Some(self.migrate(&mut state, &turn.nodes));
+                    state.lease.limit_deadline(deadline(sent, ttl));
+                }
+                // If an earlier renewal set a later deadline, these nodes have not confirmed that deadline.
+                let is_covered = state.lease.deadline() <= deadline(sent, ttl);
+                state.backed_by = if is_covered { votes.renewed_by } else { 0 };
+                state.next_renewal = match self.needs_migration(&state) {
+                    true => now,
+                    false => sent + ttl.as_duration() / 3,
+                };
+                self.publish_deadline(&state);
+            }
+            // Sooner than usual; the end of the turn sees to the floor.
+            RenewOutcome::Unknown => state.next_renewal = now,
+            RenewOutcome::Lost(loss) if was_held => self.lose(&mut state, loss),
+            RenewOutcome::Lost(_) | RenewOutcome::Ended => {}
+        }
+        drop(state);
+        if let Some((nodes, left)) = left {
+            self.finish_migration(&nodes, left);
+        }
+        if renewed == RenewOutcome::Extended {
+            self.context
+                .events
+                .renewed(&self.held.keys, before.since(now));
+        }
+        renewed
+    }
+
+    /// How long it lives without renewal.
+    pub(crate) fn ttl(&self) -> Ttl {
+        locked(&self.state).ttl
+    }
+
+    /// From now on it lives for `ttl` without renewal. The renewal that says so is about to be sent.
+    pub(super) fn set_ttl(&self, ttl: Ttl) {
+        let mut state = locked(&self.state);
+        state.ttl = ttl;
+        state.ttl_longest = state.ttl_longest.max(ttl);
+        if !self.context.nodes.bugs.has(InjectedBug::ShortenedTooLate) {
+            // A node that hears it lets the key go sooner, whether or not its answer comes.
+            let soonest = deadline(self.context.nodes.now(), ttl);
+            state.lease.limit_deadline(soonest);
+        }
+        self.publish_deadline(&state);
+        drop(state);
+        // Else the end of the old time would be the next to be looked at, should no answer come.
+        self.context.reschedule(self);
+    }
+
+    /// The turn for a try to become a writer, if the lease is held and no renewal is under way: how the nodes are to be
+    /// told of it, and what it goes back to. From now on the lease says of itself what it is if the try comes to nothing,
+    /// in an operation behind the try's. Nothing is renewed meanwhile.
+    pub(crate) fn begin_upgrade(
+        self: &Arc<Self>,
+        nodes: &Arc<NodeSet>,
+    ) -> Option<(RenewalTurn, RwState, RwState)> {
+        let (mut turn, _) = self.begin_renewal(nodes, self.ttl())?;
+        turn.kind = RenewalKind::Upgrade;
+        let mut state = locked(&self.state);
+        let (to, back) = state.mode.as_mut()?.begin_upgrade();
+        drop(state);
+        Some((turn, to, back))
+    }
+
+    /// The try to become a writer has `won`; false where the lease is over.
+    pub(crate) fn upgrade(&self, won: &Acquired, to: RwState) -> bool {
+        let mut state = locked(&self.state);
+        let now = self.context.nodes.now();
+        // An upgrade does not renew the ticket's worker lock.
+        let (until, backed_by) = match self.held.worker_lock() {
+            Some(_) => (
+                won.deadline.min(state.lease.deadline()),
+                won.granted_by & state.backed_by,
+            ),
+            None => (won.deadline, won.granted_by),
+        };
+        if self.expire(&mut state) || !state.lease.reacquire(until, now) {
+            return false;
+        }
+        if let Some(mode) = &mut state.mode {
+            mode.commit_upgrade(to);
+        }
+        state.fence = won.held.fence;
+        state.backed_by = backed_by;
+        self.publish_deadline(&state);
+        true
+    }
+
+    /// Becomes a reader's; what to tell the nodes. `None` while a try to upgrade is under way.
+    pub(crate) fn downgrade(&self) -> Option<RwState> {
+        locked(&self.state).mode.as_mut()?.downgrade()
+    }
+
+    /// Returns how long a background renewal waits for responses: at least until the next renewal may begin, even with
+    /// a short node timeout. A late response counts while the lease is valid, and no caller waits for it.
+    fn renewal_timeout(&self) -> Duration {
+        let ttl = self.ttl();
+        let node_timeout = self.context.nodes.settings.node_timeout(ttl);
+        node_timeout.max(min_renewal_interval(ttl))
+    }
+
+    /// Sets its keys again on those of `nodes` that are `missing` them: they have lost them, or were not there when it
+    /// was won. What another has there is its publisher's where it came by a ticket, and else not to be had.
+    pub(crate) fn refill(
+        &self,
+        nodes: &Arc<NodeSet>,
+        missing: impl Iterator<Item = (usize, RenewStatus)>,
+    ) {
+        let may = |word| word == RenewStatus::Missing || self.held.adopted().is_some();
+        let missing = missing.filter(|(_, word)| may(*word));
+        let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
+        // Nothing of this lease is sent after its end.
+        let _gate = locked(&self.context.renewal_gate);
+        let mode = self.mode();
+        // Claimed as it was at first; one that is more or less by now would be taken for what it was.
+        let is_as_won = self.held.rw_state.map(|stance| stance.mode) == mode;
+        if missing.is_empty() || !is_as_won || self.status() != LeaseStatus::Held {
+            return;
+        }
+        // A ticket's keys may have lived for longer than this lease is to.
+        let held = HeldLock {
+            ttl: self.ttl(),
+            ..self.held.clone()
+        };
+        let sent = restore_keys(nodes, &held, &missing);
+        let footing = &mut locked(&self.state).nodes;
+        footing.record_refill(&self.held.sent, nodes, &sent);
+    }
+}
+
+/// The one renewal of a lease that is under way. Dropped without an answer, it makes room for the next.
+pub(crate) struct RenewalTurn {
+    lease: Arc<Lease>,
+    /// The nodes that are asked.
+    nodes: Arc<NodeSet>,
+    /// The fencing token that they are told.
+    fence: Option<FencingToken>,
+    /// Those that may not have it, or not the keys, one bit for each.
+    pub(super) unsure: u32,
+    /// The nodes that may confirm this renewal even if they are guarded.
+    pub(super) backing: Backing,
+    sequence: u64,
+    kind: RenewalKind,
+}
+
+/// Who renews.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RenewalKind {
+    Background,
+    /// The holder renews by itself.
+    Manual,
+    /// The holder tries to upgrade: nothing is renewed, and nothing may be meanwhile.
+    Upgrade,
+}
+
+impl RenewalTurn {
+    /// The holder's own renewal. The background renewal stands back for it, and is told when it is over.
+    pub(super) fn into_manual(mut self) -> Self {
+        self.kind = RenewalKind::Manual;
+        self
+    }
+
+    /// Counts the answers to the renewal sent at `sent`.
+    pub(super) fn end(
+        self,
+        sent: BootTime,
+        votes: LeaseVotes,
+        outcomes: &[NodeOutcome],
+    ) -> RenewOutcome {
+        self.lease.end_renewal(&self, sent, votes, outcomes)
+    }
+}
+
+impl Drop for RenewalTurn {
+    fn drop(&mut self) {
+        self.lease.end_turn(self.kind);
+        if self.kind != RenewalKind::Background {
+            // Else it would look again at the old deadline only.
+            self.lease.context.reschedule(&self.lease);
+        }
+    }
+}
+
+/// The least time between two renewals of a lease that lives for `ttl`.
+pub(super) fn min_renewal_interval(ttl: Ttl) -> Duration {
+    (ttl.as_duration() / 12).max(Duration::from_millis(2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A million locks with a ttl of a day, taken and released, took 90 MB for eight hours.
+    #[test]
+    fn ended_leases_do_not_stay_until_their_time() {
+        let mut schedule = Schedule {
+            leases: Arc::default(),
+            due_at: HashMap::new(),
+            heap: BinaryHeap::new(),
+            compact_threshold: COMPACT_THRESHOLD_MIN,
+        };
+        for number in 0..100_000 {
+            schedule.set(number, BootTime::from_nanos(u64::MAX));
+            assert!(
+                schedule.heap.len() <= COMPACT_THRESHOLD_MIN + 1
+                    && schedule.due_at.len() <= COMPACT_THRESHOLD_MIN + 1
+            );
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Beginning a task where its caller is, instead of waking the engine for it.
+//!
+//! An engine with nothing to do sleeps, and to wake it takes longer than to put a command into words and send
+//! it. So the caller polls the task once; from then on it is the engine's, which the answers wake.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Wake, Waker};
+
+use crate::node::Batch;
+use crate::quorum::Task;
+use crate::runtime::locked;
+use crate::runtime::thread::EngineRuntime;
+
+/// A task that was begun and waits to be woken for the first time.
+struct StartedTask {
+    runtime: Arc<EngineRuntime>,
+    stage: Mutex<Stage>,
+}
+
+enum Stage {
+    /// Its caller polls it.
+    Polling,
+    /// It was woken meanwhile.
+    Woken,
+    /// It waits.
+    Waiting(Task),
+    /// It is the engine's, or over.
+    Finished,
+}
+
+/// Polls `task` once, here; whatever is left of it is up to `runtime`. Never panics, as a task does not.
+pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
+    let begun = Arc::new(StartedTask {
+        runtime: Arc::clone(runtime),
+        stage: Mutex::new(Stage::Polling),
+    });
+    let waker = Waker::from(Arc::clone(&begun));
+    let context = &mut Context::from_waker(&waker);
+    // It is alone, so no command is worth waiting for.
+    let (left, _) = Batch::collect(1, || poll_on_this_thread(runtime, task, context));
+    let Some(task) = left else {
+        *locked(&begun.stage) = Stage::Finished;
+        return;
+    };
+    let mut stage = locked(&begun.stage);
+    if let Stage::Woken = *stage {
+        *stage = Stage::Finished;
+        drop(stage);
+        runtime.spawn(task);
+    } else {
+        *stage = Stage::Waiting(task);
+    }
+}
+
+/// Polls `task` on this thread with the timers of `runtime`, and gives it back unless it is over. Never panics.
+pub(super) fn poll_on_this_thread(
+    runtime: &EngineRuntime,
+    mut task: Task,
+    context: &mut Context<'_>,
+) -> Option<Task> {
+    // A task that panics is dropped while it does, so that it can say so.
+    let poll = move || task.as_mut().poll(context).is_pending().then_some(task);
+    runtime.enter(|| catch_unwind(AssertUnwindSafe(poll)).unwrap_or_default())
+}
+
+impl Wake for StartedTask {
+    fn wake(self: Arc<Self>) {
+        let mut stage = locked(&self.stage);
+        match std::mem::replace(&mut *stage, Stage::Finished) {
+            Stage::Polling | Stage::Woken => *stage = Stage::Woken,
+            Stage::Waiting(task) => {
+                drop(stage);
+                self.runtime.spawn(task);
+            }
+            Stage::Finished => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::mpsc;
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::error::ErrorKind;
+    use crate::runtime::pending::Call;
+    use crate::runtime::process::current_epoch;
+    use crate::runtime::thread::is_engine_thread;
+
+    fn runtime() -> Arc<EngineRuntime> {
+        Arc::new(EngineRuntime::start().expect("a thread"))
+    }
+
+    #[test]
+    fn a_task_begins_here_and_goes_on_in_the_engine() {
+        let (said, heard) = mpsc::channel();
+        let runtime = runtime();
+        let (go, gone) = tokio::sync::oneshot::channel::<()>();
+        let task = async move {
+            let here = || said.send(is_engine_thread()).expect("open");
+            here();
+            let _ = gone.await;
+            here();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            here();
+        };
+        start_eagerly(&runtime, Box::pin(task));
+        assert_eq!(heard.try_recv(), Ok(false));
+        assert!(heard.try_recv().is_err(), "it waits");
+        drop(go);
+        assert_eq!(heard.recv(), Ok(true));
+        assert_eq!(heard.recv(), Ok(true), "timers work, whoever set them");
+    }
+
+    #[test]
+    fn a_timer_that_was_set_here_rings_though_the_engine_slept() {
+        let (said, heard) = mpsc::channel();
+        let runtime = runtime();
+        std::thread::sleep(Duration::from_millis(20));
+        let task = async move {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            said.send(()).expect("open");
+        };
+        start_eagerly(&runtime, Box::pin(task));
+        assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(()));
+    }
+
+    #[test]
+    fn what_wakes_it_while_it_is_polled_counts() {
+        let (said, heard) = mpsc::channel();
+        let (runtime, mut polls) = (runtime(), 0);
+        let task = poll_fn(move |context| {
+            polls += 1;
+            if polls < 3 {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            said.send(polls).expect("open");
+            Poll::Ready(())
+        });
+        start_eagerly(&runtime, Box::pin(task));
+        assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(3));
+    }
+
+    #[test]
+    fn a_panic_is_the_call_s_error_and_not_the_caller_s() {
+        let (running, pending) = Call::<()>::begin(current_epoch());
+        start_eagerly(
+            &runtime(),
+            Box::pin(running.run(async { panic!("on purpose") })),
+        );
+        let error = pending.wait().expect_err("it panicked");
+        assert_eq!(error.kind(), ErrorKind::Internal, "{error}");
+    }
+}
