@@ -43,7 +43,7 @@ impl Guard {
 
     /// Ends the lease as a leader's who resigns: every guard of it hears of that.
     pub(crate) fn resign(&self) {
-        let planted = &self.engine.membership.bugs;
+        let planted = &self.engine.env.bugs;
         if planted.has(InjectedBug::ResignLeavesGuards) {
             drop(start_release(&self.lease().nodes(), &self.lease().held));
             return;
@@ -203,12 +203,7 @@ impl Guard {
                     .calls
                     .run_deferred(async move { kept.release().await });
                 // That would be wrong until the next caller has it, or the nodes were told.
-                if self
-                    .engine
-                    .membership
-                    .bugs
-                    .has(InjectedBug::ReleasedTooEarly)
-                {
+                if self.engine.env.bugs.has(InjectedBug::ReleasedTooEarly) {
                     return Pending::ready(Ok(Released::Released));
                 }
                 ending
@@ -425,8 +420,7 @@ impl Guard {
     /// Begins [`Guard::upgrade`].
     pub fn start_upgrade(&self, options: AcquireOptions) -> Pending<()> {
         let (engine, lease) = (Arc::clone(&self.engine), Arc::clone(self.lease()));
-        let terms =
-            options.resolve_with_default_ttl(&engine.membership.settings, lease.options.ttl);
+        let terms = options.resolve_with_default_ttl(&engine.env.settings, lease.options.ttl);
         let terms = terms.map_err(|error| lease.annotate("upgrade", error));
         match self.check_for("upgrade").and(terms) {
             Err(error) => Pending::ready(Err(error)),

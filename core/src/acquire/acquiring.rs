@@ -157,7 +157,7 @@ pub(crate) async fn acquire(
     let mut last = None;
     let wanted = acquisition
         .engine
-        .membership
+        .env
         .contention
         .contains(&acquisition.request.keys.queue_key());
     let many = acquisition.request.keys.is_slot_choice_pending();
@@ -195,7 +195,7 @@ impl Acquisition {
         terms: LeaseOptions,
         operation: &'static str,
     ) -> Self {
-        let started = engine.membership.clock.now();
+        let started = engine.env.clock.now();
         let limit = Instant::now() + terms.wait;
         Acquisition {
             nodes: engine.membership.current(),
@@ -242,7 +242,7 @@ impl Acquisition {
     }
 
     pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
-        let most = self.engine.membership.settings.waiters_max;
+        let most = self.engine.env.settings.waiters_max;
         // Of a semaphore those that want as many permits stand behind each other: who wants few may pass who waits
         // for many, and whether it does is for the home to say.
         self.engine.local_queues.join(&self.request.keys, most)
@@ -273,7 +273,7 @@ impl Acquisition {
         if nodes.is_connected() {
             return Ok(());
         }
-        let by = Instant::now() + nodes.settings.connect_timeout;
+        let by = Instant::now() + nodes.env.settings.connect_timeout;
         Box::pin(self.unless_closed(nodes.wait_connected(by))).await
     }
 
@@ -302,7 +302,7 @@ impl Acquisition {
 
     /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
     pub(super) async fn attempt(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
-        let retry = SlowNodeRetry::start(&self.nodes.settings, self.options.ttl);
+        let retry = SlowNodeRetry::start(&self.nodes.env.settings, self.options.ttl);
         match self.attempt_once(approach.clone()).await {
             Err(not_won) if self.lacked_responses(&approach, &not_won) => {
                 Box::pin(self.retry_for_slow_nodes(approach, not_won, retry)).await
@@ -328,7 +328,7 @@ impl Acquisition {
         let has_failed =
             matches!(not_won.reason, FailReason::QueueNodeFailed) && !not_won.refusals.foreign;
         let is_spare = home.is_some_and(|home| !self.nodes.is_needed(home));
-        has_failed && is_spare && self.nodes.settings.node_timeout.is_none()
+        has_failed && is_spare && self.nodes.env.settings.node_timeout.is_none()
     }
 
     async fn retry_for_slow_nodes(
@@ -385,13 +385,13 @@ impl Acquisition {
     /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
     /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
     async fn yields_to_waiters(&self) -> bool {
-        let (crowd, keys) = (&self.engine.membership.contention, &self.request.keys);
+        let (crowd, keys) = (&self.engine.env.contention, &self.request.keys);
         // This check would hide the two injected bugs from most newcomers.
         let bugs = [
             InjectedBug::WaitingFlagIgnored,
             InjectedBug::PositionLeftEarly,
         ];
-        let is_injected = bugs.into_iter().any(|bug| self.nodes.bugs.has(bug));
+        let is_injected = bugs.into_iter().any(|bug| self.nodes.env.bugs.has(bug));
         if is_injected || self.request.is_read() || !crowd.contains(&keys.queue_key()) {
             return false;
         }
@@ -466,7 +466,7 @@ impl Acquisition {
         }
         let lease = Lease::begin(&self.engine.context, won, self.options, Some(local_waiter));
         let share = lease.map_err(|closed| self.report_failure(closed, Vec::new()))?;
-        let waited = self.engine.membership.clock.now().since(self.started);
+        let waited = self.engine.env.clock.now().since(self.started);
         self.engine
             .events
             .acquired(&self.request.keys, waited, self.attempts);
@@ -626,7 +626,7 @@ impl Acquisition {
     }
 
     pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
-        let elapsed = self.engine.membership.clock.now().since(self.started);
+        let elapsed = self.engine.env.clock.now().since(self.started);
         let error = error
             .with_operation(self.operation)
             .with_resource(self.request.keys.name())

@@ -28,30 +28,32 @@ pub(crate) async fn adopt(
     relock: bool,
 ) -> Result<Guard> {
     let nodes = &engine.membership;
-    let started = nodes.clock.now();
+    let started = nodes.env.clock.now();
     let limit = match relock {
         true => Instant::now() + terms.wait,
         false => Instant::now() + terms.wait.min(ADOPT_WAIT_MAX),
     };
-    let connected_by = Instant::now() + nodes.settings.connect_timeout;
+    let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.current().wait_connected(connected_by).await;
     let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
         let error = error
             .with_operation("adopt")
             .with_resource(keys.name())
-            .with_attempts(attempts, nodes.clock.now().since(started))
+            .with_attempts(attempts, nodes.env.clock.now().since(started))
             .with_outcomes(outcomes);
         engine.events.failed(&keys, &error);
         error
     };
-    let mut token = nodes.fresh_token();
+    let mut token = nodes.env.fresh_token();
     let mut attempts = 0;
     loop {
         attempts += 1;
         let (list, voting) = nodes.current_for_vote();
         let mut first_token = Some(token.clone());
         let round = || {
-            let token = first_token.take().unwrap_or_else(|| nodes.fresh_token());
+            let token = first_token
+                .take()
+                .unwrap_or_else(|| nodes.env.fresh_token());
             try_once(&list, &keys, &ticket, &terms, token)
         };
         let tried = retry_on_slow_nodes(&list, terms.ttl, round, unanswered).await;
@@ -74,7 +76,7 @@ pub(crate) async fn adopt(
                         Vec::new(),
                     ));
                 }
-                let waited = nodes.clock.now().since(started);
+                let waited = nodes.env.clock.now().since(started);
                 engine.events.adopted(&keys, waited, attempts);
                 return Ok(guard);
             }
@@ -112,9 +114,9 @@ pub(crate) async fn adopt(
         }
         // The roll-back is on its way ahead of the next try; jitter lets one adopter come through.
         let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
-        sleep_until(limit.min(Instant::now() + most / 4 + nodes.jitter(most))).await;
-        if !nodes.bugs.has(InjectedBug::AdoptWithOneToken) {
-            token = nodes.fresh_token();
+        sleep_until(limit.min(Instant::now() + most / 4 + nodes.env.jitter(most))).await;
+        if !nodes.env.bugs.has(InjectedBug::AdoptWithOneToken) {
+            token = nodes.env.fresh_token();
         }
     }
 }
@@ -155,11 +157,7 @@ async fn reacquire(
 
 /// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
 async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailure> {
-    if engine
-        .membership
-        .bugs
-        .has(InjectedBug::RelockChecksTooEarly)
-    {
+    if engine.env.bugs.has(InjectedBug::RelockChecksTooEarly) {
         return Ok(());
     }
     let (list, _voting) = engine.membership.current_for_vote();

@@ -94,7 +94,7 @@ impl StaleKeyCheck {
             true => first,
             false => (first * 2u32.saturating_pow(self.vain.min(6))).min(CHECK_INTERVAL_MAX),
         };
-        self.next = Some(Instant::now() + span / 2 + nodes.jitter(span));
+        self.next = Some(Instant::now() + span / 2 + nodes.env.jitter(span));
     }
 
     /// Notices where the home is another one, or has another holder than before: doubt begins anew.
@@ -118,7 +118,7 @@ impl StaleKeyCheck {
     pub(super) fn record_held_after_wakeup(&mut self, nodes: &NodeSet) {
         if nodes.size() > nodes.quorum() {
             self.vain = 0;
-            self.next = Some(Instant::now() + nodes.jitter(CHECK_DELAY_AFTER_WAKEUP));
+            self.next = Some(Instant::now() + nodes.env.jitter(CHECK_DELAY_AFTER_WAKEUP));
         }
     }
 

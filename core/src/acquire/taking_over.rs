@@ -133,7 +133,7 @@ impl Acquisition {
         share.lease.check_remote_waiters();
         let (events, keys) = (&self.engine.events, &self.request.keys);
         events.released(keys, &Released::Released, Duration::ZERO, held);
-        let waited = self.engine.membership.clock.now().since(self.started);
+        let waited = self.engine.env.clock.now().since(self.started);
         events.acquired(keys, waited, self.attempts);
         Guard::new(&self.engine, share)
     }

@@ -83,7 +83,7 @@ pub(crate) async fn try_upgrade(
     approach: Strategy,
 ) -> Result<Acquired, ClaimFailure> {
     if matches!(
-        lease.due(lease.context.nodes.now(), Duration::ZERO),
+        lease.due(lease.context.nodes.env.now(), Duration::ZERO),
         Due::Renew
     ) {
         // Tries may follow each other too closely for the background renewal to come between.

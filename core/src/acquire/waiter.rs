@@ -337,7 +337,7 @@ impl Waiter {
             .max()
             .unwrap_or_default();
         let least = RETRY_MIN.max(slowest.min(RETRY_MAX / 4));
-        let jittered = |most: Duration| least / 2 + nodes.jitter(most.min(RETRY_MAX));
+        let jittered = |most: Duration| least / 2 + nodes.env.jitter(most.min(RETRY_MAX));
         let backed_off = least * 2u32.saturating_pow(tries.min(6));
         match &not_won.reason {
             // Another node takes over as home at once.

@@ -37,7 +37,7 @@ impl Client {
     fn resolve_node(&self, node: &str) -> Result<(Arc<NodeSet>, usize)> {
         // Also one that is being added to the list.
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
-        if nodes.markers.is_none() {
+        if nodes.env.markers.is_none() {
             let message = "no node is kept from voting: restart_guard is off, or auto with fewer than three nodes";
             return Err(Error::invalid("node", message));
         }
@@ -55,13 +55,13 @@ impl Client {
 }
 
 async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
-    let timeout = nodes.settings.connect_timeout;
+    let timeout = nodes.env.settings.connect_timeout;
     nodes.wait_connected(Instant::now() + timeout).await;
-    let Some(terms) = &nodes.markers else {
+    let Some(terms) = &nodes.env.markers else {
         return Ok(());
     };
     let mut round = Round::new(nodes, timeout);
-    let mark = terms.mark(MarkerOp::Admit, &*nodes.entropy);
+    let mark = terms.mark(MarkerOp::Admit, &*nodes.env.entropy);
     round.send(index, &Command::Marker(mark).into());
     match round.next().await.map(|answered| answered.result) {
         Some(Ok(Reply::Marker(_))) => Ok(()),

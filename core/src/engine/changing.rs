@@ -72,7 +72,7 @@ impl Engine {
     /// Validates the change to the `wanted` list without I/O. Returns an error if this client cannot make it now.
     pub(crate) fn validate_change(&self, wanted: &[NodeAddress]) -> Result<ListChange> {
         let newest = Arc::clone(&self.membership.newest().borrow());
-        let most = match self.membership.bugs.has(InjectedBug::NodesChangedTogether) {
+        let most = match self.env.bugs.has(InjectedBug::NodesChangedTogether) {
             true => usize::MAX,
             false => 1,
         };
@@ -85,7 +85,7 @@ impl Engine {
         }
         // What `auto` means was decided when the nodes were first connected.
         let size = step.wanted.len();
-        if self.membership.markers.is_none() && self.membership.settings.restart_guard.is_on(size) {
+        if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
             let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
                            off, and make a new client once";
             step.require_rename(Error::config("restart_guard", message))?;
@@ -156,7 +156,7 @@ impl Engine {
 
     /// Ends once nothing stands on the list `before` any more.
     async fn wait_for_migration(&self, before: &NodeSet) {
-        let planted = &self.membership.bugs;
+        let planted = &self.env.bugs;
         let leases = || self.context.leases.all();
         for lease in leases() {
             lease.schedule_migration();
@@ -182,11 +182,11 @@ impl Engine {
         if left.is_empty() {
             return;
         }
-        self.membership.spawner.spawn(Box::pin(async move {
+        self.env.spawner.spawn(Box::pin(async move {
             let is_clean = || before.unclean().iter().all(|node| !left.contains(node));
-            let cleaning = before.tasks.wait_until(is_clean);
+            let cleaning = before.env.tasks.wait_until(is_clean);
             // What is left there after that ends with its ttl, and is in nobody's way.
-            let _ = timeout(before.settings.connect_timeout, cleaning).await;
+            let _ = timeout(before.env.settings.connect_timeout, cleaning).await;
             for node in &left {
                 before.all[*node].close();
             }

@@ -24,13 +24,14 @@ use crate::engine::wakeups::WakeUps;
 use crate::lease::{LeaseContext, LocalQueues};
 use crate::protocol::ClientId;
 use crate::quorum::{
-    ContentionCache, Loss, Membership, NodeSet, QueueDepartures, monitor_restarts,
+    ContentionCache, Environment, Loss, Membership, NodeSet, QueueDepartures, monitor_restarts,
 };
 use crate::report::{EventEmitter, InfoCache, Observer, warn_on_first_connect};
 use crate::runtime::{Calls, Pulse};
 
 /// A client's engine.
 pub(crate) struct Engine {
+    pub(crate) env: Arc<Environment>,
     pub(crate) membership: Arc<Membership>,
     connector: Connector,
     /// Whoever changes the list of nodes has it meanwhile.
@@ -82,19 +83,22 @@ impl Engine {
         let nodes = Arc::new(Membership::new(Arc::clone(&connector.environment), nodes));
         let wakeups = Arc::new(WakeUps::default());
         nodes
+            .env
             .spawner
             .spawn(Box::pin(Arc::clone(&wakeups).run(numbers)));
         let events = Arc::new(EventEmitter::new(host.observer));
-        if let Some(terms) = nodes.markers.clone() {
+        if let Some(terms) = nodes.env.markers.clone() {
             let told = Arc::clone(&events);
             let tell = move |of: &NodeSet, change| told.node_voting_changed(of, change);
             nodes
+                .env
                 .spawner
                 .spawn(Box::pin(monitor_restarts(nodes.newest(), terms, tell)));
         }
         let calls = Arc::new(Calls::new(Arc::clone(&nodes), closed));
         let context = LeaseContext::start(&nodes, &events, &calls, host.watchdog, &connector.id);
         Arc::new(Engine {
+            env: Arc::clone(&connector.environment),
             membership: nodes,
             connector,
             change_lock: Mutex::default(),
@@ -118,12 +122,12 @@ impl Engine {
     /// Tells of the node at `index` what weakens its locks: now where that is known, and once when it is connected.
     fn report_node_warnings(&self, nodes: &Arc<NodeSet>, index: usize) {
         let address = &nodes.addresses[index];
-        if address.target.is_tls() && !nodes.settings.tls.verify {
+        if address.target.is_tls() && !nodes.env.settings.tls.verify {
             self.events.unverified(address.to_string());
         }
         if is_server(address) {
             let telling = warn_on_first_connect(Arc::clone(nodes), Arc::clone(&self.events), index);
-            nodes.spawner.spawn(Box::pin(telling));
+            nodes.env.spawner.spawn(Box::pin(telling));
         }
     }
 
@@ -153,7 +157,7 @@ impl Engine {
             return drained;
         }
         let engine = Arc::clone(self);
-        self.membership.spawner.spawn(Box::pin(async move {
+        self.env.spawner.spawn(Box::pin(async move {
             let cleaned = nodes.wait_idle_except(0);
             match by {
                 Some(by) => drop(timeout_at(by, cleaned).await),
@@ -171,9 +175,9 @@ impl Engine {
         let minority = nodes.size() - nodes.quorum();
         loop {
             nodes.wait_idle_except(minority).await;
-            let patience = nodes.settings.minority_timeout(nodes.settings.ttl);
+            let patience = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
             let is_clean = timeout(patience, nodes.wait_idle_except(0)).await.is_ok();
-            if is_clean || nodes.tasks.is_idle() && nodes.unclean().len() <= minority {
+            if is_clean || nodes.env.tasks.is_idle() && nodes.unclean().len() <= minority {
                 return;
             }
         }

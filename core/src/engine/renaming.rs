@@ -136,8 +136,8 @@ pub(super) async fn resolve_identities(
         naming.keeps_removed_keys = found.iter().any(|found| *found != Identity::Distinct);
     }
     for pair in &naming.unverified {
-        let verifying = Arc::clone(pair).verify(present.environment());
-        present.spawner.spawn(Box::pin(verifying));
+        let verifying = Arc::clone(pair).verify(Arc::clone(&present.env));
+        present.env.spawner.spawn(Box::pin(verifying));
     }
     let inherited = present.aliases.unverified_among(&all);
     naming.unverified.extend(inherited);
@@ -158,7 +158,7 @@ async fn compare_with_list(
         if own == Some(other) || !is_server(address) || !is_server(&list.addresses[other]) {
             return Identity::Distinct;
         }
-        compare_servers(list, &*list.all[other], node, limit).await
+        compare_servers(&list.env, &*list.all[other], node, limit).await
     };
     join_all((0..list.size()).map(with)).await
 }

@@ -90,7 +90,7 @@ pub(crate) fn start_engine(
         Arc::clone(&engine.events),
         closed,
     );
-    engine.membership.spawner.spawn(Box::pin(watching));
+    engine.env.spawner.spawn(Box::pin(watching));
     neighbours::register_client(&engine.context);
     if let Some(node) = unshared {
         engine.events.unshared(node);

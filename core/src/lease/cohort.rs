@@ -105,7 +105,7 @@ impl Lease {
         else {
             return LeaveOutcome::Last;
         };
-        let now = self.context.nodes.now();
+        let now = self.context.nodes.env.now();
         let ttl = self.options.ttl.as_duration();
         // Who renews needs time for that; who does not counts on a whole ttl.
         let least = if self.options.renew {
@@ -157,7 +157,7 @@ impl Lease {
                 let Some(last) = state.fence else {
                     return Ok(None);
                 };
-                if nodes.bugs.has(InjectedBug::TokenSharedInHandover) {
+                if nodes.env.bugs.has(InjectedBug::TokenSharedInHandover) {
                     return Ok(Some(last));
                 }
                 if last.get() < state.handover.reserved {
@@ -166,7 +166,7 @@ impl Lease {
                 }
                 FencingToken::new(last.get() + state.handover.block).ok_or(())?
             };
-            let is_planted = nodes.bugs.has(InjectedBug::TokensNotReserved);
+            let is_planted = nodes.env.bugs.has(InjectedBug::TokensNotReserved);
             let asked = self.nodes();
             if !is_planted && !reserve_tokens(&asked, &self.held, to).await {
                 return Err(());
@@ -189,7 +189,7 @@ impl Lease {
 
     /// Looks in the background whether other clients wait, where it is time to know.
     pub(crate) fn check_remote_waiters(self: &Arc<Self>) {
-        let now = self.context.nodes.now();
+        let now = self.context.nodes.env.now();
         let position = self.held.position.as_ref().filter(|own| own.is_pending());
         {
             let mut state = locked(&self.state);
@@ -207,14 +207,14 @@ impl Lease {
             position.leave();
         }
         let lease = Arc::clone(self);
-        self.context.nodes.spawn(async move {
+        self.context.nodes.env.spawn(async move {
             let found = has_waiters(&lease.nodes(), &lease.held.keys).await;
             let mut state = locked(&lease.state);
             state.handover.is_checking = false;
             state.handover.others_wait = found != Some(false);
             if found == Some(false) {
                 state.handover.window_start = now;
-                lease.context.nodes.contention.remove(&lease.held.keys);
+                lease.context.nodes.env.contention.remove(&lease.held.keys);
             }
         });
     }

@@ -42,7 +42,7 @@ impl LeaseContext {
         let (renewals, inbox) = mpsc::unbounded_channel();
         let leases = Arc::new(Leases::default());
         let renewing = renewal::run(Arc::clone(nodes), Arc::clone(&leases), inbox);
-        nodes.spawner.spawn(Box::pin(renewing));
+        nodes.env.spawner.spawn(Box::pin(renewing));
         if let Some((watchdog, _)) = &watchdog {
             // What the parent of a forked process asked its loop is answered to nobody here.
             watchdog.beat();
@@ -75,7 +75,7 @@ impl LeaseContext {
     /// Asks the caller's loop whether it runs.
     pub(crate) fn run_watchdog(&self) {
         if let Some((watchdog, _)) = &self.watchdog {
-            watchdog.ping(self.nodes.now());
+            watchdog.ping(self.nodes.env.now());
         }
     }
 

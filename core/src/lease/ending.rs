@@ -52,13 +52,19 @@ impl Lease {
             return None;
         }
         state.end = Some(end);
-        let held = state.lease.end(self.context.nodes.now());
+        let held = state.lease.end(self.context.nodes.env.now());
         let callbacks = std::mem::take(&mut state.on_lost);
         self.deadline_nanos.store(0, Ordering::Release);
         let mut local_waiter = state.local_waiter.take();
         let others_wait = state.handover.others_wait;
         drop(state);
-        if !self.context.nodes.bugs.has(InjectedBug::RenewAfterRelease) {
+        if !self
+            .context
+            .nodes
+            .env
+            .bugs
+            .has(InjectedBug::RenewAfterRelease)
+        {
             self.context.leases.remove(self.id);
         }
         drop(gate);
@@ -67,6 +73,7 @@ impl Lease {
         if others_wait {
             self.context
                 .nodes
+                .env
                 .contention
                 .insert(&self.held.keys.queue_key());
         }
@@ -121,7 +128,7 @@ impl Lease {
         if let Some(pending_release) = self.abandon() {
             let lease = Arc::clone(self);
             let telling = async move { drop(lease.finish_release(Some(pending_release)).await) };
-            self.context.nodes.spawn(telling);
+            self.context.nodes.env.spawn(telling);
         }
     }
 
@@ -129,7 +136,7 @@ impl Lease {
     fn begin_release(&self, end: End) -> Option<PendingRelease> {
         let (_, local_waiter) = self.end(end)?;
         let (nodes, mut held) = self.snapshot();
-        let started = nodes.clock.now();
+        let started = nodes.env.clock.now();
         if end == End::Abandoned && held.ticket.is_some() {
             // The ticket this came by is not spent, so that a redelivery may lock afresh; its publisher's
             // key goes all the same.
@@ -163,7 +170,7 @@ impl Lease {
         pending_release: Option<PendingRelease>,
     ) -> Option<Released> {
         let (nodes, held) = self.snapshot();
-        let limit = nodes.settings.node_timeout(self.options.ttl);
+        let limit = nodes.env.settings.node_timeout(self.options.ttl);
         let Some(PendingRelease {
             cleanup: sweep,
             started,
@@ -174,7 +181,7 @@ impl Lease {
                 .unwrap_or_else(|_| Some(Released::Unknown(Vec::new())));
         };
         let released = release_outcome(&nodes, &held, sweep, started, limit).await;
-        let took = nodes.clock.now().since(started);
+        let took = nodes.env.clock.now().since(started);
         let mut state = locked(&self.state);
         let held_for = started.since(state.held_since);
         state.released = Some(released.clone());

@@ -30,7 +30,7 @@ impl Lease {
         if self.auto_renews(&state) {
             return state.ttl;
         }
-        let left = state.lease.deadline().since(self.context.nodes.now());
+        let left = state.lease.deadline().since(self.context.nodes.env.now());
         ttl_covering(left).min(state.ttl)
     }
 
@@ -63,7 +63,7 @@ impl Lease {
     pub(crate) fn schedule_migration(&self) {
         let mut state = locked(&self.state);
         if self.needs_migration(&state) {
-            state.next_renewal = self.context.nodes.now();
+            state.next_renewal = self.context.nodes.env.now();
             drop(state);
             self.context.reschedule(self);
         }

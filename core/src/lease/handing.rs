@@ -47,7 +47,7 @@ pub(crate) async fn detach(
         return Err(sign(error));
     }
     let nodes = &lease.context.nodes;
-    let id = TicketId::random(&*nodes.entropy);
+    let id = TicketId::random(&*nodes.env.entropy);
     let offer = PendingDetach::new(lease, ttl);
     renew(lease, Some(ttl), Some(id.clone()), "detach").await?;
     if !lease.end_as_detached(by) {
@@ -61,7 +61,7 @@ pub(crate) async fn detach(
         // An owner that owns nothing gives nothing back and leaves the mark.
         let (reached, held) = lease.snapshot();
         let mut nobody = HeldLock {
-            token: nodes.fresh_token(),
+            token: nodes.env.fresh_token(),
             ..held.clone().into_owned()
         };
         // Locked afresh, it had nobody before it but itself, and its keys are the new ticket's now.
@@ -82,7 +82,7 @@ pub(crate) async fn detach(
             worker_lock: None,
             ..lease.renewal(&mut locked(&lease.state), ttl)
         };
-        let timeout = nodes.settings.node_timeout(lease.ttl());
+        let timeout = nodes.env.settings.node_timeout(lease.ttl());
         drop(RenewalRound::start(
             &lease.nodes(),
             vec![renewal],
@@ -126,7 +126,7 @@ impl Drop for PendingDetach<'_> {
         // Else the renewal under way says the same.
         let ttl = lease.ttl();
         if let Some((turn, renewal)) = lease.begin_renewal(nodes, ttl) {
-            let timeout = nodes.settings.node_timeout(ttl);
+            let timeout = nodes.env.settings.node_timeout(ttl);
             let unsure = turn.unsure;
             drop(RenewalRound::start(
                 nodes,
@@ -148,7 +148,7 @@ async fn renew(
     fill_in: Option<TicketId>,
     operation: &'static str,
 ) -> Result<()> {
-    let settings = &lease.context.nodes.settings;
+    let settings = &lease.context.nodes.env.settings;
     let mut retry = SlowNodeRetry::start(settings, lease.ttl());
     let mut by = Instant::now() + settings.node_timeout(lease.ttl());
     loop {
@@ -190,8 +190,8 @@ async fn renew_once(
             if ttl.is_some() && !sets_again {
                 lease.set_ttl(asked);
             }
-            let timeout = match nodes.settings.node_timeout {
-                Some(_) => nodes.settings.node_timeout(lease.ttl()),
+            let timeout = match nodes.env.settings.node_timeout {
+                Some(_) => nodes.env.settings.node_timeout(lease.ttl()),
                 None => by.saturating_duration_since(Instant::now()),
             };
             let (leases, unsure) = (vec![renewal], turn.unsure);

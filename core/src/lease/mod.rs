@@ -139,7 +139,7 @@ impl Lease {
         if let Some(local_waiter) = &mut local_waiter {
             local_waiter.start_holding();
         }
-        let now = context.nodes.now();
+        let now = context.nodes.env.now();
         let next_renewal = match context.nodes.is_current(&won.nodes) {
             true => now + terms.ttl.as_duration() / 3,
             // The list was changed meanwhile.
@@ -210,7 +210,7 @@ impl Lease {
             return Duration::ZERO;
         }
         let until = BootTime::from_nanos(self.deadline_nanos.load(Ordering::Acquire));
-        until.since(self.context.nodes.now())
+        until.since(self.context.nodes.env.now())
     }
 
     /// True in a forked child: its locks may be held by threads that do not exist there.
@@ -371,7 +371,7 @@ impl Lease {
     }
 
     fn expire(&self, state: &mut State) -> bool {
-        let now = self.context.nodes.now();
+        let now = self.context.nodes.env.now();
         let worn_out = self.options.renew && state.renewals >= self.options.renewals_max;
         if worn_out && state.lease.status() == LeaseStatus::Held && now >= state.lease.deadline() {
             self.lose(state, Loss::RenewalLimit);
@@ -397,7 +397,7 @@ impl Lease {
         let (events, keys) = (Arc::clone(&self.context.events), self.held.keys.clone());
         let callbacks = std::mem::take(&mut state.on_lost);
         let causes = state.loss_causes(loss);
-        self.context.nodes.spawn(async move {
+        self.context.nodes.env.spawn(async move {
             events.lost(&keys, loss, &causes);
             for (_, callback) in callbacks {
                 run_user_callback(|| callback(loss));

@@ -123,7 +123,7 @@ pub(crate) async fn run(
     };
     let mut under_way = FuturesUnordered::new();
     loop {
-        let now = nodes.now();
+        let now = nodes.env.now();
         let due = schedule.due(now);
         for (list, batch) in batches(due, &nodes.current()) {
             for (id, lease) in &batch {
@@ -132,10 +132,10 @@ pub(crate) async fn run(
             }
             under_way.push(renew(list, batch));
         }
-        let now = nodes.now();
+        let now = nodes.env.now();
         let pause = schedule
             .next()
-            .map(|when| when.since(now).min(nodes.clock.max_sleep()));
+            .map(|when| when.since(now).min(nodes.env.clock.max_sleep()));
         let unseen = schedule
             .leases
             .take_unscheduled(pause.map(|pause| now + pause));
@@ -202,8 +202,8 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         return Vec::new();
     };
     context.run_watchdog();
-    let sets_again = nodes.bugs.has(InjectedBug::RenewAfterRelease);
-    let fill_in = sets_again.then(|| TicketId::random(&*nodes.entropy));
+    let sets_again = nodes.env.bugs.has(InjectedBug::RenewAfterRelease);
+    let fill_in = sets_again.then(|| TicketId::random(&*nodes.env.entropy));
     let (turns, mut extension) = {
         // No lease of the batch can end between being found held and being on its way.
         let _gate = locked(&context.renewal_gate);
@@ -253,7 +253,7 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         drop(state);
         let missing = heard.missing.iter().filter(|(of, ..)| *of == index);
         lease.refill(&nodes, missing.map(|(_, node, word)| (*node, *word)));
-        let now = nodes.now();
+        let now = nodes.env.now();
         match lease.due(now, Duration::ZERO) {
             Due::Later(when) => next.push((id, when)),
             Due::Renew | Due::Nothing => next.push((id, now)),
@@ -267,7 +267,7 @@ impl Lease {
     /// is taken as due.
     pub(crate) fn due(&self, now: BootTime, slack: Duration) -> Due {
         let mut state = locked(&self.state);
-        let planted = &self.context.nodes.bugs;
+        let planted = &self.context.nodes.env.bugs;
         if planted.has(InjectedBug::RenewAfterRelease) && state.lease.status() == LeaseStatus::Ended
         {
             return if state.renewing.is_some() {
@@ -319,7 +319,7 @@ impl Lease {
             // It has followed its client from there.
             return None;
         }
-        let planted = &self.context.nodes.bugs;
+        let planted = &self.context.nodes.env.bugs;
         let held = state.lease.status() == LeaseStatus::Held;
         if state.renewing.is_some() || !(held || planted.has(InjectedBug::RenewAfterRelease)) {
             return None;
@@ -345,7 +345,7 @@ impl Lease {
 
     /// Returns the next renewal of this lease, with `ttl`.
     pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
-        let planted = &self.context.nodes.bugs;
+        let planted = &self.context.nodes.env.bugs;
         let unfenced = planted.has(InjectedBug::FenceFromGrantsOnly);
         let first_only = planted.has(InjectedBug::RenewFirstOfMulti);
         let longest = state.ttl_longest.max(self.held.ttl);
@@ -375,7 +375,7 @@ impl Lease {
         if by == RenewalKind::Upgrade {
             state.mode.iter_mut().for_each(HeldMode::end_upgrade);
         } else {
-            let soonest = self.context.nodes.now() + min_renewal_interval(state.ttl);
+            let soonest = self.context.nodes.env.now() + min_renewal_interval(state.ttl);
             state.next_renewal = state.next_renewal.max(soonest);
         }
         drop(state);
@@ -402,7 +402,7 @@ impl Lease {
         outcomes: &[NodeOutcome],
     ) -> RenewOutcome {
         let nodes = &self.context.nodes;
-        let now = nodes.now();
+        let now = nodes.env.now();
         let mut state = locked(&self.state);
         let follows = !state.nodes.is_on(&turn.nodes);
         if follows {
@@ -416,12 +416,14 @@ impl Lease {
         let ttl = state
             .renewing
             .map_or(state.ttl, |asked| asked.min(state.ttl));
-        let renewed = if nodes.bugs.has(InjectedBug::ExtendAfterExpiry)
+        let renewed = if nodes.env.bugs.has(InjectedBug::ExtendAfterExpiry)
             && votes.renewed >= votes.quorum
         {
             state.lease.revive(deadline(sent, ttl));
             RenewOutcome::Extended
-        } else if nodes.bugs.has(InjectedBug::LossNeverSignalled) && votes.renewed < votes.quorum {
+        } else if nodes.env.bugs.has(InjectedBug::LossNeverSignalled)
+            && votes.renewed < votes.quorum
+        {
             let until = now + ttl.as_duration();
             state.lease.revive(until);
             RenewOutcome::Extended
@@ -481,9 +483,15 @@ impl Lease {
         let mut state = locked(&self.state);
         state.ttl = ttl;
         state.ttl_longest = state.ttl_longest.max(ttl);
-        if !self.context.nodes.bugs.has(InjectedBug::ShortenedTooLate) {
+        if !self
+            .context
+            .nodes
+            .env
+            .bugs
+            .has(InjectedBug::ShortenedTooLate)
+        {
             // A node that hears it lets the key go sooner, whether or not its answer comes.
-            let soonest = deadline(self.context.nodes.now(), ttl);
+            let soonest = deadline(self.context.nodes.env.now(), ttl);
             state.lease.limit_deadline(soonest);
         }
         self.publish_deadline(&state);
@@ -510,7 +518,7 @@ impl Lease {
     /// The try to become a writer has `won`; false where the lease is over.
     pub(crate) fn upgrade(&self, won: &Acquired, to: RwState) -> bool {
         let mut state = locked(&self.state);
-        let now = self.context.nodes.now();
+        let now = self.context.nodes.env.now();
         // An upgrade does not renew the ticket's worker lock.
         let (until, backed_by) = match self.held.worker_lock() {
             Some(_) => (
@@ -540,7 +548,7 @@ impl Lease {
     /// a short node timeout. A late response counts while the lease is valid, and no caller waits for it.
     fn renewal_timeout(&self) -> Duration {
         let ttl = self.ttl();
-        let node_timeout = self.context.nodes.settings.node_timeout(ttl);
+        let node_timeout = self.context.nodes.env.settings.node_timeout(ttl);
         node_timeout.max(min_renewal_interval(ttl))
     }
 

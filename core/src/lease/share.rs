@@ -119,6 +119,7 @@ impl Share {
                 self.lease
                     .context
                     .nodes
+                    .env
                     .spawn(async move { kept.abandon() });
             }
             _ => {}

@@ -49,7 +49,7 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
         // A dead-locked process that just lost its lead for that must not win again.
         while engine
             .context
-            .host_is_silent(BootTime::default(), engine.membership.now())
+            .host_is_silent(BootTime::default(), engine.env.now())
         {
             engine.context.run_watchdog();
             sleep_unless_closed(engine, WATCHDOG_POLL_INTERVAL).await;
@@ -82,7 +82,7 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
                 let most =
                     (Duration::from_millis(50) * 2u32.saturating_pow(failed)).min(BACKOFF_MAX);
                 failed = (failed + 1).min(10);
-                sleep_unless_closed(engine, most / 2 + engine.membership.jitter(most / 2)).await;
+                sleep_unless_closed(engine, most / 2 + engine.env.jitter(most / 2)).await;
             }
         }
     }
@@ -120,7 +120,7 @@ impl Candidate {
     }
 
     pub(super) fn is_leader(&self) -> bool {
-        let by_flag = self.engine.membership.bugs.has(InjectedBug::LeaderByFlag);
+        let by_flag = self.engine.env.bugs.has(InjectedBug::LeaderByFlag);
         let state = locked(&self.state);
         let tenure = state.term.as_ref();
         tenure.is_some_and(|tenure| by_flag || tenure.is_held())

@@ -164,7 +164,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Resu
     terms.wait = asking.1.saturating_duration_since(Instant::now());
     // From here on, whatever ends this early gives the lock back.
     let guard = acquire(Arc::clone(&engine), keys.clone(), terms).await?;
-    if engine.membership.bugs.has(InjectedBug::OnceChecksTooEarly) {
+    if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
         return Ok(Some(guard));
     }
     // Only now does nobody else do it: who held the lock before may have.
@@ -189,7 +189,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Resu
 /// Lets a first connection come about.
 async fn connect(engine: &Engine) {
     let nodes = engine.membership.current();
-    let by = Instant::now() + nodes.settings.connect_timeout;
+    let by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.wait_connected(by).await;
 }
 
@@ -206,7 +206,7 @@ async fn is_done(
         engine.calls.check_open()?;
         let (list, voting) = engine.membership.current_for_vote();
         let round = || is_job_done(&list, keys, owner);
-        let recalled = retry_on_slow_nodes(&list, list.settings.ttl, round, |error| {
+        let recalled = retry_on_slow_nodes(&list, list.env.settings.ttl, round, |error| {
             Some(&error.outcomes)
         })
         .await;

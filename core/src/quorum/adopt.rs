@@ -57,7 +57,7 @@ pub async fn adopt(
         from: ticket.token.clone(),
         retention_ms: terms.ticket_retention_ms,
     };
-    let first_only = nodes.bugs.has(InjectedBug::AdoptFirstOfMulti);
+    let first_only = nodes.env.bugs.has(InjectedBug::AdoptFirstOfMulti);
     let claim = Claim {
         keys: keys.first_only_if(first_only),
         ..ballot.new_claim()
@@ -141,7 +141,7 @@ impl Adoption<'_> {
 
     /// True where the node was asked once, and so cannot have this try's token from before.
     fn is_first_reply(&self, node: usize) -> bool {
-        let planted = &self.ballot.nodes.bugs;
+        let planted = &self.ballot.nodes.env.bugs;
         self.ballot.round.request_count(node) == 1 && !planted.has(InjectedBug::AdoptWithOneToken)
     }
 
@@ -195,6 +195,7 @@ impl Drop for Adoption<'_> {
             || self
                 .ballot
                 .nodes
+                .env
                 .bugs
                 .has(InjectedBug::AdoptWithoutRollBack)
         {

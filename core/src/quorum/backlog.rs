@@ -96,6 +96,7 @@ pub(super) fn send_mark_later(
     drop(state);
     if !has_task {
         nodes
+            .env
             .spawner
             .spawn(Box::pin(drain(Arc::clone(nodes), node)));
     }

@@ -75,9 +75,9 @@ impl<'a> Ballot<'a> {
         terms: &LeaseOptions,
         token: OwnerToken,
     ) -> Self {
-        let timeout = nodes.settings.node_timeout(terms.ttl);
-        let start = nodes.now();
-        let no_drift = nodes.bugs.has(InjectedBug::NoDrift);
+        let timeout = nodes.env.settings.node_timeout(terms.ttl);
+        let start = nodes.env.now();
+        let no_drift = nodes.env.bugs.has(InjectedBug::NoDrift);
         let end = if no_drift {
             start + terms.ttl.as_duration()
         } else {
@@ -87,7 +87,7 @@ impl<'a> Ballot<'a> {
             nodes,
             // A split vote holds keys that block other clients, so it does not wait long for the deciding node.
             round: Round::tracking_contention(nodes, timeout, keys)
-                .with_grace(nodes.settings.stall_timeout(terms.ttl)),
+                .with_grace(nodes.env.settings.stall_timeout(terms.ttl)),
             tally: Tally::new(nodes.size(), nodes.quorum()),
             held: HeldLock {
                 keys: keys.clone(),
@@ -113,7 +113,7 @@ impl<'a> Ballot<'a> {
 
     /// The claim to put to the nodes.
     pub(crate) fn new_claim(&mut self) -> Claim {
-        let proposal = self.nodes.proposal();
+        let proposal = self.nodes.env.proposal();
         self.proposed = proposal.and_then(FencingToken::new);
         Claim {
             keys: self.held.keys.clone(),
@@ -129,12 +129,12 @@ impl<'a> Ballot<'a> {
     /// Counts a grant and what the fencing counter said.
     pub(crate) fn record_grant(&mut self, node: usize, counted: FenceStatus) {
         self.tally.set(node, Vote::For);
-        let unchanged = self.nodes.bugs.has(InjectedBug::UnchangedCounterCounts);
+        let unchanged = self.nodes.env.bugs.has(InjectedBug::UnchangedCounterCounts);
         self.counters[node] = match counted {
             // The key and the counter are two plain commands. That the key was still ours at
             // the second is sure as long as clocks are; half the ttl leaves no doubt of even those.
             FenceStatus::Raised(_)
-                if self.nodes.now() > self.start + self.held.ttl.as_duration() / 2 =>
+                if self.nodes.env.now() > self.start + self.held.ttl.as_duration() / 2 =>
             {
                 FenceStatus::ProposalTooLow
             }
@@ -159,11 +159,11 @@ impl<'a> Ballot<'a> {
     /// The majority has granted: agrees on the fencing token and checks the validity.
     pub(crate) async fn finish(&mut self) -> Result<Acquired, FailReason> {
         self.held.fence = self.agree_on_token().await?;
-        let now = self.nodes.now();
-        if self.nodes.bugs.has(InjectedBug::StartAfterSend) {
+        let now = self.nodes.env.now();
+        if self.nodes.env.bugs.has(InjectedBug::StartAfterSend) {
             self.deadline = now + self.deadline.since(self.start);
         }
-        if now >= self.deadline && !self.nodes.bugs.has(InjectedBug::NoValidityCheck) {
+        if now >= self.deadline && !self.nodes.env.bugs.has(InjectedBug::NoValidityCheck) {
             return Err(FailReason::ValidityExpired);
         }
         let token = self.held.fence.map(FenceStatus::Raised);
@@ -190,7 +190,7 @@ impl<'a> Ballot<'a> {
 
     /// The token a quorum of the granting nodes has, brought about first where they differ.
     async fn agree_on_token(&mut self) -> Result<Option<FencingToken>, FailReason> {
-        let settings = &self.nodes.settings;
+        let settings = &self.nodes.env.settings;
         if settings.fencing == Fencing::Off {
             return Ok(None);
         }
@@ -198,14 +198,15 @@ impl<'a> Ballot<'a> {
         let granted = granted.map(|node| self.counters[node]);
         match agree(granted, self.nodes.quorum()) {
             Agreement::Token(token) => Ok(Some(token)),
-            Agreement::WriteBack if self.nodes.bugs.has(InjectedBug::FenceWithoutWriteBack) => {
+            Agreement::WriteBack if self.nodes.env.bugs.has(InjectedBug::FenceWithoutWriteBack) => {
                 Ok(self.highest_counter().or(self.proposed))
             }
             Agreement::WriteBack => {
                 let token = Box::pin(self.write_back()).await?;
                 self.nodes
+                    .env
                     .proposals
-                    .learn(token, self.nodes.clock.wall_micros());
+                    .learn(token, self.nodes.env.clock.wall_micros());
                 Ok(Some(token))
             }
             Agreement::Impossible if settings.fencing == Fencing::Required => {
@@ -231,7 +232,7 @@ impl<'a> Ballot<'a> {
     async fn write_back(&mut self) -> Result<FencingToken, FailReason> {
         self.extend_timeout();
         let quorum = self.nodes.quorum();
-        let uncounted = self.raise_request(self.nodes.proposal().unwrap_or(0), true);
+        let uncounted = self.raise_request(self.nodes.env.proposal().unwrap_or(0), true);
         // What each node was asked to raise its counter to.
         let mut asked = vec![None; self.counters.len()];
         loop {
@@ -276,13 +277,13 @@ impl<'a> Ballot<'a> {
     }
 
     fn raise_request(&self, to: u64, past: bool) -> Arc<Request> {
-        let first_only = self.nodes.bugs.has(InjectedBug::RaiseFirstOfMulti);
+        let first_only = self.nodes.env.bugs.has(InjectedBug::RaiseFirstOfMulti);
         let keys = &self.held.keys;
         Arc::from(self.held.wrap_command(Command::RaiseFence {
             keys: keys.first_only_if(first_only),
             token: self.held.token.clone(),
             to,
-            must_increase: past && !self.nodes.bugs.has(InjectedBug::RaiseWithoutCounting),
+            must_increase: past && !self.nodes.env.bugs.has(InjectedBug::RaiseWithoutCounting),
         }))
     }
 }

@@ -181,7 +181,7 @@ impl<'a> Attempt<'a> {
             approach => approach,
         };
         let owner = bid.upgrade.map(|(owner, _)| owner.clone());
-        let token = owner.unwrap_or_else(|| nodes.fresh_token());
+        let token = owner.unwrap_or_else(|| nodes.env.fresh_token());
         let mut ballot = Ballot::new(nodes, bid.keys, terms, token);
         ballot.held.rw_state = bid.rw_state;
         // Writers make their intent known on every node, and on every node newcomers heed it. Of those who wait, the
@@ -194,7 +194,7 @@ impl<'a> Attempt<'a> {
         // Each name of a multi-lock has its own queue. A waiter is in one, and yields to earlier waiters in the others.
         let heeds_names = bid.keys.has_multiple_queues()
             && !(approach.queue_node().is_some()
-                && nodes.bugs.has(InjectedBug::OtherQueuesIgnored));
+                && nodes.env.bugs.has(InjectedBug::OtherQueuesIgnored));
         let score = approach.queue_position().and_then(|place| place.score);
         let claim = Claim {
             respects_queue: heeds_writers || heeds_names,
@@ -261,7 +261,7 @@ impl<'a> Attempt<'a> {
         match self.strategy {
             Strategy::QueueFirst(..) if nodes.is_needed(home) => {}
             Strategy::QueueFirst(..) => {
-                let timeout = nodes.settings.stall_timeout(self.ballot.held.ttl);
+                let timeout = nodes.env.settings.stall_timeout(self.ballot.held.ttl);
                 self.ballot.round.shorten(timeout);
             }
             _ => self.send_to_all_except(Some(home)),
@@ -304,7 +304,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn send_to_all_except(&mut self, home: Option<usize>) {
-        let planted = &self.ballot.nodes.bugs;
+        let planted = &self.ballot.nodes.env.bugs;
         if planted.has(InjectedBug::SlotsPickedPerNode) {
             self.claim = picked_per_node(&self.claim);
         }
@@ -501,7 +501,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn has_bug(&self, bug: InjectedBug) -> bool {
-        self.ballot.nodes.bugs.has(bug)
+        self.ballot.nodes.env.bugs.has(bug)
     }
 
     fn may_retry(&self) -> bool {

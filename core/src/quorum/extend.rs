@@ -63,7 +63,7 @@ impl<'a> RenewalRound<'a> {
         timeout: Duration,
     ) -> Self {
         let count = leases.len();
-        let sent = nodes.now();
+        let sent = nodes.env.now();
         let workers = WorkerRenewals::start(nodes, &leases, unsure, timeout);
         let mut round = Round::new(nodes, timeout);
         let heard = RenewalReport {
@@ -74,7 +74,7 @@ impl<'a> RenewalRound<'a> {
             connections: ConnectionEpochs::snapshot(nodes),
         };
         let handed_over = leases.first().filter(|_| fill_in.is_some());
-        let wait_for_all = handed_over.map(|lease| nodes.settings.minority_timeout(lease.ttl));
+        let wait_for_all = handed_over.map(|lease| nodes.env.settings.minority_timeout(lease.ttl));
         let mut ask = |nodes: Vec<usize>, leases| {
             let fill_in = fill_in.clone();
             let request = Arc::<Request>::from(Command::Extend {
@@ -120,7 +120,7 @@ impl<'a> RenewalRound<'a> {
 
     /// Counts the answers until every lease's fate is known, or the time is up.
     pub async fn finish(&mut self) -> RenewalVotes {
-        let quorum = if self.nodes.bugs.has(InjectedBug::ExtendByOne) {
+        let quorum = if self.nodes.env.bugs.has(InjectedBug::ExtendByOne) {
             1
         } else {
             self.nodes.quorum()
@@ -144,7 +144,7 @@ impl<'a> RenewalRound<'a> {
                         votes.renewed += 1;
                     }
                     RenewStatus::OtherOwner
-                        if self.nodes.bugs.has(InjectedBug::RenewalIgnoresOwner) =>
+                        if self.nodes.env.bugs.has(InjectedBug::RenewalIgnoresOwner) =>
                     {
                         votes.renewed += 1;
                     }
@@ -169,8 +169,12 @@ impl<'a> RenewalRound<'a> {
         if let Some(workers) = &mut self.workers {
             Box::pin(workers.limit_votes(&mut votes)).await;
         }
-        let late = self.nodes.bugs.has(InjectedBug::ExtendFromReply);
-        let sent = if late { self.nodes.now() } else { self.sent_at };
+        let late = self.nodes.env.bugs.has(InjectedBug::ExtendFromReply);
+        let sent = if late {
+            self.nodes.env.now()
+        } else {
+            self.sent_at
+        };
         RenewalVotes {
             sent_at: sent,
             votes,
@@ -195,7 +199,7 @@ impl<'a> RenewalRound<'a> {
         let Ok(Reply::Extended(mut words)) = answered.result else {
             return Vec::new();
         };
-        let (node, now) = (answered.node, self.nodes.now());
+        let (node, now) = (answered.node, self.nodes.env.now());
         for ((lease, word), renewed_by) in words
             .iter_mut()
             .enumerate()
@@ -258,7 +262,7 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
     });
     let request = Arc::<Request>::from(held.wrap_command(Command::Acquire(claim)));
     let registration = held.worker_lock().and_then(|_| held.registration());
-    let timeout = nodes.settings.minority_timeout(held.ttl);
+    let timeout = nodes.env.settings.minority_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout).cancelled_by(&held.cancel);
     for &node in missing {
         if let Some(adoption) = &adoption {

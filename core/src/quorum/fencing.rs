@@ -80,7 +80,7 @@ pub(crate) fn agree(
 /// then on the tokens up to `to` are the holder's to give away, because whoever wins the lock later shares a
 /// node with that majority, and there its token goes past the counter.
 pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) -> bool {
-    let mut round = Round::new(nodes, nodes.settings.node_timeout(held.ttl));
+    let mut round = Round::new(nodes, nodes.env.settings.node_timeout(held.ttl));
     let command = Arc::<Request>::from(Command::RaiseFence {
         keys: held.keys.clone(),
         token: held.token.clone(),

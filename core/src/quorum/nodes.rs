@@ -1,7 +1,6 @@
 //! One list of nodes, with what every operation on them needs.
 
 use std::fmt;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,7 +22,8 @@ const SETTLE_MAX: Duration = Duration::from_millis(200);
 /// One list of nodes. It never changes: a client goes on to another one, and whoever asks several nodes stays with
 /// the list that it began with.
 pub struct NodeSet {
-    environment: Arc<Environment>,
+    /// The services and settings that all node lists of the client share.
+    pub env: Arc<Environment>,
     /// Every configured node, in the order of the configuration.
     pub all: Vec<Arc<dyn Node>>,
     /// Where they are, in the same order; nothing where a test made them.
@@ -40,14 +40,6 @@ pub struct NodeSet {
     pub aliases: Aliases,
 }
 
-impl Deref for NodeSet {
-    type Target = Environment;
-
-    fn deref(&self) -> &Environment {
-        &self.environment
-    }
-}
-
 impl fmt::Debug for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = self.all.iter().map(|node| node.address());
@@ -58,7 +50,7 @@ impl fmt::Debug for NodeSet {
 impl NodeSet {
     /// The first list of a client.
     pub fn new(
-        environment: Arc<Environment>,
+        env: Arc<Environment>,
         all: Vec<Arc<dyn Node>>,
         addresses: Vec<NodeAddress>,
     ) -> Self {
@@ -68,7 +60,7 @@ impl NodeSet {
             backlogs: all.iter().map(|_| Arc::default()).collect(),
             voting: Arc::default(),
             aliases: Aliases::default(),
-            environment,
+            env,
             all,
             addresses,
         }
@@ -76,7 +68,7 @@ impl NodeSet {
 
     /// Another list of the same client, in which some nodes are those of this one.
     pub fn successor(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
-        let mut changed = NodeSet::new(Arc::clone(&self.environment), all, addresses);
+        let mut changed = NodeSet::new(Arc::clone(&self.env), all, addresses);
         for (index, node) in changed.all.iter().enumerate() {
             if let Some(place) = self.index_of(&**node) {
                 changed.unclean[index] = Arc::clone(&self.unclean[place]);
@@ -84,11 +76,6 @@ impl NodeSet {
             }
         }
         changed
-    }
-
-    /// Returns the state that all lists of the client share.
-    pub fn environment(&self) -> Arc<Environment> {
-        Arc::clone(&self.environment)
     }
 
     /// Where `node` stands in this list.
@@ -104,7 +91,7 @@ impl NodeSet {
 
     /// The votes that make a majority of the configured nodes.
     pub fn quorum(&self) -> usize {
-        if self.bugs.has(InjectedBug::HalfQuorum) {
+        if self.env.bugs.has(InjectedBug::HalfQuorum) {
             return (self.size() / 2).max(1);
         }
         quorum(self.size())
@@ -285,7 +272,7 @@ impl NodeSet {
     /// A clean-up on the node at `index` has ended.
     pub(super) fn end_cleanup(&self, index: usize) {
         if self.unclean[index].fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.tasks.notify();
+            self.env.tasks.notify();
         }
     }
 
@@ -297,8 +284,8 @@ impl NodeSet {
 
     /// Ends once nothing is under way in the client but clean-up on `most` of these nodes.
     pub async fn wait_idle_except(&self, most: usize) {
-        let is_over = || self.tasks.is_idle() && self.unclean().len() <= most;
-        self.tasks.wait_until(is_over).await;
+        let is_over = || self.env.tasks.is_idle() && self.unclean().len() <= most;
+        self.env.tasks.wait_until(is_over).await;
     }
 }
 

@@ -93,7 +93,7 @@ impl QueueDepartures {
         *pending = Some(Vec::new());
         drop(pending);
         position.leave();
-        nodes.spawner.spawn(Box::pin(Arc::clone(self).drain()));
+        nodes.env.spawner.spawn(Box::pin(Arc::clone(self).drain()));
         None
     }
 

@@ -91,7 +91,10 @@ pub fn announce_waiter(nodes: &NodeSet, keys: &Keys, home: usize, duration: Dura
 
 /// Returns whether any client waits for `keys`, or `None` if a queue node does not respond.
 pub async fn has_waiters(nodes: &NodeSet, keys: &Keys) -> Option<bool> {
-    let mut round = Round::new(nodes, nodes.settings.stall_timeout(nodes.settings.ttl));
+    let mut round = Round::new(
+        nodes,
+        nodes.env.settings.stall_timeout(nodes.env.settings.ttl),
+    );
     for keys in keys.queue_keys() {
         let home = nodes.queue_node(keys, |_| false)?;
         round.send(home, &Command::CheckQueue { keys: keys.clone() }.into());

@@ -33,11 +33,11 @@ pub async fn is_job_done(
     owner: Option<&OwnerToken>,
 ) -> Result<bool, DoneCheckFailure> {
     let _voting = nodes.voting.token();
-    let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
-    let asked_at = nodes.clock.now();
-    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
+    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
+    let asked_at = nodes.env.clock.now();
+    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
     let mut round = Round::new(nodes, timeout);
-    let asks_any_majority = nodes.bugs.has(InjectedBug::OnceAsksAnyMajority);
+    let asks_any_majority = nodes.env.bugs.has(InjectedBug::OnceAsksAnyMajority);
     let owner = owner.filter(|_| !asks_any_majority);
     let command = Arc::<Request>::from(Command::CheckDone {
         keys: keys.clone(),
@@ -74,7 +74,7 @@ pub async fn is_job_done(
         if asks_any_majority && answers.verdict() == Verdict::Won {
             break;
         }
-        if nodes.bugs.has(InjectedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
+        if nodes.env.bugs.has(InjectedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
             return Ok(left_ms.is_some());
         }
         if usable_replies(&answers, left_ms) >= nodes.quorum() {
@@ -93,7 +93,7 @@ pub async fn is_job_done(
     };
     // As long as it was going to last, and by no more than clocks run apart: a mark that clients
     // keep copying must not outlive its retention. One about to end is not passed on.
-    let spent = nodes.clock.now().since(asked_at) + grace;
+    let spent = nodes.env.clock.now().since(asked_at) + grace;
     let left = Duration::from_millis(left_ms).saturating_sub(spent);
     // Somebody else may have written it, for ever.
     let left = left.min(RETENTION_MAX);

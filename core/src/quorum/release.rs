@@ -69,11 +69,11 @@ pub struct HeldLock {
 
 /// Starts giving `held` back on every node; what is not waited for goes on by itself.
 pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
-    let forgotten = nodes.bugs.has(InjectedBug::FenceFromGrantsOnly);
+    let forgotten = nodes.env.bugs.has(InjectedBug::FenceFromGrantsOnly);
     held.cancel.set();
     let home = nodes.queue_node(&held.keys, |_| false);
-    let first_only = nodes.bugs.has(InjectedBug::ReleaseFirstOfMulti);
-    let wanted = nodes.contention.contains(&held.keys.queue_key())
+    let first_only = nodes.env.bugs.has(InjectedBug::ReleaseFirstOfMulti);
+    let wanted = nodes.env.contention.contains(&held.keys.queue_key())
         || held.keys.is_multi() && held.keys.is_semaphore();
     let position = held.position.as_ref();
     let release = Release {
@@ -134,7 +134,7 @@ pub async fn release_outcome(
             return Released::AlreadyExpired;
         }
     }
-    let elapsed = nodes.clock.now().since(started);
+    let elapsed = nodes.env.clock.now().since(started);
     let kept = held.sent.iter().filter(|sent| sent.was_never_sent(nodes));
     let kept: Vec<usize> = kept.map(|sent| sent.node).collect();
     let open = words.into_iter().enumerate().filter_map(|(node, word)| {

@@ -1,6 +1,5 @@
 //! Which list of nodes a client uses.
 
-use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -11,7 +10,8 @@ use crate::quorum::{Environment, NodeSet, TaskToken};
 
 /// The list of nodes that a client uses now, the one before, and the one that it is about to use.
 pub struct Membership {
-    environment: Arc<Environment>,
+    /// The services and settings that all node lists of the client share.
+    pub env: Arc<Environment>,
     current: ArcSwap<NodeSet>,
     /// The list before, for as long as something may stand on it.
     before: Mutex<Option<Arc<NodeSet>>>,
@@ -19,20 +19,12 @@ pub struct Membership {
     newest: watch::Sender<Arc<NodeSet>>,
 }
 
-impl Deref for Membership {
-    type Target = Environment;
-
-    fn deref(&self) -> &Environment {
-        &self.environment
-    }
-}
-
 impl Membership {
     /// Of a client that begins with these nodes.
-    pub fn new(environment: Arc<Environment>, first: NodeSet) -> Self {
+    pub fn new(env: Arc<Environment>, first: NodeSet) -> Self {
         let first = Arc::new(first);
         Membership {
-            environment,
+            env,
             current: ArcSwap::new(Arc::clone(&first)),
             before: Mutex::default(),
             newest: watch::Sender::new(first),

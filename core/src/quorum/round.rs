@@ -48,7 +48,7 @@ impl Listener for ReplyListener {
             // The majority may have won without the home, which alone knows that others wait. Next
             // time they go first.
             if refusal.has_waiters_ahead() {
-                nodes.contention.insert(keys);
+                nodes.env.contention.insert(keys);
             }
         }
         match &answered.result {
@@ -188,7 +188,7 @@ impl<'a> Round<'a> {
             nodes,
             deadline: by,
             // The default timeout is a share of the validity, so it covers all steps together.
-            hard_deadline: match nodes.settings.node_timeout {
+            hard_deadline: match nodes.env.settings.node_timeout {
                 Some(_) => by + timeout,
                 None => by,
             },
@@ -224,7 +224,7 @@ impl<'a> Round<'a> {
         let asked = &mut self.progress[node];
         asked.epoch = epoch;
         asked.answered = false;
-        asked.sent_at = Some(self.nodes.clock.now());
+        asked.sent_at = Some(self.nodes.env.clock.now());
         asked.requests += 1;
         asked.pending += 1;
         self.pending += 1;
@@ -331,17 +331,17 @@ impl<'a> Round<'a> {
         asked.answered = !matches!(&answered.result, Err(fault) if fault.may_have_run);
         asked.lost |= !asked.answered;
         self.pending -= 1;
-        let elapsed = asked
-            .sent_at
-            .map_or(Duration::ZERO, |sent| self.nodes.clock.now().since(sent));
+        let elapsed = asked.sent_at.map_or(Duration::ZERO, |sent| {
+            self.nodes.env.clock.now().since(sent)
+        });
         asked.last = Some((status_of(&answered.result), elapsed));
         RoundEvent::Reply(answered)
     }
 
     /// One outcome per configured node.
     pub fn outcomes(&self) -> Vec<NodeOutcome> {
-        let now = self.nodes.clock.now();
-        let is_strict = self.nodes.settings.node_timeout.is_some();
+        let now = self.nodes.env.clock.now();
+        let is_strict = self.nodes.env.settings.node_timeout.is_some();
         let of = |(node, asked): (usize, &NodeProgress)| {
             let (status, elapsed) = match (&asked.last, asked.sent_at) {
                 (Some((status, elapsed)), _) if asked.pending == 0 => (status.clone(), *elapsed),

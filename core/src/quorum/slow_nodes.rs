@@ -52,7 +52,7 @@ impl SlowNodeRetry {
             _ => broken += count(Failure::Unsettled),
         }
         let majority_may_come = slow > 0 && nodes.size() - broken >= nodes.quorum();
-        let pause = self.pause / 2 + nodes.jitter(self.pause / 2);
+        let pause = self.pause / 2 + nodes.env.jitter(self.pause / 2);
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         (majority_may_come && Instant::now() + pause < self.deadline).then_some(pause)
     }
@@ -66,7 +66,7 @@ pub async fn retry_on_slow_nodes<T, E, R: Future<Output = Result<T, E>>>(
     mut round: impl FnMut() -> R,
     unanswered: impl Fn(&E) -> Option<&[NodeOutcome]>,
 ) -> Result<T, E> {
-    let mut retry = SlowNodeRetry::start(&nodes.settings, ttl);
+    let mut retry = SlowNodeRetry::start(&nodes.env.settings, ttl);
     let mut result = round().await;
     while let Some(pause) = (result.as_ref().err())
         .and_then(&unanswered)

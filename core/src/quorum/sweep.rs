@@ -171,7 +171,7 @@ impl Listener for Job {
         };
         let entombed = self.command.with_tombstone(self.ttl.as_millis());
         let (since, until, ttl) = (self.started_at, self.deadline, self.ttl);
-        self.nodes.spawner.spawn(Box::pin(async move {
+        self.nodes.env.spawner.spawn(Box::pin(async move {
             retry_on_node(&cleaning.nodes, node, (&entombed, since), until, ttl).await;
             drop(cleaning);
         }));
@@ -186,7 +186,7 @@ impl Job {
 
     /// Somebody waits who was not called; the next release will be said so that it calls.
     fn notify_waiter(&self, node: usize, keys: &Keys, found: ReleaseStatus) {
-        self.nodes.contention.insert(&keys.queue_key());
+        self.nodes.env.contention.insert(&keys.queue_key());
         let call = Command::NotifyNext {
             keys: keys.clone(),
             even_if_locked: found != ReleaseStatus::Done,
@@ -207,11 +207,11 @@ async fn retry_on_node(
     let node = &nodes.all[index];
     let mut due = Instant::now();
     // However late it became known that this is needed, there is time for one try.
-    let mut until = until.max(due + nodes.settings.connect_timeout.min(ttl.as_duration()));
+    let mut until = until.max(due + nodes.env.settings.connect_timeout.min(ttl.as_duration()));
     let look_every =
         SUSPEND_CHECK_INTERVAL.max(until.saturating_duration_since(due) / SUSPEND_CHECKS_MAX);
     let mut was_stopped = false;
-    let mut pause = Duration::from_millis(10) + nodes.jitter(Duration::from_millis(20));
+    let mut pause = Duration::from_millis(10) + nodes.env.jitter(Duration::from_millis(20));
     loop {
         let now = Instant::now();
         was_stopped |= now > due + SUSPEND_THRESHOLD;

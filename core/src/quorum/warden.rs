@@ -189,7 +189,7 @@ impl RestartMonitor {
 
     fn decide(&self, views: &[NodeView]) -> Decision {
         let size = self.nodes.size();
-        let planted = &self.nodes.bugs;
+        let planted = &self.nodes.env.bugs;
         let by_majority = planted.has(InjectedBug::BlankByMajority);
         let rules = Policy {
             quorum: self.nodes.quorum(),
@@ -198,7 +198,7 @@ impl RestartMonitor {
             } else {
                 size
             },
-            assume_fresh: self.nodes.settings.assume_fresh,
+            assume_fresh: self.nodes.env.settings.assume_fresh,
             in_use: self.in_use && !by_majority,
             ttl_max: self.terms.ttl_max(),
             own_ttl_only: planted.has(InjectedBug::NotVotingForOwnTtl),
@@ -321,16 +321,16 @@ impl RestartMonitor {
     /// Sends what is wanted and waits for the answers, for as long as a connection may take.
     async fn send_all(&self, requests: &[MarkerRequest]) -> Vec<(usize, Marker)> {
         let nodes = &self.nodes;
-        let by = Instant::now() + nodes.settings.connect_timeout;
+        let by = Instant::now() + nodes.env.settings.connect_timeout;
         let mailbox = Mailbox::new();
         for request in requests {
-            let mut mark = self.terms.mark(request.op.clone(), &*nodes.entropy);
+            let mut mark = self.terms.mark(request.op.clone(), &*nodes.env.entropy);
             mark.ttl_max = mark.ttl_max.max(request.ttl_max);
             let command = Command::Marker(mark).into();
             nodes.submit(request.node, &command, by, Arc::clone(&mailbox) as _);
         }
         let mut markers = Vec::new();
-        let limit = nodes.settings.connect_timeout;
+        let limit = nodes.env.settings.connect_timeout;
         let gather = async {
             for _ in requests {
                 let answered = mailbox.next().await;

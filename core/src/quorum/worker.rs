@@ -55,8 +55,8 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
     let Some(command) = held.registration() else {
         return Ok(());
     };
-    let timeout = nodes.settings.node_timeout(held.ttl);
-    let grace = nodes.settings.stall_timeout(held.ttl);
+    let timeout = nodes.env.settings.node_timeout(held.ttl);
+    let grace = nodes.env.settings.stall_timeout(held.ttl);
     let mut round = Round::new(nodes, timeout)
         .cancelled_by(&held.cancel)
         .with_grace(grace);
@@ -73,7 +73,7 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
                 spent = Some(AdoptFailReason::Spent);
                 break;
             }
-            Ok(Reply::Refused(_)) if nodes.bugs.has(InjectedBug::RelockAsksAnyMajority) => {
+            Ok(Reply::Refused(_)) if nodes.env.bugs.has(InjectedBug::RelockAsksAnyMajority) => {
                 Vote::For
             }
             Ok(Reply::Refused(refusal)) => {
@@ -143,7 +143,7 @@ impl<'a> WorkerRenewals<'a> {
         };
         let (leases, renewals): (Vec<_>, Vec<_>) =
             leases.iter().enumerate().filter_map(renewal).unzip();
-        if leases.is_empty() || nodes.bugs.has(InjectedBug::WorkerLockNotRenewed) {
+        if leases.is_empty() || nodes.env.bugs.has(InjectedBug::WorkerLockNotRenewed) {
             return None;
         }
         let extension = RenewalRound::start(nodes, renewals, unsure, None, timeout);

@@ -46,7 +46,7 @@ pub(crate) async fn inspect_all(
 
 /// Returns the remaining retention of a completed job. One node's record is enough, as it is for `Once::begin`.
 async fn done_for(nodes: &Arc<NodeSet>, keys: &Keys) -> Option<Duration> {
-    let settings = &nodes.settings;
+    let settings = &nodes.env.settings;
     nodes
         .wait_connected(Instant::now() + settings.connect_timeout)
         .await;

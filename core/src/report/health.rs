@@ -284,11 +284,12 @@ impl fmt::Display for Warning {
 /// Asks every node about itself, and tries there what a lock needs. What is `known` is not asked for again.
 pub(crate) async fn check_health(nodes: &Arc<NodeSet>, known: &InfoCache) -> Health {
     let addresses = &nodes.addresses;
-    let bound = nodes.settings.node_timeout(nodes.settings.ttl);
+    let bound = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     let patience = nodes
+        .env
         .settings
         .connect_timeout
-        .max(nodes.settings.stall_timeout(nodes.settings.ttl));
+        .max(nodes.env.settings.stall_timeout(nodes.env.settings.ttl));
     nodes.wait_connected(Instant::now() + patience).await;
     let (facts, outcomes) = probe_nodes(nodes, known, patience, bound).await;
     let standings: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
@@ -325,7 +326,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, known: &InfoCache) -> Hea
                 &node.node,
                 &can,
                 standing,
-                &nodes.settings,
+                &nodes.env.settings,
             ));
         }
     }
@@ -357,8 +358,8 @@ async fn probe_nodes(
     patience: Duration,
     bound: Duration,
 ) -> (Vec<ServerInfo>, Vec<NodeOutcome>) {
-    let key: Arc<str> = trial_key(&nodes.settings.key_prefix).into();
-    let fencing = nodes.settings.fencing != Fencing::Off;
+    let key: Arc<str> = trial_key(&nodes.env.settings.key_prefix).into();
+    let fencing = nodes.env.settings.fencing != Fencing::Off;
     let [trial, probe] = [true, false].map(|writes| {
         let key = Arc::clone(&key);
         Arc::new(Request::from(Command::Trial {

@@ -94,11 +94,11 @@ pub(crate) async fn inspect(nodes: &Arc<NodeSet>, keys: &Keys) -> Inspection {
 
 /// Like [`inspect`]. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
 pub(super) async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bool) {
-    let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
+    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     nodes
-        .wait_connected(tokio::time::Instant::now() + nodes.settings.connect_timeout)
+        .wait_connected(tokio::time::Instant::now() + nodes.env.settings.connect_timeout)
         .await;
-    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
+    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
     let mut round = Round::new(nodes, timeout).with_grace(grace);
     let command = Arc::<Request>::from(Command::Inspect { keys: keys.clone() });
     for node in 0..nodes.size() {
@@ -177,7 +177,7 @@ async fn read_sharers(
     keys: &Keys,
     timeout: Duration,
 ) -> Vec<Option<RwLockView>> {
-    let grace = nodes.settings.minority_timeout(nodes.settings.ttl);
+    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
     let mut round = Round::new(nodes, timeout).with_grace(grace);
     let command = Arc::<Request>::from(Command::InspectRwLock { keys: keys.clone() });
     for node in 0..nodes.size() {

@@ -69,7 +69,7 @@ pub(crate) async fn watch_nodes(
                             lasted,
                         ),
                     };
-                    let timeout = nodes.settings.node_timeout(nodes.settings.ttl);
+                    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
                     let cause = format!(
                         "{node} {what}; {}",
                         quorum_summary(&views, nodes.quorum(), timeout)
@@ -96,7 +96,7 @@ pub(crate) async fn watch_nodes(
 }
 
 fn late(taken: Duration, nodes: &NodeSet) -> String {
-    let bound = nodes.settings.node_timeout(nodes.settings.ttl);
+    let bound = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     let (taken, bound) = (taken.as_millis(), bound.as_millis());
     if taken <= bound {
         return format!("is slow: it answers in {taken} ms, which delays every call that needs it");

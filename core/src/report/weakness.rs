@@ -75,7 +75,7 @@ pub(crate) async fn warn_on_first_connect(
             } => {
                 if std::mem::take(&mut is_first) {
                     for warning in
-                        handshake_warnings(name, abilities, Some(standing), &nodes.settings)
+                        handshake_warnings(name, abilities, Some(standing), &nodes.env.settings)
                     {
                         events.warned(name, &warning);
                     }
@@ -102,7 +102,7 @@ pub(crate) async fn warn_on_first_connect(
 
 /// What a server says of its memory; nothing where it did not answer. A client that is closed has asked enough.
 async fn read_memory_info(nodes: &NodeSet, index: usize) -> Option<ServerInfo> {
-    let mut round = Round::new(nodes, nodes.settings.connect_timeout);
+    let mut round = Round::new(nodes, nodes.env.settings.connect_timeout);
     round.send(index, &Command::MemoryInfo.into());
     match round.next().await?.result {
         Ok(Reply::Info(facts)) => Some(*facts),

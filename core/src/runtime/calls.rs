@@ -144,7 +144,10 @@ impl Calls {
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
         let (running, pending) = Call::begin(self.epoch);
-        self.nodes.spawner.spawn(Box::pin(running.run(operation)));
+        self.nodes
+            .env
+            .spawner
+            .spawn(Box::pin(running.run(operation)));
         pending
     }
 
@@ -155,7 +158,7 @@ impl Calls {
         ttl: Ttl,
         operation: O,
     ) -> (impl Future<Output = O::Output> + use<O>, Placement) {
-        let has_time = || self.nodes.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
+        let has_time = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
         let place = match caller {
             _ if self.on_caller_thread.is_idle() => Placement::EagerStart,
             CallStyle::Await if has_time() => Placement::CallerPoll,
@@ -173,16 +176,16 @@ impl Calls {
         place: Placement,
         mut pending: Pending<T>,
     ) -> Pending<T> {
-        let work = self.nodes.tasks.token();
+        let work = self.nodes.env.tasks.token();
         let task = Box::pin(task.map(move |()| drop(work)));
         match place {
             Placement::Engine => {
-                self.nodes.spawner.spawn(task);
+                self.nodes.env.spawner.spawn(task);
                 record_engine_submission();
             }
-            Placement::EagerStart => self.nodes.spawner.spawn_eager(task),
+            Placement::EagerStart => self.nodes.env.spawner.spawn_eager(task),
             Placement::CallerPoll => {
-                pending.polled_task = self.nodes.spawner.spawn_caller_polled(task)
+                pending.polled_task = self.nodes.env.spawner.spawn_caller_polled(task)
             }
         }
         pending
