@@ -8,10 +8,15 @@ use std::sync::Arc;
 
 use crate::config::LeaseOptions;
 use crate::error::NodeOutcome;
-use crate::protocol::{Claim, Command, RefusalKind, Reply, Request, SpentTicket};
-use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
-use crate::quorum::refusals::AdoptRefusals;
-use crate::quorum::{Cleanup, NodeSet, Sent, Verdict, Vote};
+use crate::protocol::{Claim, Command, Refusal, RefusalKind, Reply, Request, SpentTicket};
+use crate::quorum::ballot::{
+    Acquired, Ballot, FailReason, Tally, Verdict, Vote, duplicate_node_error,
+};
+use crate::quorum::cleanup::Cleanup;
+use crate::quorum::lease::HeldLock;
+use crate::quorum::node_set::NodeSet;
+use crate::quorum::release::undo_claim;
+use crate::quorum::round::{Round, Sent};
 use crate::types::{InjectedBug, OwnerToken, RwState, Ticket};
 
 /// An adoption not won; what it changed is being rolled back.
@@ -216,5 +221,136 @@ impl Drop for Adoption<'_> {
                 tomb_ms: 0,
             }),
         ));
+    }
+}
+
+/// The latest refusal of each node in one round.
+struct AdoptRefusals {
+    by_node: Vec<Option<Refusal>>,
+    quorum: usize,
+}
+
+impl AdoptRefusals {
+    fn new(nodes: &NodeSet) -> Self {
+        AdoptRefusals {
+            by_node: vec![None; nodes.size()],
+            quorum: nodes.quorum(),
+        }
+    }
+
+    fn record(&mut self, node: usize, refusal: Refusal) {
+        self.by_node[node] = Some(refusal);
+    }
+
+    /// Removes the refusal of `node` if the node had no key, and returns true if it did so.
+    fn take_missing(&mut self, node: usize) -> bool {
+        let is_missing = |refusal: &mut Refusal| refusal.kind == RefusalKind::Missing;
+        self.by_node[node].take_if(is_missing).is_some()
+    }
+
+    /// Returns the smallest number of nodes that every majority overlaps.
+    fn blocking_count(&self) -> usize {
+        self.by_node.len() - self.quorum + 1
+    }
+
+    /// Returns the ticket's state, or `None` if the refusals do not determine it.
+    fn reason(&self) -> Option<AdoptFailReason> {
+        let all = || self.by_node.iter().flatten();
+        // A node that missed the adoption does not know the adopter, so one node that does is enough.
+        let is_adopter = |one: &Refusal| {
+            all().any(|other| other.waiters_ahead.is_some() && other.owner == one.owner)
+        };
+        let has_majority = |one: &&Refusal| {
+            let same = all().filter(|other| other.owner == one.owner);
+            one.owner.is_some() && same.count() >= self.quorum
+        };
+        if let Some(holder) = all().find(has_majority) {
+            return Some(match is_adopter(holder) {
+                true => AdoptFailReason::Adopted,
+                false => AdoptFailReason::Overtaken,
+            });
+        }
+        // Another adopter may still roll back. Any other owner has replaced the ticket's key permanently.
+        let is_gone = |one: &&Refusal| match one.kind {
+            RefusalKind::Missing | RefusalKind::Newer => true,
+            RefusalKind::Held | RefusalKind::Foreign => !is_adopter(one),
+            RefusalKind::Queued | RefusalKind::Tombstoned | RefusalKind::Spent => false,
+        };
+        if all().filter(is_gone).count() < self.blocking_count() {
+            return None;
+        }
+        Some(match all().any(|one| one.kind == RefusalKind::Newer) {
+            true => AdoptFailReason::NewerFormat,
+            false => AdoptFailReason::Expired,
+        })
+    }
+}
+
+/// Registers the owner of a reacquired lock as the worker of its expired ticket.
+///
+/// Succeeds if a majority reports, each in one step, that the owner has the lock there, that the ticket is not spent and
+/// that it has no other worker. After an error the caller must release the lock, which also undoes the registration.
+pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<(), AdoptFailure> {
+    let Some(command) = held.registration() else {
+        return Ok(());
+    };
+    let timeout = nodes.env.settings.node_timeout(held.ttl);
+    let grace = nodes.env.settings.stall_timeout(held.ttl);
+    let mut round = Round::new(nodes, timeout)
+        .cancelled_by(&held.cancel)
+        .with_grace(grace);
+    for node in 0..nodes.size() {
+        round.send(node, &command);
+    }
+    let mut tally = Tally::new(nodes.size(), nodes.quorum());
+    let mut refusals = AdoptRefusals::new(nodes);
+    let mut spent = None;
+    while let Some(answered) = round.next().await {
+        let vote = match answered.result {
+            Ok(Reply::Granted(_)) => Vote::For,
+            Ok(Reply::Refused(refusal)) if refusal.kind == RefusalKind::Spent => {
+                spent = Some(AdoptFailReason::Spent);
+                break;
+            }
+            Ok(Reply::Refused(_)) if nodes.env.bugs.has(InjectedBug::RelockAsksAnyMajority) => {
+                Vote::For
+            }
+            Ok(Reply::Refused(refusal)) => {
+                refusals.record(answered.node, refusal);
+                Vote::Against
+            }
+            Err(fault) if fault.class.is_permanent() => Vote::Permanent,
+            Ok(_) | Err(_) => Vote::Faulted,
+        };
+        tally.set(answered.node, vote);
+        if tally.verdict() == Verdict::Won {
+            return Ok(());
+        }
+    }
+    tally.close(|_| false);
+    let why = match spent.or_else(|| refusals.reason()) {
+        // These refer to the reacquired lock, not to the ticket: its keys are already gone.
+        Some(AdoptFailReason::Expired | AdoptFailReason::Overtaken) => {
+            AdoptFailReason::NoQuorum(FailReason::ValidityExpired)
+        }
+        Some(why) => why,
+        None => AdoptFailReason::NoQuorum(FailReason::Vote(tally.failure())),
+    };
+    let outcomes = round.outcomes();
+    Err(AdoptFailure {
+        reason: why,
+        outcomes,
+    })
+}
+
+/// Releases only the worker lock of `held`, whose other keys now belong to a new ticket.
+pub fn release_worker_lock(nodes: &Arc<NodeSet>, held: &HeldLock) {
+    if let Some(keys) = held.worker_lock() {
+        let worker = HeldLock {
+            keys,
+            rw_state: None,
+            ..held.clone()
+        };
+        undo_claim(nodes, &worker, None, None);
     }
 }

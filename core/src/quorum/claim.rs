@@ -12,10 +12,13 @@ use crate::node::Response;
 use crate::protocol::{
     Claim, ClientId, Command, Grant, QueuePosition, Refusal, RefusalKind, Reply, Request, WaiterId,
 };
-use crate::quorum::ballot::{Acquired, Ballot, FailReason, duplicate_node_error};
-use crate::quorum::queue_nodes::{NodeMask, queue_nodes, witnesses};
+use crate::quorum::ballot::{
+    Acquired, Ballot, FailReason, Verdict, Vote, VoteFailure, duplicate_node_error,
+};
+use crate::quorum::node_set::{NodeMask, NodeSet};
+use crate::quorum::queue_node::{queue_nodes, witnesses};
 use crate::quorum::release::{downgrade, undo_claim};
-use crate::quorum::{NodeSet, RoundEvent, Verdict, Vote, VoteFailure};
+use crate::quorum::round::RoundEvent;
 use crate::types::{InjectedBug, Keys, Mode, OwnerToken, RwState};
 
 /// What is claimed, and by whom.

@@ -5,11 +5,9 @@
 //! held the key for us. Two successive holders share such a node, and there the later grant went
 //! past the earlier token.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::protocol::{Command, FenceStatus, Reply, Request};
-use crate::quorum::{HeldLock, NodeSet, Round};
+use crate::protocol::FenceStatus;
 use crate::types::FencingToken;
 
 /// Proposals of one client: unix time in microseconds, moved to the tokens that took a second round,
@@ -74,31 +72,6 @@ pub(crate) fn agree(
         Some(token) => Agreement::Token(token),
         None => Agreement::WriteBack,
     }
-}
-
-/// Raises the fencing counters to `to` while the lock is still `held`: true once a majority did. From
-/// then on the tokens up to `to` are the holder's to give away, because whoever wins the lock later shares a
-/// node with that majority, and there its token goes past the counter.
-pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) -> bool {
-    let mut round = Round::new(nodes, nodes.env.settings.node_timeout(held.ttl));
-    let command = Arc::<Request>::from(Command::RaiseFence {
-        keys: held.keys.clone(),
-        token: held.token.clone(),
-        to: to.get(),
-        must_increase: false,
-    });
-    for node in 0..nodes.size() {
-        round.send(node, &command);
-    }
-    let mut raised = 0;
-    while raised < nodes.quorum() {
-        match round.next().await.map(|answered| answered.result) {
-            Some(Ok(Reply::Raised(Some(counter)))) if counter >= to => raised += 1,
-            Some(_) => {}
-            None => return false,
-        }
-    }
-    true
 }
 
 #[cfg(test)]

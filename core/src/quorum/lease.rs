@@ -1,9 +1,14 @@
 //! The life of one lease, as a state machine without clock or I/O: time is an argument.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::error::words;
-use crate::types::{BootTime, Ttl, deadline};
+use crate::node::CancelFlag;
+use crate::protocol::{Claim, Command, Release, Request, SpentTicket, Wake};
+use crate::quorum::queue_node::HolderPosition;
+use crate::quorum::round::Sent;
+use crate::types::{BootTime, FencingToken, Keys, OwnerToken, RwState, Ttl, deadline};
 
 /// Why a lease was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -196,11 +201,92 @@ pub struct LeaseVotes {
     pub renewed_by: u32,
 }
 
+/// What a release needs to know of a lease.
+#[derive(Debug, Clone)]
+pub struct HeldLock {
+    /// The resource.
+    pub keys: Keys,
+    /// The owner.
+    pub token: OwnerToken,
+    /// How long a key of it can live.
+    pub ttl: Ttl,
+    /// How its owner stands in a read/write lock; `None` for every other lock.
+    pub rw_state: Option<RwState>,
+    /// Its fencing token.
+    pub fence: Option<FencingToken>,
+    /// The ticket it was adopted by, to be marked as spent; or the mark of a job that runs once.
+    pub ticket: Option<SpentTicket>,
+    /// Where the claim went that won it.
+    pub sent: Vec<Sent>,
+    /// Stops what is left of that claim. A majority won without the last nodes; where one of them
+    /// does not know the script any more, the claim is sent a second time, and must not be once the
+    /// release is on its way.
+    pub cancel: CancelFlag,
+    /// The holder's position in the queue, if the release may have to remove it.
+    pub position: Option<Arc<HolderPosition>>,
+}
+
+impl HeldLock {
+    /// A command about this lock, in the words of its kind.
+    pub(crate) fn wrap_command(&self, command: Command) -> Command {
+        match self.rw_state {
+            None => command,
+            Some(stance) => Command::RwLock(stance, Box::new(command)),
+        }
+    }
+
+    /// A release that deletes the key and calls the first waiter.
+    pub(super) fn plain_release(&self) -> Release {
+        Release {
+            keys: self.keys.clone(),
+            token: self.token.clone(),
+            fence: None,
+            tombstone_ms: 0,
+            spent: None,
+            wake: Wake::IfFree,
+            requeue: None,
+        }
+    }
+
+    /// The ticket that it came by, if it did without a gap.
+    pub fn adopted(&self) -> Option<&SpentTicket> {
+        let spent = self.ticket.as_ref();
+        spent.filter(|spent| spent.from != self.token)
+    }
+
+    /// Returns the worker lock of this lease's ticket, if the lock type needs one.
+    pub fn worker_lock(&self) -> Option<Keys> {
+        let spent = self.ticket.as_ref()?;
+        let needs_one = self.keys.needs_worker_lock();
+        needs_one.then(|| self.keys.worker_lock(&spent.ticket))
+    }
+
+    /// Returns the command that registers this owner as its ticket's worker, on nodes where the owner has the lock.
+    pub(super) fn registration(&self) -> Option<Arc<Request>> {
+        let spent = self.ticket.as_ref()?;
+        let claim = Claim {
+            keys: self.keys.clone(),
+            token: self.token.clone(),
+            ttl: self.ttl,
+            proposal: None,
+            respects_queue: false,
+            queued_since: None,
+            checks_flag: false,
+        };
+        Some(Arc::from(self.wrap_command(Command::Adopt {
+            claim,
+            from: self.token.clone(),
+            ticket: spent.ticket.clone(),
+            retention_ms: spent.retention_ms,
+            takes_free: false,
+        })))
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+    use std::time::Duration;
 
     fn at(ms: u64) -> BootTime {
         BootTime::default() + Duration::from_millis(ms)

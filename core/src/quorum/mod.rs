@@ -1,59 +1,45 @@
 //! Majorities: one round over all nodes, what its votes mean, and the cleaning up after it. Knows
 //! neither Redis nor key formats; starts no task but through [`Spawn`].
 
-mod admission;
 mod adopt;
-mod backing;
+mod aliases;
 mod backlog;
 mod ballot;
-mod busy;
 mod claim;
-mod confirmed;
-mod crowd;
+mod cleanup;
+mod contention;
 mod environment;
-mod extend;
+mod failure;
 mod fencing;
-mod homes;
-mod identity;
 mod lease;
-mod naming;
-mod nodes;
-mod position;
-mod queue_nodes;
-mod recall;
-mod refusals;
+mod membership;
+mod node_set;
+mod once;
+mod queue_node;
 mod release;
-mod roster;
+mod renewal;
+mod restart_guard;
 mod round;
-mod slow_nodes;
-mod sweep;
-mod tally;
-mod warden;
-mod worker;
 
-pub use adopt::{AdoptFailReason, AdoptFailure, adopt};
-pub use backing::Backing;
-pub use ballot::{Acquired, FailReason};
-pub use busy::{TaskToken, TaskTracker};
+pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
+pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
+pub use ballot::{Acquired, FailReason, Tally, Verdict, Vote, VoteFailure, reserve_tokens};
 pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
-pub use confirmed::{ConnectionEpochs, LastRenewal};
-pub use crowd::ContentionCache;
-pub use environment::{CallerPolled, Environment, Spawn, Task};
-pub use extend::{RenewalRound, record_restored, restore_keys};
-pub use fencing::{TokenProposer, reserve_tokens};
-pub use homes::NodeRanking;
-pub use identity::{Identity, compare_servers};
-pub use lease::{LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
-pub use naming::{Alias, Aliases, UnverifiedPair};
-pub use nodes::NodeSet;
-pub use position::{HolderPosition, QueueDepartures};
-pub use queue_nodes::{announce_waiter, has_waiters, pick_queue_node};
-pub use recall::{DoneCheckFailure, is_job_done};
-pub use release::{HeldLock, Released, downgrade, release_outcome, start_release, undo_claim};
-pub use roster::Membership;
+pub use cleanup::Cleanup;
+pub use contention::ContentionCache;
+pub use environment::{CallerPolled, Environment, Spawn, Task, TaskToken, TaskTracker};
+pub use failure::{SlowNodeRetry, retry_on_slow_nodes};
+pub use fencing::TokenProposer;
+pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
+pub use membership::Membership;
+pub use node_set::{NodeRanking, NodeSet};
+pub use once::{DoneCheckFailure, is_job_done};
+pub use queue_node::{
+    HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node,
+};
+pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
+pub use renewal::{
+    Backing, ConnectionEpochs, LastRenewal, RenewalRound, record_restored, restore_keys,
+};
+pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, RoundEvent, Sent};
-pub use slow_nodes::{SlowNodeRetry, retry_on_slow_nodes};
-pub use sweep::Cleanup;
-pub use tally::{Tally, Verdict, Vote, VoteFailure};
-pub use warden::{VotingChange, monitor_restarts};
-pub use worker::{register_worker, release_worker_lock};

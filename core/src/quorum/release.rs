@@ -7,11 +7,11 @@ use smallvec::smallvec;
 use tokio::time::sleep;
 
 use crate::error::{Fault, NodeOutcome, NodeStatus, words};
-use crate::node::CancelFlag;
-use crate::protocol::{Command, QueuePosition, Release, ReleaseStatus, SpentTicket, Wake};
-use crate::quorum::tally::PerNode;
-use crate::quorum::{Cleanup, HolderPosition, NodeSet, Sent};
-use crate::types::{BootTime, FencingToken, InjectedBug, Keys, Mode, OwnerToken, RwState, Ttl};
+use crate::protocol::{Command, QueuePosition, Release, ReleaseStatus, Wake};
+use crate::quorum::cleanup::Cleanup;
+use crate::quorum::lease::HeldLock;
+use crate::quorum::node_set::{NodeSet, PerNode};
+use crate::types::{BootTime, InjectedBug, Mode, RwState, Ttl};
 
 /// What became of a release.
 ///
@@ -40,31 +40,6 @@ impl Released {
         Released::StillHeld => "still_held",
         Released::Unknown(_) => "unknown",
     }
-}
-
-/// What a release needs to know of a lease.
-#[derive(Debug, Clone)]
-pub struct HeldLock {
-    /// The resource.
-    pub keys: Keys,
-    /// The owner.
-    pub token: OwnerToken,
-    /// How long a key of it can live.
-    pub ttl: Ttl,
-    /// How its owner stands in a read/write lock; `None` for every other lock.
-    pub rw_state: Option<RwState>,
-    /// Its fencing token.
-    pub fence: Option<FencingToken>,
-    /// The ticket it was adopted by, to be marked as spent; or the mark of a job that runs once.
-    pub ticket: Option<SpentTicket>,
-    /// Where the claim went that won it.
-    pub sent: Vec<Sent>,
-    /// Stops what is left of that claim. A majority won without the last nodes; where one of them
-    /// does not know the script any more, the claim is sent a second time, and must not be once the
-    /// release is on its way.
-    pub cancel: CancelFlag,
-    /// The holder's position in the queue, if the release may have to remove it.
-    pub position: Option<Arc<HolderPosition>>,
 }
 
 /// Starts giving `held` back on every node; what is not waited for goes on by itself.
@@ -182,27 +157,4 @@ pub fn downgrade(nodes: &Arc<NodeSet>, held: &HeldLock, to: RwState, undo: bool)
         },
     };
     drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
-}
-
-impl HeldLock {
-    /// A command about this lock, in the words of its kind.
-    pub(crate) fn wrap_command(&self, command: Command) -> Command {
-        match self.rw_state {
-            None => command,
-            Some(stance) => Command::RwLock(stance, Box::new(command)),
-        }
-    }
-
-    /// A release that deletes the key and calls the first waiter.
-    fn plain_release(&self) -> Release {
-        Release {
-            keys: self.keys.clone(),
-            token: self.token.clone(),
-            fence: None,
-            tombstone_ms: 0,
-            spent: None,
-            wake: Wake::IfFree,
-            requeue: None,
-        }
-    }
 }

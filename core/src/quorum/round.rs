@@ -13,7 +13,7 @@ use crate::node::{
     CancelFlag, ConnectionState, Listener, Mailbox, Responder, Response, Submission,
 };
 use crate::protocol::{RefusalKind, Reply, Request};
-use crate::quorum::NodeSet;
+use crate::quorum::node_set::NodeSet;
 use crate::types::{BootTime, Keys};
 
 /// A round under way. Dropping it leaves the commands to run to their ends unheard.

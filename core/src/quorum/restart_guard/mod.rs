@@ -5,6 +5,8 @@
 //! * Else a node waits for the longest ttl that any node knows of. They are asked for it once the node was seen: each
 //!   forgets a ttl that is not used any more, and what was heard of them before may be too little.
 
+mod decision;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +17,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::error::FaultClass;
 use crate::node::{ConnectionState, Mailbox, MarkerConfig, Node};
 use crate::protocol::{Command, Marker, MarkerOp, MarkerState, Reply};
-use crate::quorum::NodeSet;
-use crate::quorum::admission::{Decision, MarkerRequest, NodeView, Policy, decide, view};
+use crate::quorum::node_set::NodeSet;
+use crate::quorum::restart_guard::decision::{
+    Decision, MarkerRequest, NodeView, Policy, decide, view,
+};
 use crate::types::InjectedBug;
 
 /// How often a node that does not vote is looked at: others may have admitted it.

@@ -6,7 +6,8 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use crate::node::Node;
-use crate::quorum::{Environment, NodeSet, TaskToken};
+use crate::quorum::environment::{Environment, TaskToken};
+use crate::quorum::node_set::NodeSet;
 
 /// The list of nodes that a client uses now, the one before, and the one that it is about to use.
 pub struct Membership {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Settings;
 use crate::error::{FaultClass, NodeOutcome, NodeStatus};
-use crate::quorum::NodeSet;
+use crate::quorum::node_set::NodeSet;
 use crate::types::Ttl;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);

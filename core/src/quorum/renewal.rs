@@ -2,16 +2,17 @@
 //! lost them, so that a long lease outlives the restart of every node, one after another, and the nodes that were out of
 //! reach when it was won.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
 use crate::node::Response;
-use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request, SpentTicket};
-use crate::quorum::worker::WorkerRenewals;
-use crate::quorum::{Backing, ConnectionEpochs, HeldLock, LeaseVotes, NodeSet, Round, Sent};
-use crate::types::{BootTime, InjectedBug, TicketId};
+use crate::protocol::{Claim, Command, RenewStatus, Renewal, Reply, Request};
+use crate::quorum::lease::{HeldLock, LeaseVotes};
+use crate::quorum::node_set::NodeSet;
+use crate::quorum::round::{Round, Sent};
+use crate::types::{BootTime, FencingToken, InjectedBug, TicketId};
 
 /// What the nodes said about each lease of a batch.
 pub struct RenewalVotes {
@@ -280,14 +281,6 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
     sent
 }
 
-impl HeldLock {
-    /// The ticket that it came by, if it did without a gap.
-    pub fn adopted(&self) -> Option<&SpentTicket> {
-        let spent = self.ticket.as_ref();
-        spent.filter(|spent| spent.from != self.token)
-    }
-}
-
 /// Notes in `sent`, which says where a lock's keys may be, where they were set again.
 pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent]) {
     for new in refilled {
@@ -299,6 +292,152 @@ pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent])
             }
             Some(old) => *old = new.clone(),
             None => sent.push(new.clone()),
+        }
+    }
+}
+
+/// A set of nodes that grant the lock to no other client before a deadline. The default is the empty set.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Backing {
+    /// One bit for each node of the list that the lease uses.
+    nodes: u32,
+    until: BootTime,
+}
+
+impl Backing {
+    /// Creates the backing of a lease whose deadline `until` was confirmed by `nodes`, given as one bit for each node.
+    pub fn new(nodes: u32, until: BootTime) -> Self {
+        Backing { nodes, until }
+    }
+
+    /// Returns true if the last confirmation of `node` is still valid at `now`.
+    pub fn includes(&self, node: usize, now: BootTime) -> bool {
+        self.nodes & (1 << node) != 0 && now < self.until
+    }
+}
+
+/// The connections over which leases were renewed.
+pub struct ConnectionEpochs {
+    nodes: Weak<NodeSet>,
+    epochs: Vec<Option<u64>>,
+}
+
+impl ConnectionEpochs {
+    /// The present ones.
+    pub fn snapshot(nodes: &Arc<NodeSet>) -> Arc<Self> {
+        Arc::new(ConnectionEpochs {
+            nodes: Arc::downgrade(nodes),
+            epochs: (0..nodes.size()).map(|node| nodes.epoch(node)).collect(),
+        })
+    }
+
+    /// True where this is the list, and the connection to `node` is still the same.
+    fn is_current(&self, nodes: &Arc<NodeSet>, node: usize) -> bool {
+        self.nodes.as_ptr() == Arc::as_ptr(nodes)
+            && self.epochs[node].is_some()
+            && self.epochs[node] == nodes.epoch(node)
+    }
+}
+
+/// What was found out when one lease was renewed last; by itself that it never was.
+#[derive(Default)]
+pub struct LastRenewal {
+    token: Option<FencingToken>,
+    /// One bit for each node.
+    confirmed_by: u32,
+    connections: Option<Arc<ConnectionEpochs>>,
+}
+
+impl LastRenewal {
+    /// The nodes of the bits `by` renewed a lease, and have `token`, if it has one.
+    pub fn new(token: Option<FencingToken>, by: u32, over: Arc<ConnectionEpochs>) -> Self {
+        LastRenewal {
+            token,
+            confirmed_by: by,
+            connections: Some(over),
+        }
+    }
+
+    /// The other nodes, one bit for each: another may have the keys there, and they may not have `token`.
+    pub fn unconfirmed(&self, nodes: &Arc<NodeSet>, token: Option<FencingToken>) -> u32 {
+        let is_sure = |node: usize| {
+            let over = self.connections.as_ref().filter(|_| self.token == token);
+            self.confirmed_by & (1 << node) != 0
+                && over.is_some_and(|over| over.is_current(nodes, node))
+        };
+        let unsure = (0..nodes.size()).filter(|node| !is_sure(*node));
+        unsure.fold(0, |all, node| all | 1 << node)
+    }
+}
+
+/// The renewal of the worker locks that belong to a batch of leases. A lease is renewed only if its worker lock is.
+struct WorkerRenewals<'a> {
+    /// For each worker lock, the index of its lease in the batch.
+    leases: Vec<usize>,
+    round: RenewalRound<'a>,
+}
+
+impl<'a> WorkerRenewals<'a> {
+    /// Sends the renewals. Returns `None` if no lease has a worker lock.
+    fn start(
+        nodes: &'a Arc<NodeSet>,
+        leases: &[Renewal],
+        unsure: u32,
+        timeout: Duration,
+    ) -> Option<Box<Self>> {
+        let renewal = |(index, lease): (usize, &Renewal)| {
+            let worker = Renewal {
+                keys: lease.worker_lock.clone()?,
+                fence: None,
+                rw_state: None,
+                worker_lock: None,
+                ..lease.clone()
+            };
+            Some((index, worker))
+        };
+        let (leases, renewals): (Vec<_>, Vec<_>) =
+            leases.iter().enumerate().filter_map(renewal).unzip();
+        if leases.is_empty() || nodes.env.bugs.has(InjectedBug::WorkerLockNotRenewed) {
+            return None;
+        }
+        let extension = RenewalRound::start(nodes, renewals, unsure, None, timeout);
+        Some(Box::new(WorkerRenewals {
+            leases,
+            round: extension,
+        }))
+    }
+
+    /// Gives each worker lock the backing of its lease. `backings` has one entry per lease of the batch.
+    fn set_backings(&mut self, backings: &[Backing]) {
+        let own = self.leases.iter().map(|&lease| backings[lease]);
+        self.round.set_backings(own.collect());
+    }
+
+    /// Lowers the votes of each lease to those of its worker lock.
+    async fn limit_votes(&mut self, votes: &mut [LeaseVotes]) {
+        let extended = self.round.finish().await;
+        for (&lease, worker) in self.leases.iter().zip(extended.votes) {
+            votes[lease].renewed = votes[lease].renewed.min(worker.renewed);
+            votes[lease].renewed_by &= worker.renewed_by;
+            votes[lease].gone = votes[lease].gone.max(worker.gone);
+        }
+    }
+
+    /// Waits for the remaining nodes until `by`. Treats a node without the worker lock as a node without the lease.
+    async fn add_to(self, heard: &mut RenewalReport, by: Instant) {
+        let left = by.saturating_duration_since(Instant::now());
+        let workers = self.round.collect_remaining(left).await;
+        for (worker, &lease) in self.leases.iter().enumerate() {
+            heard.confirmed[lease] &= workers.confirmed[worker];
+            heard.renewed_by[lease] &= workers.renewed_by[worker];
+            heard.outlives_ttl[lease] |= workers.outlives_ttl[worker];
+        }
+        for (worker, node, word) in workers.missing {
+            let lease = self.leases[worker];
+            let is_listed = |&(of, on, _): &(usize, usize, _)| (of, on) == (lease, node);
+            if !heard.missing.iter().any(is_listed) {
+                heard.missing.push((lease, node, word));
+            }
         }
     }
 }

@@ -10,7 +10,9 @@ use std::time::Duration;
 use crate::config::RETENTION_MAX;
 use crate::error::NodeOutcome;
 use crate::protocol::{Command, Reply, Request};
-use crate::quorum::{NodeSet, Round, Tally, Verdict, Vote, VoteFailure};
+use crate::quorum::ballot::{Tally, Verdict, Vote, VoteFailure};
+use crate::quorum::node_set::NodeSet;
+use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, OwnerToken};
 
 /// Why it could not be told whether a job is done.

@@ -9,10 +9,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::error::{Fault, FaultClass};
 use crate::node::{ConnectionState, Listener, Mailbox, Response};
 use crate::protocol::{Command, ReleaseStatus, Reply, Request};
-use crate::quorum::backlog::send_mark_later;
-use crate::quorum::nodes::CleanupGuard;
-use crate::quorum::tally::PerNode;
-use crate::quorum::{NodeSet, Sent};
+use crate::quorum::backlog::Mark;
+use crate::quorum::node_set::{CleanupGuard, NodeSet, PerNode};
+use crate::quorum::round::Sent;
 use crate::types::{Keys, Ttl};
 
 /// A timer that fires this late means that the process was stopped, or the machine suspended.
@@ -252,7 +251,7 @@ async fn retry_on_node(
 }
 
 /// A release said so much later: the mark it leaves is for the rest of its time.
-pub(super) fn with_remaining_retention(command: &Command, by: Duration) -> Command {
+fn with_remaining_retention(command: &Command, by: Duration) -> Command {
     let mut command = command.clone();
     if let Command::Release(release) = &mut command
         && let Some(spent) = &mut release.spent
@@ -264,7 +263,7 @@ pub(super) fn with_remaining_retention(command: &Command, by: Duration) -> Comma
 }
 
 /// A word that settles the matter; a key of a foreign type is certainly not ours.
-pub(super) fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> {
+fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> {
     match result {
         Ok(Reply::Released(word) | Reply::ReleasedWithWaiters(word)) => Ok(word),
         Ok(_) => Err(Fault::unresolved(
@@ -273,5 +272,74 @@ pub(super) fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStat
         )),
         Err(fault) if fault.class == FaultClass::ForeignFormat => Ok(ReleaseStatus::OtherOwner),
         Err(fault) => Err(fault),
+    }
+}
+
+/// The shortest and longest delay before marks are sent again to a node that is connected but rejects them.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Sends the mark of `release` to `node` when the node is reachable again. Does nothing if `release` writes no mark.
+fn send_mark_later(nodes: &Arc<NodeSet>, node: usize, release: &Command, released_at: Instant) {
+    if !release.marks_done() {
+        return;
+    }
+    let mut state = nodes.backlogs[node].state();
+    state.push(Mark {
+        release: release.for_node(false, false),
+        released_at,
+    });
+    let has_task = std::mem::replace(&mut state.has_task, true);
+    drop(state);
+    if !has_task {
+        nodes
+            .env
+            .spawner
+            .spawn(Box::pin(drain(Arc::clone(nodes), node)));
+    }
+}
+
+/// Sends marks until none is left or the node is closed.
+async fn drain(nodes: Arc<NodeSet>, node: usize) {
+    let backlog = &nodes.backlogs[node];
+    let mut delay = RETRY_MIN;
+    loop {
+        let mut link = nodes.all[node].connection_state();
+        let is_up = |link: &ConnectionState| matches!(link, ConnectionState::Up { .. });
+        if link.wait_for(is_up).await.is_err() {
+            return;
+        }
+        let batch = backlog.next_batch();
+        if batch.is_empty() {
+            return;
+        }
+        let mut sent = Vec::new();
+        for mark in batch {
+            let release = with_remaining_retention(&mark.release, mark.released_at.elapsed());
+            // Otherwise its retention has expired.
+            if release.marks_done() {
+                let mailbox = Mailbox::new();
+                let listener = Arc::clone(&mailbox) as _;
+                nodes.submit(node, &release.into(), Instant::now(), listener);
+                sent.push((mark, mailbox));
+            }
+        }
+        let mut has_failed = false;
+        for (mark, mailbox) in sent {
+            match release_status(mailbox.next().await.result) {
+                Ok(_) => {}
+                Err(fault) if fault.class == FaultClass::Closed => return,
+                Err(_) => {
+                    has_failed = true;
+                    backlog.state().push(mark);
+                }
+            }
+        }
+        if has_failed {
+            sleep(delay).await;
+            delay = RETRY_MAX.min(delay * 2);
+        } else {
+            delay = RETRY_MIN;
+        }
     }
 }
