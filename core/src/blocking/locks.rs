@@ -1,11 +1,14 @@
 //! The lock for code that blocks.
 
+use std::time::Duration;
+
 use crate::blocking::{Guard, wait};
 use crate::config::AcquireOptions;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::locks::kind;
+use crate::quorum::Released;
 use crate::report::Inspection;
-use crate::types::Mode;
+use crate::types::{FencingToken, Mode};
 
 /// A lock that is to be taken; see [`crate::Lock`].
 #[derive(Debug, Clone)]
@@ -140,5 +143,128 @@ impl RwLock {
     pub fn in_mode(&self, mode: Mode) -> ModeLock {
         let inner = self.inner.in_mode(mode);
         Lock { inner }
+    }
+}
+
+/// See [`crate::Once`].
+#[derive(Debug, Clone)]
+pub struct Once {
+    pub(super) inner: crate::locks::Once,
+}
+
+impl Once {
+    /// The job's name.
+    pub fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    /// See [`crate::Once::begin`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Once::begin`]; `InvalidArgument` inside an async runtime.
+    pub fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
+        let begun = wait(|| self.inner.start_begin(options.into()))?;
+        Ok(begun.map(Guard::new))
+    }
+
+    /// See [`crate::Once::run`]; `work` goes on if the lock is lost meanwhile, and is an error then.
+    ///
+    /// # Errors
+    /// Those of [`crate::Once::run`]; `InvalidArgument` inside an async runtime.
+    pub fn run<T, E: From<Error>>(
+        &self,
+        options: impl Into<AcquireOptions>,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let Some(guard) = self.begin(options)? else {
+            return Ok(None);
+        };
+        let done = work(&guard)?;
+        guard.complete()?;
+        Ok(Some(done))
+    }
+
+    /// See [`crate::Once::is_done`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Once::is_done`]; `InvalidArgument` inside an async runtime.
+    pub fn is_done(&self) -> Result<bool> {
+        wait(|| self.inner.start_is_done())
+    }
+}
+
+/// A candidate for a leadership; see [`crate::Election`]. Dropping it hands over in the background.
+#[derive(Debug)]
+pub struct Election {
+    pub(super) inner: crate::locks::Election,
+}
+
+impl Election {
+    /// The name that is led.
+    pub fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    /// See [`crate::Election::is_leader`].
+    pub fn is_leader(&self) -> bool {
+        self.inner.is_leader()
+    }
+
+    /// See [`crate::Election::fencing_token`].
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.inner.fencing_token()
+    }
+
+    /// See [`crate::Election::wait_until_leader`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Election::wait_until_leader`]; `InvalidArgument` inside an async runtime.
+    pub fn wait_until_leader(&self) -> Result<Guard> {
+        wait(|| self.inner.start_wait_until_leader(None)).map(Guard::new)
+    }
+
+    /// See [`crate::Election::wait_until_leader_within`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Election::wait_until_leader_within`]; `InvalidArgument` inside an async runtime.
+    pub fn wait_until_leader_within(&self, limit: Duration) -> Result<Guard> {
+        wait(|| self.inner.start_wait_until_leader(Some(limit))).map(Guard::new)
+    }
+
+    /// The older name of [`Election::wait_until_leader`].
+    ///
+    /// # Errors
+    /// Those of [`Election::wait_until_leader`].
+    pub fn won(&self) -> Result<Guard> {
+        self.wait_until_leader()
+    }
+
+    /// The older name of [`Election::wait_until_leader_within`].
+    ///
+    /// # Errors
+    /// Those of [`Election::wait_until_leader_within`].
+    pub fn won_within(&self, limit: Duration) -> Result<Guard> {
+        self.wait_until_leader_within(limit)
+    }
+
+    /// See [`crate::Election::leader`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Election::leader`]; `InvalidArgument` inside an async runtime.
+    pub fn leader(&self) -> Result<Option<String>> {
+        wait(|| self.inner.start_leader())
+    }
+
+    /// See [`crate::Election::trouble`].
+    pub fn trouble(&self) -> Option<Error> {
+        self.inner.trouble()
+    }
+
+    /// See [`crate::Election::resign`].
+    ///
+    /// # Errors
+    /// Those of [`crate::Election::resign`]; `InvalidArgument` inside an async runtime.
+    pub fn resign(&self) -> Result<Released> {
+        wait(|| self.inner.start_resign())
     }
 }

@@ -4,10 +4,8 @@
 //! or in a callback on the engine's own thread, a call returns `InvalidArgument` instead of
 //! blocking what it depends on.
 
-mod election;
 mod guard;
 mod locks;
-mod once;
 
 use std::fmt;
 use std::time::Duration;
@@ -19,10 +17,8 @@ use crate::report::{FullInspection, Health, Inspection, Stats};
 use crate::runtime::{Pending, check_may_block};
 use crate::types::Ticket;
 
-pub use election::Election;
 pub use guard::Guard;
-pub use locks::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore};
-pub use once::Once;
+pub use locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore};
 
 /// A client whose calls block the calling thread. Cloning it is cheap and shares everything.
 ///

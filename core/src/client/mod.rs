@@ -1,9 +1,10 @@
 //! The client: what users call. Its rooms, and which may import which, are in `docs/architecture.md`.
 
-mod admitting;
 mod builder;
-mod changing;
 mod spans;
+
+pub use builder::ClientBuilder;
+pub use spans::{span_from_ms, span_from_seconds};
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,13 +12,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub use builder::ClientBuilder;
-pub use spans::{span_from_ms, span_from_seconds};
+use tokio::time::Instant;
 
-use crate::config::{AcquireOptions, NodeAddress, Settings};
+use crate::config::{AcquireOptions, NodeAddress, Settings, node_change_wait, parse_nodes};
 use crate::engine::{Engine, HostHooks};
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::guard::Guard;
+use crate::node::check_urls;
+use crate::protocol::{Command, MarkerOp, Reply};
+use crate::quorum::{NodeSet, Round};
 use crate::report::{FullInspection, Health, Inspection, Stats};
 use crate::runtime::{Pending, ProcessEpoch, ProcessLocal, current_epoch};
 use crate::types::{Keys, PERMITS_MAX, Ticket};
@@ -206,6 +209,112 @@ impl Client {
         })
     }
 
+    /// Goes on to another list of nodes, while locks are held and waited for: `nodes` is the whole new list, as
+    /// [`Client::connect`] takes it, with one node more or one less than before. The order does not matter.
+    ///
+    /// Ends once every lock of this client stands on the new list. **Only when that is so in every process may any of them
+    /// take the next step**: a majority of one list and one of the next share a node, and two steps apart they need
+    /// not. A node that is added has no vote for the longest ttl in use, as after a restart. The client goes on with its
+    /// old list until then, and where that takes longer than `wait`, nothing has changed. `None` waits for as long as
+    /// [`ClientBuilder::wait`](crate::ClientBuilder::wait) says.
+    ///
+    /// To rename a server, replace its address in one call, or add the new address and then remove the old one. The client
+    /// verifies that both addresses reach the same server. The server keeps its locks and has one vote throughout.
+    ///
+    /// The list that it has already is no error: it ends once every lock stands on it.
+    ///
+    /// ```
+    /// # use quorlock::blocking::Client;
+    /// let client = Client::connect(["memory://change-a", "memory://change-b"])?;
+    /// let guard = client.mutex("invoice:42").acquire(())?;
+    /// client.change_nodes(["memory://change-b"], None)?;
+    /// assert!(guard.is_held());
+    /// # Ok::<(), quorlock::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// `Config` where the list is wrong, differs by more than one node, or another change is under way: the old list stays.
+    /// `QuorumUnavailable` where the new list cannot serve in time: the old one stays. `Timeout` where the new list is in
+    /// use and some locks do not stand on it yet: call again with the same list. `InvalidArgument` for a `wait` above
+    /// seven days, `Closed`.
+    pub async fn change_nodes<S: AsRef<str>>(
+        &self,
+        nodes: impl IntoIterator<Item = S>,
+        wait: impl Into<Option<Duration>>,
+    ) -> Result<()> {
+        self.start_change_nodes(nodes, wait).await
+    }
+
+    /// Begins [`Client::change_nodes`]. Dropped before the new list is in use, the old one stays.
+    pub fn start_change_nodes<S: AsRef<str>>(
+        &self,
+        nodes: impl IntoIterator<Item = S>,
+        wait: impl Into<Option<Duration>>,
+    ) -> Pending<()> {
+        let ready = self.validate_node_change(nodes, wait.into());
+        let listed = Arc::clone(&self.shared.nodes);
+        self.start_call(("change_nodes", None), ready, |engine, (wanted, wait)| {
+            let changing = Arc::clone(&engine);
+            engine.calls.run(async move {
+                let keep = |nodes: &[NodeAddress]| listed.store(Arc::new(nodes.to_vec()));
+                changing.change_nodes(wanted, wait, keep).await
+            })
+        })
+    }
+
+    fn validate_node_change<S: AsRef<str>>(
+        &self,
+        nodes: impl IntoIterator<Item = S>,
+        wait: Option<Duration>,
+    ) -> Result<(Vec<NodeAddress>, Duration)> {
+        let wanted = parse_nodes(nodes)?;
+        check_urls(&self.settings().sources, &wanted)?;
+        let wait = node_change_wait(self.settings(), wait)?;
+        self.engine()?.validate_change(&wanted)?;
+        Ok((wanted, wait))
+    }
+
+    /// Lets a node vote that is kept from voting because it came back without its data. Every client
+    /// counts its answers from then on.
+    ///
+    /// Only where no lease from before the restart can be valid any more, or none matters: a lease that
+    /// the node forgot may be given to a second holder.
+    ///
+    /// # Errors
+    /// `InvalidArgument` where `node` is none of the client's nodes, as `health` names them, or where no
+    /// node is kept from voting (`restart_guard`); `QuorumUnavailable` where it does not answer, `Closed`.
+    pub async fn admit(&self, node: &str) -> Result<()> {
+        self.start_admit(node).await
+    }
+
+    /// Begins [`Client::admit`].
+    pub fn start_admit(&self, node: &str) -> Pending<()> {
+        self.start_call(
+            ("admit", None),
+            self.resolve_node(node),
+            |engine, (nodes, index)| engine.calls.run(async move { admit(&nodes, index).await }),
+        )
+    }
+
+    fn resolve_node(&self, node: &str) -> Result<(Arc<NodeSet>, usize)> {
+        // Also one that is being added to the list.
+        let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
+        if nodes.env.markers.is_none() {
+            let message = "no node is kept from voting: restart_guard is off, or auto with fewer than three nodes";
+            return Err(Error::invalid("node", message));
+        }
+        // However it is written, with a password or without.
+        let wanted = NodeAddress::parse("node", node).map(|address| address.to_string());
+        let index = nodes.all.iter().position(|one| {
+            one.address() == node
+                || wanted
+                    .as_deref()
+                    .is_ok_and(|wanted| wanted == one.address())
+        });
+        let unknown = || Error::invalid("node", "is none of the nodes of this client");
+        Ok((nodes, index.ok_or_else(unknown)?))
+    }
+
     /// Closes: later calls and callers that wait for a lock fail with `Closed`, every lock of this
     /// client is released and its guard told of the loss ([`crate::Loss::Closed`]), and what else is under way may
     /// finish within `limit`. True where all of it did.
@@ -287,5 +396,28 @@ impl fmt::Debug for Client {
         f.debug_struct("Client")
             .field("nodes", &self.shared.nodes.load())
             .finish_non_exhaustive()
+    }
+}
+
+async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
+    let timeout = nodes.env.settings.connect_timeout;
+    nodes.wait_connected(Instant::now() + timeout).await;
+    let Some(terms) = &nodes.env.markers else {
+        return Ok(());
+    };
+    let mut round = Round::new(nodes, timeout);
+    let mark = terms.mark(MarkerOp::Admit, &*nodes.env.entropy);
+    round.send(index, &Command::Marker(mark).into());
+    match round.next().await.map(|answered| answered.result) {
+        Some(Ok(Reply::Marker(_))) => Ok(()),
+        _ => {
+            let error = Error::new(
+                ErrorKind::QuorumUnavailable,
+                "the node did not admit itself",
+            );
+            Err(error
+                .with_operation("admit")
+                .with_outcomes(round.outcomes()))
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::engine::connector::MakeNode;
 use crate::engine::connector::{Connector, is_server, is_unshared};
 use crate::engine::wakeups::WakeUps;
 use crate::error::Result;
-use crate::lease::{LeaseContext, LocalQueues, neighbours};
+use crate::lease::{LeaseContext, LocalQueues, local_holders};
 use crate::node::MarkerConfig;
 #[cfg(feature = "testing")]
 use crate::node::Node;
@@ -258,7 +258,7 @@ pub(crate) fn start_engine(
         closed,
     );
     engine.env.spawner.spawn(Box::pin(watching));
-    neighbours::register_client(&engine.context);
+    local_holders::register_client(&engine.context);
     if let Some(node) = unshared {
         engine.events.unshared(node);
     }

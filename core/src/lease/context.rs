@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::lease::hints::SlotHints;
+use crate::lease::slot_hints::SlotHints;
 use crate::lease::{Lease, renewal};
 use crate::protocol::ClientId;
 use crate::quorum::Membership;

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::config::LeaseOptions;
 use crate::error::{Error, ErrorKind, Result};
-use crate::lease::cohort::HandedLock;
+use crate::lease::local_handover::HandedLock;
 use crate::runtime::locked;
 use crate::types::Keys;
 

@@ -1,24 +1,21 @@
 //! A held lock inside the engine: what its guard reads and its renewal changes.
 
-mod cohort;
 mod context;
-mod ending;
-mod following;
-mod footing;
-mod handing;
-mod held_mode;
-mod hints;
+mod extend;
+mod local_handover;
+pub(crate) mod local_holders;
 mod local_queue;
-pub(crate) mod neighbours;
+mod migration;
+mod release;
 mod renewal;
-mod share;
+mod slot_hints;
 
-pub(crate) use cohort::HandedLock;
 pub(crate) use context::LeaseContext;
-pub(crate) use handing::{detach, extend};
+pub(crate) use extend::{detach, extend};
+pub(crate) use local_handover::HandedLock;
 pub(crate) use local_queue::{LocalQueues, LocalWaiter};
+pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;
-pub(crate) use share::{LeaveOutcome, Share};
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,16 +26,14 @@ use tokio::sync::Notify;
 
 use crate::config::LeaseOptions;
 use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
-use crate::lease::cohort::LocalHandover;
-use crate::lease::ending::End;
-use crate::lease::footing::LeaseNodes;
-use crate::lease::held_mode::HeldMode;
-use crate::lease::share::LossCallback;
+use crate::lease::local_handover::LocalHandover;
+use crate::lease::migration::LeaseNodes;
+use crate::lease::release::{End, LossCallback};
 use crate::quorum::{
     Acquired, HeldLock, LastRenewal, LeaseState, LeaseStatus, Loss, NodeSet, Released, Sent,
 };
 use crate::runtime::{locked, run_user_callback};
-use crate::types::{BootTime, FencingToken, Mode, Ttl};
+use crate::types::{BootTime, FencingToken, Mode, RwState, Ttl};
 
 /// What a guard and the renewal share.
 pub(crate) struct Lease {
@@ -427,5 +422,87 @@ impl Lease {
     fn publish_deadline(&self, state: &State) {
         self.deadline_nanos
             .store(state.lease.deadline().as_nanos(), Ordering::Release);
+    }
+}
+
+/// How a lease stands in a read/write lock.
+pub(super) struct HeldMode {
+    stance: RwState,
+    /// The last operation that any node may have heard of.
+    last_op: u64,
+    /// A try to upgrade is under way.
+    is_upgrading: bool,
+}
+
+impl HeldMode {
+    /// That of a lease just won.
+    pub(super) fn new(stance: RwState) -> Self {
+        HeldMode {
+            stance,
+            last_op: stance.op,
+            is_upgrading: false,
+        }
+    }
+
+    /// The mode now, with the number of the operation that set it.
+    pub(super) fn stance(&self) -> RwState {
+        self.stance
+    }
+
+    fn next(&mut self, mode: Mode) -> RwState {
+        self.last_op += 1;
+        let op = self.last_op;
+        RwState { mode, op }
+    }
+
+    /// Begins a try to become a writer: what to claim, and what to go back to, which is what it is until it has won.
+    pub(super) fn begin_upgrade(&mut self) -> (RwState, RwState) {
+        let to = self.next(Mode::Write);
+        self.stance = self.next(self.stance.mode);
+        self.is_upgrading = true;
+        (to, self.stance)
+    }
+
+    /// The try has won.
+    pub(super) fn commit_upgrade(&mut self, to: RwState) {
+        self.stance = to;
+    }
+
+    /// The try is over, whatever came of it.
+    pub(super) fn end_upgrade(&mut self) {
+        self.is_upgrading = false;
+    }
+
+    /// Becomes a reader; what to tell the nodes. `None` while a try to upgrade is under way.
+    pub(super) fn downgrade(&mut self) -> Option<RwState> {
+        if self.is_upgrading {
+            return None;
+        }
+        self.stance = self.next(Mode::Read);
+        Some(self.stance)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_step_is_newer_than_what_any_node_heard() {
+        let mut held_mode = HeldMode::new(RwState::initial(Mode::Upgradeable));
+        let (to, back) = held_mode.begin_upgrade();
+        assert_eq!((to.mode, to.op), (Mode::Write, 2));
+        assert_eq!((back.mode, back.op), (Mode::Upgradeable, 3));
+        assert_eq!(
+            held_mode.stance(),
+            back,
+            "it counts as failed until it has won"
+        );
+        assert!(held_mode.downgrade().is_none());
+        held_mode.end_upgrade();
+        assert_eq!(held_mode.begin_upgrade().0.op, 4);
+        held_mode.end_upgrade();
+        let downgraded = held_mode.downgrade().expect("no try is under way");
+        assert_eq!((downgraded.mode, downgraded.op), (Mode::Read, 6));
     }
 }

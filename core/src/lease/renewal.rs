@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::error::NodeOutcome;
+use crate::lease::HeldMode;
 use crate::lease::context::Leases;
-use crate::lease::following::migration_votes;
-use crate::lease::held_mode::HeldMode;
+use crate::lease::migration::migration_votes;
 use crate::lease::{Lease, State};
 use crate::protocol::{RenewStatus, Renewal};
 use crate::quorum::{

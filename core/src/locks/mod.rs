@@ -1,6 +1,5 @@
 //! What users ask for locks with. These describe a lock; only a guard has state.
 
-mod candidate;
 mod election;
 mod lock;
 mod once;

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::{Membership, TaskTracker};
-use crate::runtime::lending::{NODE_TIMEOUT_MIN, record_engine_submission};
+use crate::runtime::caller_poll::{NODE_TIMEOUT_MIN, record_engine_submission};
 use crate::runtime::pending::{Call, Pending};
 use crate::runtime::process::{ProcessEpoch, current_epoch};
 use crate::types::Ttl;

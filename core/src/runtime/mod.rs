@@ -1,16 +1,16 @@
 //! Where the engine's work runs: its thread, calls under way, processes and forks, the system's clock.
 
+mod caller_poll;
 mod calls;
-mod launch;
-mod lending;
+mod eager_start;
 mod pending;
 mod process;
 mod system;
 mod thread;
 mod watchdog;
 
+pub(crate) use caller_poll::return_to_engine;
 pub(crate) use calls::{CallStyle, Calls, usable};
-pub(crate) use lending::return_to_engine;
 pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
 pub use process::Process;

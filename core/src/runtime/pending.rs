@@ -13,7 +13,7 @@ use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::CallerPolled;
-use crate::runtime::lending::record_engine_submission;
+use crate::runtime::caller_poll::record_engine_submission;
 use crate::runtime::locked;
 use crate::runtime::process::{ProcessEpoch, current_epoch, has_lost_runtime};
 use crate::runtime::thread::StallDetector;

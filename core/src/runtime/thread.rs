@@ -22,8 +22,8 @@ use crate::platform::{
     were_descriptors_closed,
 };
 use crate::quorum::{CallerPolled, Spawn, Task};
-use crate::runtime::launch::start_eagerly;
-use crate::runtime::lending::{CallerPolledTasks, caller_poll_in_order};
+use crate::runtime::caller_poll::{CallerPolledTasks, caller_poll_in_order};
+use crate::runtime::eager_start::start_eagerly;
 use crate::runtime::locked;
 use crate::runtime::process::{ProcessLocal, advance_epoch};
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::lease::share::{LeaveOutcome, Share};
+use crate::lease::release::{LeaveOutcome, Share};
 use crate::lease::{Lease, State};
 use crate::quorum::{LeaseStatus, has_waiters, reserve_tokens};
 use crate::runtime::locked;

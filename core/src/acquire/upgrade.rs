@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::acquire::acquiring::Acquisition;
+use crate::acquire::acquisition::Acquisition;
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeStatus, Result};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::acquire::acquiring::{LockRequest, MAJORITY_REJECTED, acquire};
+use crate::acquire::acquisition::{LockRequest, MAJORITY_REJECTED, acquire};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};

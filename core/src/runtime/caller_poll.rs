@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::node::Batch;
 use crate::quorum::{CallerPolled, Task};
-use crate::runtime::launch::poll_on_this_thread;
+use crate::runtime::eager_start::poll_on_this_thread;
 use crate::runtime::locked;
 use crate::runtime::thread::EngineRuntime;
 
