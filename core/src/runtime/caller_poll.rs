@@ -1,7 +1,11 @@
-//! Lending a call to the task that awaits it, so that it runs on the caller's runtime.
+//! Lets the async task that awaits a call poll the call itself, which saves two thread switches per call.
 //!
-//! The call keeps the engine's timers and connections, and asks nothing of that runtime but to be polled. It does not
-//! depend on that either: after a few milliseconds the engine takes it back, whether the caller is blocked or gone.
+//! The call still uses the engine's timers and connections, so the caller's runtime needs neither I/O nor timers. Two
+//! rules keep this safe:
+//!
+//! * The engine takes over any call that is still running after 4 to 8 ms. A caller's runtime that is blocked or shut
+//!   down therefore cannot stall a call.
+//! * A call never overtakes an earlier call or cancellation that is still queued for the engine thread.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,61 +26,64 @@ use crate::runtime::eager_start::poll_on_this_thread;
 use crate::runtime::locked;
 use crate::runtime::thread::EngineRuntime;
 
-/// The engine looks this often while calls are lent, and takes back those that it finds for the second time.
+/// How often the engine checks on caller-polled tasks. It takes over a task that it sees for the second time.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(4);
 
-/// A call whose nodes have less time than this is not lent: a blocked caller could use it up.
+/// The shortest node timeout that allows caller polling. A blocked caller could consume most of a shorter one.
 pub(super) const NODE_TIMEOUT_MIN: Duration = RECLAIM_INTERVAL.saturating_mul(10);
 
-/// So many commands leave without waiting for more, so that the server works on them while the callers go on.
+/// The number of commands at which a batch is sent early, so that the server works while the callers continue.
 const BATCH_MAX: usize = 50;
 
 thread_local! {
-    /// The call that is being polled has asked to go on in the engine.
+    /// Set by [`return_to_engine`] during a poll.
     static RETURN_REQUESTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The running call is about to wait for others, or to wake them. Waiters are the engine's, which runs them in order.
+/// Moves the current call to the engine thread after this poll, if its caller is polling it.
+///
+/// Call this before waiting for other callers or waking them. The engine thread runs waiters in order.
 pub(crate) fn return_to_engine() {
     RETURN_REQUESTED.set(true);
 }
 
-/// Counts the calls and cancellations that were left to an engine's thread.
+/// The number of calls and cancellations that have been queued for an engine thread.
 static ENGINE_SUBMISSIONS: AtomicUsize = AtomicUsize::new(0);
 
-/// A call or its cancellation was just left to the engine, and later calls must not overtake it: an attempt would find
-/// the lock taken that its own caller has given up.
+/// Records that a call or a cancellation was queued for the engine thread, so that later calls do not overtake it.
+/// Otherwise an acquire could find a lock still held that the same caller has already released.
 pub(super) fn record_engine_submission() {
     ENGINE_SUBMISSIONS.fetch_add(1, Ordering::SeqCst);
 }
 
-/// The calls of one runtime that were lent since it last looked.
+/// One runtime's record of its caller-polled tasks.
 #[derive(Default)]
 pub(super) struct CallerPolledTasks {
     recent: Mutex<VecDeque<Arc<CallerPolledTask>>>,
-    /// Changed only while `recent` is locked.
+    /// Whether [`reclaim_overdue`] is running. Changed only while `recent` is locked.
     is_watched: AtomicBool,
-    /// What [`LEFT_TO_ENGINE`] was when a call last went behind all of that.
+    /// The value of [`ENGINE_SUBMISSIONS`] when a call was last queued behind those submissions.
     ordered_up_to: AtomicUsize,
-    /// How many of the calls that went there the engine has yet to begin.
+    /// The number of calls queued that way which the engine has not polled yet.
     queued_on_engine: AtomicUsize,
 }
 
 impl CallerPolledTasks {
-    /// True while the engine wakes every few milliseconds to look after them.
+    /// Returns true while the engine wakes every few milliseconds to check on caller-polled tasks.
     pub(super) fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }
 }
 
-/// One call.
+/// A task that its caller polls.
 struct CallerPolledTask {
     runtime: Arc<EngineRuntime>,
-    /// Its task and what that has yet to send; `None` once it is over or the engine's.
+    /// The task and its unsent commands. `None` once the task has completed or moved to the engine thread.
     remaining: Mutex<Option<(Task, Batch)>>,
 }
 
-/// Lends `task`, unless the engine may have earlier work to begin with: then it goes behind that.
+/// Returns a handle with which the caller polls `task`. If the engine thread may have earlier work queued, queues
+/// `task` behind that work instead and returns `None`.
 pub(super) fn caller_poll_in_order(
     runtime: &Arc<EngineRuntime>,
     mut task: Task,
@@ -100,7 +107,7 @@ pub(super) fn caller_poll_in_order(
     None
 }
 
-/// One of [`Loans::behind`].
+/// Decrements `CallerPolledTasks::queued_on_engine` when dropped.
 struct QueuedOnEngine(Arc<EngineRuntime>);
 
 impl Drop for QueuedOnEngine {
@@ -112,14 +119,14 @@ impl Drop for QueuedOnEngine {
     }
 }
 
-/// Lends `task` to its caller, who polls it next.
+/// Registers `task` for [`reclaim_overdue`], and returns the handle with which the caller polls it.
 fn register(runtime: &Arc<EngineRuntime>, task: Task) -> Arc<dyn CallerPolled> {
     let lent = Arc::new(CallerPolledTask {
         runtime: Arc::clone(runtime),
         remaining: Mutex::new(Some((task, Batch::default()))),
     });
     let mut recent = locked(&runtime.caller_polled.recent);
-    // Its caller is done with it. Memory is freed faster by the thread that allocated it.
+    // Free a finished entry here, because the thread that allocated memory frees it faster.
     let is_over = |oldest: &Arc<CallerPolledTask>| Arc::strong_count(oldest) == 1;
     if recent.front().is_some_and(is_over) {
         recent.pop_front();
@@ -136,7 +143,7 @@ fn register(runtime: &Arc<EngineRuntime>, task: Task) -> Arc<dyn CallerPolled> {
     lent
 }
 
-/// Takes back what is overdue, until nothing is lent any more.
+/// Moves overdue tasks to the engine thread. Exits when no caller-polled task is left.
 async fn reclaim_overdue(runtime: Arc<EngineRuntime>) {
     let mut seen = VecDeque::new();
     loop {
@@ -155,7 +162,7 @@ async fn reclaim_overdue(runtime: Arc<EngineRuntime>) {
             match lent.remaining.try_lock() {
                 Ok(mut rest) => lent.move_to_engine(&mut rest),
                 Err(TryLockError::Poisoned(rest)) => lent.move_to_engine(&mut rest.into_inner()),
-                // It is being polled, and the engine waits for no caller.
+                // The caller is polling the task right now. The engine thread must not block, so retry later.
                 Err(TryLockError::WouldBlock) => seen.push_back(Arc::clone(&lent)),
             }
         }
@@ -163,7 +170,7 @@ async fn reclaim_overdue(runtime: Arc<EngineRuntime>) {
 }
 
 impl CallerPolledTask {
-    /// Sends by the engine's clock. The caller's may be a test's, which is paused or ahead.
+    /// Sends `unsent` inside the engine's runtime. The caller's Tokio clock may be paused or advanced by a test.
     fn send(&self, unsent: Batch) {
         if !unsent.is_empty() {
             self.runtime.enter(|| drop(unsent));
@@ -193,8 +200,8 @@ impl CallerPolled for CallerPolledTask {
             return self.send(unsent);
         };
         if !unsent.is_empty() {
-            // It is sent by the next poll, once the other tasks that are ready have added theirs. A task that simply wakes
-            // itself would go before those that the engine woke.
+            // The next poll sends the batch, after the other ready tasks have added their commands. Use `yield_now`,
+            // because a task that simply wakes itself would run before the tasks that the engine woke.
             let _ = pin!(yield_now()).poll(context);
         }
         *rest = Some((task, unsent));
@@ -218,7 +225,8 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(30);
 
-    /// A task that does `step` at each poll, tells whether the engine polled it, and ends once that is so.
+    /// Registers a task that runs `step` at each poll and reports whether the engine thread polled it. The task
+    /// completes on the engine thread.
     fn lent(
         runtime: &Arc<EngineRuntime>,
         step: fn(),
@@ -235,7 +243,7 @@ mod tests {
         (register(runtime, Box::pin(task)), heard)
     }
 
-    /// A runtime that takes nothing back by itself.
+    /// Returns a runtime that never reclaims overdue tasks.
     fn unwatched() -> Arc<EngineRuntime> {
         let runtime = Arc::new(EngineRuntime::start().expect("a thread"));
         runtime

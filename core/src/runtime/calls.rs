@@ -1,4 +1,7 @@
-//! The calls of one client: each begins as a task of the engine, and none does once the client is closed.
+//! Starts a client's calls (acquire, release and so on) as tasks, and tracks whether the client is closed.
+//!
+//! Every call returns a [`Pending`] to its caller. This file decides which thread polls the call's task first. The
+//! engine thread is the default; `eager_start.rs` and `caller_poll.rs` are the two faster alternatives.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,38 +17,38 @@ use crate::runtime::pending::{Call, Pending};
 use crate::runtime::process::{ProcessEpoch, current_epoch};
 use crate::types::Ttl;
 
-/// What a caller does with its call.
+/// How the caller will receive the result of a call.
 #[derive(Clone, Copy)]
 pub(crate) enum CallStyle {
-    /// It awaits the call at once.
+    /// The caller awaits the call immediately, so the caller's task can poll it.
     Await,
-    /// It starts the call, and gets the result in any way, at any time.
+    /// The caller keeps the `Pending`, and may block on it, await it or attach a callback at any time.
     Start,
 }
 
-/// Where a call's task runs.
+/// The thread that polls a call's task.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Placement {
-    /// On the engine's thread, where the commands of many calls leave together.
+    /// The engine thread, which batches the commands of concurrent calls.
     Engine,
-    /// On the caller's thread until it waits, for a call that is alone: its answer wakes the engine anyway.
+    /// The caller's thread for the first poll, then the engine thread. Used if no other call is running this way.
     EagerStart,
-    /// In the task that awaits it.
+    /// The async task that awaits the call.
     CallerPoll,
 }
 
-/// Begins the calls of one client in one process. The connections to its nodes end with the last who can call.
+/// Starts the calls of one client in one process. Dropping it closes the client's connections.
 pub(crate) struct Calls {
     nodes: Arc<Membership>,
     epoch: ProcessEpoch,
-    /// The calls that began on their callers' threads.
+    /// Counts the running calls that were not left to the engine thread from the start.
     on_caller_thread: Arc<TaskTracker>,
     closed: Arc<AtomicBool>,
     closing: Notify,
 }
 
 impl Calls {
-    /// No calls yet; `closed` says, also to other processes' engines, that there are to be none any more.
+    /// Creates the call starter. `closed` belongs to the `Client`, so that a child forked later inherits it.
     pub(crate) fn new(nodes: Arc<Membership>, closed: Arc<AtomicBool>) -> Self {
         Calls {
             nodes,
@@ -56,17 +59,18 @@ impl Calls {
         }
     }
 
-    /// True in a forked child: what was begun here may be held by threads that do not exist there.
+    /// Returns true after a fork, or after the engine thread was lost. The client's state must not be touched then,
+    /// because threads that no longer run may hold its mutexes.
     pub(crate) fn is_stale(&self) -> bool {
         self.epoch != current_epoch()
     }
 
-    /// An error where the client was closed.
+    /// Returns a `Closed` error if the client is closed.
     pub(crate) fn check_open(&self) -> Result<()> {
         usable(&self.closed)
     }
 
-    /// Nothing new begins from now on, and nobody waits for a lock any more. False where that was so before.
+    /// Marks the client as closed and wakes the calls that wait for a lock. Returns false if it was already closed.
     pub(crate) fn close(&self) -> bool {
         let is_first = !self.closed.swap(true, Ordering::SeqCst);
         if is_first {
@@ -75,14 +79,14 @@ impl Calls {
         is_first
     }
 
-    /// Ends the connections to the nodes.
+    /// Closes the connections to all nodes.
     pub(crate) fn disconnect(&self) {
         for node in self.nodes.all_nodes() {
             node.close();
         }
     }
 
-    /// Ends once the client is closed: whoever waits need not wait any longer.
+    /// Waits until the client is closed, and returns the `Closed` error.
     pub(crate) async fn closed(&self) -> Error {
         loop {
             let closing = self.closing.notified();
@@ -93,8 +97,8 @@ impl Calls {
         }
     }
 
-    /// Runs `operation` as a task of the engine. Dropping the result cancels it; what it had begun
-    /// is undone, and what it had won is given back.
+    /// Runs `operation` on the engine thread. Dropping the `Pending` drops `operation`, which rolls back its requests
+    /// and releases any lock that it acquired.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
@@ -103,7 +107,8 @@ impl Calls {
         self.start(running.run(operation), Placement::Engine, pending)
     }
 
-    /// As [`Calls::run`], for what talks to the nodes at once about a lease of `ttl`: it runs here where that is faster.
+    /// Runs `operation` like [`Calls::run`], but on the caller's thread if that is faster. Use it for operations that
+    /// send a command right away. `ttl` is the lease's TTL, which determines the node timeout.
     pub(crate) fn run_eager<T: Send + 'static>(
         &self,
         (caller, ttl): (CallStyle, Ttl),
@@ -114,7 +119,7 @@ impl Calls {
         self.start(running.run(operation), place, pending)
     }
 
-    /// As [`Calls::run_now`], for what goes on where nobody wants the result any more.
+    /// Runs `operation` like [`Calls::run_eager`], but finishes it even if the `Pending` is dropped.
     pub(crate) fn run_to_completion<T: Send + 'static>(
         &self,
         (caller, ttl): (CallStyle, Ttl),
@@ -125,7 +130,8 @@ impl Calls {
         self.start(operation.map(|done| running.complete(done)), place, pending)
     }
 
-    /// As [`Calls::run_through`], behind every task that is ready to run.
+    /// Runs `operation` on the engine thread after every task that is ready now. Finishes it even if the `Pending` is
+    /// dropped.
     pub(crate) fn run_deferred<T: Send + 'static>(
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
@@ -138,7 +144,8 @@ impl Calls {
         )
     }
 
-    /// Runs the closing of the engine, which waits for all work and so is none itself.
+    /// Runs `operation` without counting it as running work. `close` uses this, because it waits for all counted work
+    /// and would otherwise wait for itself.
     pub(crate) fn run_untracked<T: Send + 'static>(
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
@@ -151,7 +158,7 @@ impl Calls {
         pending
     }
 
-    /// A call's `operation`, and where it runs.
+    /// Chooses the thread for `operation`, and wraps it so that `on_caller_thread` counts it while it runs.
     fn choose_placement<O: Future>(
         &self,
         caller: CallStyle,
@@ -165,11 +172,11 @@ impl Calls {
             _ => Placement::Engine,
         };
         let call = (place != Placement::Engine).then(|| self.on_caller_thread.token());
-        // Over before its caller hears of it, who may begin the next at once.
+        // Stop counting the call before its result is delivered: the caller may start the next call immediately.
         (operation.inspect(move |_| drop(call)), place)
     }
 
-    /// Starts the task behind `pending`. Closing waits for it.
+    /// Starts the task that completes `pending`. Closing the client waits for the task.
     fn start<T>(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -198,7 +205,7 @@ impl Drop for Calls {
     }
 }
 
-/// An error where the client was closed.
+/// Returns a `Closed` error if `closed` is set.
 pub(crate) fn usable(closed: &AtomicBool) -> Result<()> {
     if closed.load(Ordering::SeqCst) {
         return Err(Error::new(ErrorKind::Closed, "the client was closed"));

@@ -1,7 +1,8 @@
-//! Beginning a task where its caller is, instead of waking the engine for it.
+//! Polls a new task once on the caller's thread, instead of waking the engine thread for it.
 //!
-//! An engine with nothing to do sleeps, and to wake it takes longer than to put a command into words and send
-//! it. So the caller polls the task once; from then on it is the engine's, which the answers wake.
+//! An idle engine thread sleeps, and waking it takes longer than encoding and sending a command. So the caller runs the
+//! first poll, which sends the command. The task moves to the engine thread when it is first woken, normally by the
+//! server's reply.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
@@ -12,24 +13,24 @@ use crate::quorum::Task;
 use crate::runtime::locked;
 use crate::runtime::thread::EngineRuntime;
 
-/// A task that was begun and waits to be woken for the first time.
+/// The waker for a task's first poll. Waking it spawns the task on the engine thread.
 struct StartedTask {
     runtime: Arc<EngineRuntime>,
     stage: Mutex<Stage>,
 }
 
 enum Stage {
-    /// Its caller polls it.
+    /// The caller is polling the task.
     Polling,
-    /// It was woken meanwhile.
+    /// The task was woken during that poll.
     Woken,
-    /// It waits.
+    /// The task is waiting for its first wake-up.
     Waiting(Task),
-    /// It is the engine's, or over.
+    /// The task has completed or has moved to the engine thread.
     Finished,
 }
 
-/// Polls `task` once, here; whatever is left of it is up to `runtime`. Never panics, as a task does not.
+/// Polls `task` once on this thread, and leaves the rest to `runtime`. A panic in the task does not propagate.
 pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
     let begun = Arc::new(StartedTask {
         runtime: Arc::clone(runtime),
@@ -37,7 +38,7 @@ pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
     });
     let waker = Waker::from(Arc::clone(&begun));
     let context = &mut Context::from_waker(&waker);
-    // It is alone, so no command is worth waiting for.
+    // A batch size of 1 sends each command immediately: there is no other call to batch with.
     let (left, _) = Batch::collect(1, || poll_on_this_thread(runtime, task, context));
     let Some(task) = left else {
         *locked(&begun.stage) = Stage::Finished;
@@ -53,13 +54,14 @@ pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
     }
 }
 
-/// Polls `task` on this thread with the timers of `runtime`, and gives it back unless it is over. Never panics.
+/// Polls `task` once on this thread, with the timers of `runtime`. Returns the task if it is still pending. A panic in
+/// the task does not propagate.
 pub(super) fn poll_on_this_thread(
     runtime: &EngineRuntime,
     mut task: Task,
     context: &mut Context<'_>,
 ) -> Option<Task> {
-    // A task that panics is dropped while it does, so that it can say so.
+    // The closure owns the task, so a panic drops it during unwinding. Its `Completer` then reports the panic.
     let poll = move || task.as_mut().poll(context).is_pending().then_some(task);
     runtime.enter(|| catch_unwind(AssertUnwindSafe(poll)).unwrap_or_default())
 }

@@ -1,4 +1,8 @@
-//! Where the engine's work runs: its thread, calls under way, processes and forks, the system's clock.
+//! Runs the engine's work: its thread, the calls in progress, fork handling and the system clock.
+//!
+//! All clients of a process share one engine thread (`thread.rs`). Each public call becomes a task (`calls.rs`) whose
+//! result the caller receives through a [`Pending`]. After a fork, inherited state is leaked and recreated
+//! (`process.rs`). This module has no locking logic.
 
 mod caller_poll;
 mod calls;
@@ -25,15 +29,14 @@ pub use watchdog::Pulse;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The content of a mutex whether or not a thread panicked while holding it: no invariant here
-/// spans a panic, and a second panic would help nobody.
+/// Locks `mutex` and ignores poisoning. The engine has no invariant that a panic could leave half updated.
 pub(crate) fn locked<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a caller's own code: an observer, a loss callback, a pulse. Its panic is its own: the panic
-/// hook has reported it, and neither a lock nor the engine's thread shall be lost by it.
+/// Runs user code, such as an observer or a loss callback, and catches its panic. The panic hook has already reported
+/// the panic, and it must not cost a lock or stop the engine thread.
 pub(crate) fn run_user_callback(theirs: impl FnOnce()) {
-    // Nothing of ours is borrowed that a panic could leave half done.
+    // Unwind safety holds, because the callback borrows no engine state.
     drop(catch_unwind(AssertUnwindSafe(theirs)));
 }

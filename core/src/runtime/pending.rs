@@ -1,4 +1,10 @@
-//! A call under way: who waits for it, how its result reaches them, and how it is given up.
+//! Carries the result of a call from the engine's task to the caller, and cancellation in the other direction.
+//!
+//! This is a one-shot channel with a [`Completer`] for the task and a [`Pending`] for the caller. Unlike Tokio's, its
+//! result can be awaited, blocked on or delivered to a callback, which is what the bindings need.
+//!
+//! A call that was inherited through `fork` is leaked and never locked, because a thread that does not exist in the
+//! child may hold its mutex.
 
 use std::fmt;
 use std::future::Future;
@@ -19,36 +25,35 @@ use crate::runtime::process::{ProcessEpoch, current_epoch, has_lost_runtime};
 use crate::runtime::thread::StallDetector;
 use crate::runtime::thread::check_may_block;
 
-/// How long a thread waits before it looks whether the engine is still there.
+/// How long a blocked caller waits between checks that the engine thread still responds.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 type Sink<T> = Box<dyn FnOnce(Result<T>) + Send>;
 
-/// The engine's end of a call. Whatever becomes of it, the caller hears: dropped without a result,
-/// because its task panicked or the runtime it was to run on is gone, it says that.
+/// The task's end of a call. Dropping it without a result completes the call with an error, so the caller does not hang
+/// if the task panics or its runtime shuts down.
 pub(crate) struct Completer<T> {
     call: Option<Arc<Call<T>>>,
-    /// Hears that the caller gives it up.
+    /// Receives the caller's cancellation.
     abort_registration: Option<AbortRegistration>,
 }
 
 impl<T> Completer<T> {
-    /// Runs `operation` to its end, or until the caller gives it up; then it is dropped, which
-    /// undoes it.
+    /// Runs `operation` and completes the call with its result. Cancellation drops `operation`, which rolls it back.
     pub(crate) fn run(
         mut self,
         operation: impl Future<Output = Result<T>>,
     ) -> impl Future<Output = ()> {
         let given_up = self.abort_registration.take();
         let given_up = given_up.unwrap_or_else(|| AbortHandle::new_pair().1);
-        // Made of combinators, which keep `operation` once: a future that awaits it has it twice.
+        // Combinators store `operation` once. An async block would store it twice and double the task's size.
         Abortable::new(operation, given_up).map(move |done| {
             let cancelled = |_| Err(Error::new(ErrorKind::Cancelled, "the caller gave up"));
             self.complete(done.unwrap_or_else(cancelled));
         })
     }
 
-    /// The call ends with `done`.
+    /// Completes the call with `result`.
     pub(crate) fn complete(mut self, done: Result<T>) {
         if let Some(call) = self.call.take() {
             call.finish(done);
@@ -75,7 +80,7 @@ impl<T> Drop for Completer<T> {
     }
 }
 
-/// What the engine's task and the caller share.
+/// The state that the task and the caller share.
 pub(crate) struct Call<T> {
     state: Mutex<State<T>>,
     abort_handle: AbortHandle,
@@ -83,15 +88,15 @@ pub(crate) struct Call<T> {
 }
 
 enum State<T> {
-    /// Under way, and nobody looks yet.
+    /// The call is running, and the caller is not waiting yet.
     Running,
-    /// Under way; to be woken.
+    /// The call is running, and the caller waits to be woken.
     Awaited(Waker),
-    /// Under way; to be called with the result.
+    /// The call is running, and the result goes to this callback.
     Subscribed(Sink<T>),
-    /// There.
+    /// The result is ready.
     Done(Result<T>),
-    /// Taken, or nobody wants it any more.
+    /// The result was taken, or the caller dropped the call.
     Consumed,
 }
 
@@ -106,7 +111,7 @@ impl<T> Call<T> {
         (call, registration)
     }
 
-    /// A call under way in this process, `pid`: the engine's end of it, and the caller's.
+    /// Creates a call that belongs to `epoch`, and returns the task's end and the caller's end.
     pub(crate) fn begin(pid: ProcessEpoch) -> (Completer<T>, Pending<T>) {
         let (call, given_up) = Call::new(State::Running, pid);
         let pending = Pending {
@@ -133,12 +138,12 @@ impl<T> Call<T> {
                 drop(state);
                 sink(done);
             }
-            // Nobody takes it: dropping what was won gives it back.
+            // The caller is gone. Dropping the result releases any lock in it.
             State::Done(_) | State::Consumed => drop(state),
         }
     }
 
-    /// The caller is about to look by itself, and need not be woken.
+    /// Removes the waker. The caller is about to poll the task itself, so a wake-up would be redundant.
     fn forget_waker(&self) {
         let mut state = locked(&self.state);
         if let State::Awaited(_) = *state {
@@ -160,17 +165,20 @@ pub(crate) fn forked_error() -> Error {
     Error::new(ErrorKind::Forked, message)
 }
 
-/// The result of a call under way, to be awaited, waited for, or delivered. Dropping it cancels the
-/// call: what it had begun is undone, and what it had won is given back.
+/// A call in progress. Await it, block on it with [`Pending::wait`], or pass its result to a callback with
+/// [`Pending::deliver`].
+///
+/// The call runs even if you do none of these. Dropping a `Pending` cancels the call and releases any lock that the
+/// call acquired. A release cannot be cancelled and continues in the background.
 #[must_use = "dropping it cancels the call"]
 pub struct Pending<T> {
     call: Option<Arc<Call<T>>>,
-    /// The call's task, where whoever awaits this polls it.
+    /// The call's task, if the caller polls it. See `caller_poll.rs`.
     pub(super) polled_task: Option<Arc<dyn CallerPolled>>,
 }
 
 impl<T> Pending<T> {
-    /// A result that is there already.
+    /// Returns a call that has already completed with `result`.
     pub(crate) fn ready(result: Result<T>) -> Self {
         Pending {
             call: Some(Call::new(State::Done(result), current_epoch()).0),
@@ -178,11 +186,12 @@ impl<T> Pending<T> {
         }
     }
 
-    /// Blocks the calling thread until the result is there.
+    /// Blocks the current thread until the call completes, and returns its result.
     ///
     /// # Errors
-    /// Those of the call; `InvalidArgument` inside an async runtime or on the engine's own thread,
-    /// which must not be blocked; `Forked` where the call was begun before a fork.
+    /// Returns the call's own errors, and:
+    /// * `InvalidArgument` inside an async task or on the engine thread, which must not block.
+    /// * `Forked` in a child process, if the call was started before the fork.
     pub fn wait(mut self) -> Result<T> {
         let mut patience = StallDetector::default();
         loop {
@@ -193,11 +202,12 @@ impl<T> Pending<T> {
         }
     }
 
-    /// Blocks the calling thread until the result is there, for `limit` at most; it may return a
-    /// little early. `None` where the call is still under way: look after other things and ask again.
+    /// Blocks the current thread for at most `limit`. Returns the result, or `None` if the call is still running.
+    ///
+    /// It may return `None` early. Call it in a loop to do other work in between, such as handling signals.
     ///
     /// # Errors
-    /// As [`Pending::wait`].
+    /// Same as [`Pending::wait`].
     pub fn wait_for(&mut self, limit: Duration) -> Option<Result<T>> {
         if let Err(error) = check_may_block() {
             return Some(Err(error));
@@ -214,10 +224,11 @@ impl<T> Pending<T> {
         }
     }
 
-    /// Calls `sink` with the result, exactly once: on the engine's thread, or here and now where the
-    /// result is there already. It must be short and must not block. For bridges to other runtimes.
+    /// Passes the result to `sink` exactly once, and returns a handle that cancels the call. Use it to integrate with
+    /// other event loops.
     ///
-    /// A call begun before a fork delivers `Forked` in the child.
+    /// `sink` runs on the engine thread, or immediately on this thread if the call has completed. It must return
+    /// quickly and must not block. In a forked child, a call that was started before the fork delivers `Forked`.
     pub fn deliver(mut self, sink: impl FnOnce(Result<T>) + Send + 'static) -> Canceller
     where
         T: Send + 'static,
@@ -246,7 +257,7 @@ impl<T> Pending<T> {
     }
 }
 
-/// Wakes a thread that waits for a result.
+/// A waker that unparks a blocked thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -263,7 +274,7 @@ impl<T> Future for Pending<T> {
             return Poll::Ready(Err(already_consumed_error()));
         };
         if call.is_stale() {
-            // Its lock may be held by a thread that does not exist here.
+            // A thread that does not exist in this process may hold the call's mutex.
             return Poll::Ready(Err(forked_error()));
         }
         if let Some(loan) = &self.polled_task {
@@ -294,7 +305,7 @@ impl<T> Drop for Pending<T> {
             return;
         };
         if call.is_stale() {
-            // Cancelling would wake a task of the parent's runtime, behind locks nobody frees here.
+            // Cancelling would wake a task of the parent's runtime, whose mutexes may be locked forever here.
             std::mem::forget((call, self.polled_task.take()));
             return;
         }
@@ -314,21 +325,22 @@ impl<T> fmt::Debug for Pending<T> {
     }
 }
 
-/// Gives up a call whose result is delivered. Dropping it changes nothing.
+/// A handle that cancels a call, returned by [`Pending::deliver`]. Dropping the handle does not cancel the call.
 #[derive(Clone)]
 pub struct Canceller {
     call: Option<Arc<dyn Cancel>>,
 }
 
 impl Canceller {
-    /// True where the call will never end, because this process has lost its engine or is a fork of the one that
-    /// began it: for who waits for the result by means of its own.
+    /// Returns true if the result will never be delivered, because the process has forked or has lost its engine thread
+    /// since the call started. Check it periodically if you block until the callback runs.
     pub fn is_stranded(&self) -> bool {
         self.call.as_ref().is_some_and(|call| call.is_stale())
     }
 
-    /// Gives the call up: it ends with `Cancelled` unless it had ended before, and leaves nothing
-    /// behind. Callable from any thread, any number of times; does nothing in a forked child.
+    /// Cancels the call. Unless it has already completed, it delivers `Cancelled` and leaves no lock behind.
+    ///
+    /// Safe to call repeatedly and from any thread. Does nothing in a forked child.
     pub fn cancel(&self) {
         if let Some(call) = &self.call {
             call.cancel();
@@ -344,7 +356,7 @@ impl fmt::Debug for Canceller {
 
 impl Drop for Canceller {
     fn drop(&mut self) {
-        // The parent's call must not even be freed here: that can run the caller's own code.
+        // Leak a call inherited from the parent. Dropping it would drop its callback, which can run user code.
         if let Some(call) = self.call.take_if(|call| call.is_stale()) {
             std::mem::forget(call);
         }

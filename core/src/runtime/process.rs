@@ -1,4 +1,10 @@
-//! Which process this is, and values that belong to one and are made anew in a forked child.
+//! Detects forks, and stores values that must be recreated in a forked child.
+//!
+//! A child inherits the engine's memory but none of its threads. Any inherited mutex may be locked forever, and the
+//! sockets are shared with the parent. So engine state is stamped with a [`ProcessEpoch`], and state from an earlier
+//! epoch is leaked instead of used or dropped. Losing the engine thread also starts a new epoch.
+//!
+//! This file takes no lock, because a fork could happen while another thread holds it.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,17 +17,17 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::platform::process_number;
 
 thread_local! {
-    /// This process as the thread knows it, and what tells that it was forked since.
+    /// This thread's cached process identity, and the guard that detects a fork since it was cached.
     static CACHED: RefCell<Option<(Guard, Process)>> = const { RefCell::new(None) };
 }
 
-/// The last process that asked: this one, or one that it was forked from.
+/// The most recently identified process: this process or one of its ancestors.
 static LATEST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
 
-/// One process, told apart from all that it was forked from.
+/// A process identity that differs from the identity of every process that it was forked from.
 ///
-/// Its number alone would not do: the first process in a PID namespace has the number 1, and so has the
-/// first in a namespace that it makes itself.
+/// Store it next to a value, and compare it with [`Process::current`] to detect a fork. A process ID is not enough,
+/// because a parent and its child can both have ID 1 in different PID namespaces.
 ///
 /// ```
 /// use quorlock::Process;
@@ -30,13 +36,13 @@ static LATEST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Process {
     id: u32,
-    /// How many forks with a use of this crate between them lie behind it.
+    /// The number of ancestors that identified themselves before forking.
     forks: u32,
 }
 
 impl Process {
-    /// The process that asks. The system is asked once per thread and fork: each time, that took a fifth of a call's
-    /// own processor time.
+    /// Returns the identity of the current process. The result is cached for each thread until the next fork, so this
+    /// normally makes no system call.
     pub fn current() -> Self {
         let known = CACHED.try_with(|known| {
             let mut known = known.try_borrow_mut().ok()?;
@@ -48,7 +54,7 @@ impl Process {
             }
             known.as_ref().map(|(_, process)| *process)
         });
-        // A thread that ends knows nothing any more.
+        // The cache is unavailable while the thread is exiting.
         let known = known.ok().flatten();
         known.unwrap_or_else(|| match identify_current() {
             Some((_, process)) => process,
@@ -61,7 +67,7 @@ impl Process {
         Process { id, forks }
     }
 
-    /// Its number, as it knows it itself.
+    /// Returns the process ID, as seen in the process's own PID namespace.
     pub fn id(self) -> u32 {
         self.id
     }
@@ -71,9 +77,8 @@ fn identify_current() -> Option<(Guard, Process)> {
     identify(&LATEST, Guard::detected_fork, || Guard::try_new().ok())
 }
 
-/// This process, counted once, whichever of its threads looks first; `None` where nothing tells of forks.
-///
-/// No lock is taken, for the reason that [`ProcessLocal`] gives.
+/// Returns the current process and a fork guard for it, or `None` if no fork guard can be created. All threads get the
+/// same identity, even if they race.
 fn identify<G: Clone>(
     last: &ArcSwapOption<(G, Process)>,
     was_forked: impl Fn(&mut G) -> bool,
@@ -90,33 +95,33 @@ fn identify<G: Clone>(
             forks = process.forks + 1;
         }
         let fresh = Arc::new((guard()?, Process::with_fork_count(forks)));
-        // Who was slower finds what the faster one has put there.
+        // If another thread wins this race, the next iteration reads its value.
         drop(last.compare_and_swap(&present, Some(fresh)));
     }
 }
 
-/// How often this process has lost its engine.
+/// The number of times that this process has lost its engine thread.
 static RUNTIMES_LOST: AtomicU32 = AtomicU32::new(0);
 
-/// The engine is lost: what belongs to this process is made anew on the next use.
+/// Starts a new epoch after the engine thread was lost. Every [`ProcessLocal`] is recreated on its next use.
 pub(crate) fn advance_epoch() {
     RUNTIMES_LOST.fetch_add(1, Ordering::AcqRel);
 }
 
-/// True where this process has lost an engine.
+/// Returns true if this process, or an ancestor before the fork, has lost an engine thread.
 pub(crate) fn has_lost_runtime() -> bool {
     RUNTIMES_LOST.load(Ordering::Acquire) > 0
 }
 
-/// This process for as long as it has its engine. What was made in another life, before a fork or with an engine that
-/// was lost, must not be touched any more.
+/// A period in which the process has neither forked nor lost its engine thread. State from another epoch must not be
+/// used or dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProcessEpoch {
     process: Process,
     runtimes_lost: u32,
 }
 
-/// The present life of this process.
+/// Returns the current epoch.
 pub(crate) fn current_epoch() -> ProcessEpoch {
     ProcessEpoch {
         process: Process::current(),
@@ -124,24 +129,24 @@ pub(crate) fn current_epoch() -> ProcessEpoch {
     }
 }
 
-/// A value made on first use in each process. What a child inherits is leaked, never dropped:
-/// dropping it would join threads that do not exist there, and touch sockets of the parent.
+/// A value that is created on first use in each [`ProcessEpoch`].
 ///
-/// No lock is taken, because one held by another thread during the fork would never be freed in
-/// the child.
+/// A value from an earlier epoch is leaked. Dropping it would join threads that do not exist in a forked child, and
+/// would use the parent's sockets.
 pub(crate) struct ProcessLocal<T> {
     slot: ArcSwapOption<(ProcessEpoch, T)>,
 }
 
 impl<T: Clone> ProcessLocal<T> {
-    /// Nothing made yet.
+    /// Creates an empty slot.
     pub(crate) const fn empty() -> Self {
         ProcessLocal {
             slot: ArcSwapOption::const_empty(),
         }
     }
 
-    /// This process's value, made by `make` if there is none.
+    /// Returns the current epoch's value, and creates it with `init` if there is none. Racing threads may each call
+    /// `init`, but all get the same value.
     pub(crate) fn get_or_try_init(&self, make: impl FnOnce() -> Result<T>) -> Result<T> {
         let process = current_epoch();
         let present = self.slot.load_full();
@@ -161,18 +166,18 @@ impl<T: Clone> ProcessLocal<T> {
             std::mem::forget(present);
             return Ok(fresh.1.clone());
         }
-        // Another thread of this process was faster.
+        // Another thread stored its value first.
         drop(fresh);
         self.get()
             .ok_or_else(|| Error::new(ErrorKind::Internal, "the value of this process vanished"))
     }
 
-    /// True where there is a value, be it that of a process which this one was forked from.
+    /// Returns true if a value was created in this epoch or an earlier one.
     pub(crate) fn was_initialized(&self) -> bool {
         self.slot.load().is_some()
     }
 
-    /// This process's value, if it was made here.
+    /// Returns the current epoch's value, if there is one.
     pub(crate) fn get(&self) -> Option<T> {
         let present = self.slot.load_full()?;
         if present.0 == current_epoch() {
@@ -200,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// As in PID namespaces, whose first process always has the number 1.
+    /// Models PID namespaces, in which parent and child can both have ID 1.
     #[test]
     fn a_fork_is_another_process_though_it_has_the_same_number() {
         let (last, forks) = (ArcSwapOption::const_empty(), Cell::new(0));
@@ -213,7 +218,7 @@ mod tests {
         assert_eq!(current(), parent, "counted once");
         let mut family = vec![parent];
         for _ in 0..3 {
-            // Of a child that never asks only its own children hear.
+            // Two forks: the process in between never identifies itself.
             forks.set(forks.get() + 2);
             let child = current();
             assert_eq!(child.id(), parent.id());

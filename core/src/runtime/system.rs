@@ -1,11 +1,14 @@
-//! The only file that asks for the time, and the only one that asks the system for randomness.
+//! The operating system's clock and random numbers.
+//!
+//! The engine computes lease validity and tokens only through the `Clock` and `Entropy` traits, so that the simulation
+//! can replace these two implementations. Timeouts and sleeps use Tokio's clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::platform::since_boot;
 use crate::types::{BootTime, Clock, Entropy};
 
-/// The machine's clock: time since boot, suspend included where the system counts it.
+/// The time since boot. It includes time spent suspended, if the platform has such a clock.
 pub(crate) struct SystemClock;
 
 impl Clock for SystemClock {
@@ -25,13 +28,13 @@ impl Clock for SystemClock {
     }
 }
 
-/// The operating system's randomness, asked for at each use: a generator kept in the process would give parent and
-/// child the same owner tokens after a fork.
+/// Random bytes requested from the operating system on every use. An in-process generator would give parent and child
+/// the same owner tokens after a fork.
 pub(crate) struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        // Without randomness no owner token is safe, and no smaller answer would be honest.
+        // There is no safe fallback: owner tokens must be unique and unpredictable.
         getrandom::fill(bytes).expect("the operating system gives random bytes");
     }
 }

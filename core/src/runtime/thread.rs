@@ -1,7 +1,10 @@
-//! The engine's own runtime: one thread, fed by a queue.
+//! The engine thread: one single-threaded Tokio runtime that all clients of a process share.
 //!
-//! One thread and not several: everything queued while it is busy goes out in one write per
-//! connection, which is what makes many concurrent callers cheap.
+//! It renews leases even while the application's threads are blocked. A single thread is deliberate: all commands
+//! queued while it is busy go out in one write per connection, which makes concurrent callers cheap.
+//!
+//! The runtime is *lost* if its thread panics or the program closes its file descriptors. It is then treated like state
+//! inherited through a fork: it is leaked, its leases are reported lost, and the next call starts a new runtime.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -27,22 +30,22 @@ use crate::runtime::eager_start::start_eagerly;
 use crate::runtime::locked;
 use crate::runtime::process::{ProcessLocal, advance_epoch};
 
-/// Stack of the engine's thread; nothing there recurses.
+/// The stack size of the engine thread. Engine code does not recurse deeply.
 const STACK_BYTES: usize = 512 * 1024;
 
 thread_local! {
     static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// This process's runtime.
+/// The runtime that all clients of this process share.
 static SHARED: ProcessLocal<Arc<EngineRuntime>> = ProcessLocal::empty();
 
-/// True on the engine's own thread, where blocking would wait for itself.
+/// Returns true on the engine thread.
 pub(crate) fn is_engine_thread() -> bool {
     IS_ENGINE.get()
 }
 
-/// An error for a blocking call made where it would block itself or an async runtime.
+/// Returns `InvalidArgument` if a blocking call on this thread would deadlock or stall an async runtime.
 pub(crate) fn check_may_block() -> Result<()> {
     if !HAS_THREADS {
         let message = "a blocking call would wait for itself here: there are no threads";
@@ -60,17 +63,19 @@ pub(crate) fn check_may_block() -> Result<()> {
     Ok(())
 }
 
-/// True inside a future that a runtime polls, false where blocking is meant to be: `spawn_blocking` and
-/// `block_in_place`. Only futures have a budget of steps, and nobody else can exhaust one.
+/// Returns true inside a future that Tokio is polling, and false inside `spawn_blocking` or `block_in_place`.
+///
+/// Tokio has no API for this. But only polled tasks have a cooperative budget, so only they can exhaust one.
 fn is_inside_task() -> bool {
     let mut context = Context::from_waker(Waker::noop());
     let mut spend = || pin!(tokio::task::coop::consume_budget()).poll(&mut context);
     (0..=u8::MAX).any(|_| spend().is_pending())
 }
 
-/// Notices before a call that the process has closed the engine's descriptors: clients go on with new ones.
+/// Marks the runtime as lost if the program has closed its file descriptors. Runs before each call, so that the call
+/// uses a new runtime.
 pub(crate) fn check_descriptors() {
-    // Calls that are lent share one look for each batch.
+    // Caller-polled calls skip this system call. The send queue checks once per batch instead.
     if let Some(runtime) = SHARED.get()
         && !(runtime.caller_polled.is_watched() && Handle::try_current().is_ok())
         && were_descriptors_closed()
@@ -79,14 +84,16 @@ pub(crate) fn check_descriptors() {
     }
 }
 
-/// The engine's thread has stopped for good: clients go on with a new one. For bindings, which can have a panic stop it.
+/// Reports that the engine thread has stopped permanently, so that clients start a new one. The C binding calls this
+/// from its panic hook.
 pub fn lose_engine() {
     if let Some(runtime) = SHARED.get() {
         runtime.monitor.mark_lost();
     }
 }
 
-/// How long somebody has waited without a sign of life from the engine.
+/// Lets a blocked caller detect an engine thread that can no longer be woken, because the program has closed the
+/// descriptor that wakes it.
 #[derive(Default)]
 pub(crate) struct StallDetector {
     wakes: u64,
@@ -94,10 +101,11 @@ pub(crate) struct StallDetector {
 }
 
 impl StallDetector {
-    /// So many looks in a row at a thread that sleeps through being woken: the program has closed what it sleeps on.
+    /// The number of consecutive checks without a wake-up after which the runtime counts as lost.
     const IDLE_CHECKS_MAX: u32 = 8;
 
-    /// Wakes the engine's thread, and sees whether it woke since the last time. One that is busy is not asleep.
+    /// Checks whether the engine thread has woken since the last check, and tries to wake it again. A busy thread
+    /// counts as responsive.
     pub(crate) fn check(&mut self) {
         let Some(runtime) = SHARED.get() else {
             return;
@@ -116,13 +124,13 @@ impl StallDetector {
     }
 }
 
-/// What is lost with the process's runtime.
+/// A listener for the loss of the shared runtime.
 pub(crate) trait OnRuntimeLost: Send + Sync {
-    /// Tells whoever relies on it, on a thread where no task can be woken.
+    /// Reports the loss to users. Must not wake a task, because that would write to a closed descriptor.
     fn on_runtime_lost(&self);
 }
 
-/// Has `stranded` told where the process loses its runtime.
+/// Registers `listener` with the shared runtime, if one is running.
 pub(crate) fn notify_on_runtime_lost(stranded: Weak<dyn OnRuntimeLost>) {
     if let Some(runtime) = SHARED.get() {
         let mut all = locked(&runtime.monitor.listeners);
@@ -131,16 +139,16 @@ pub(crate) fn notify_on_runtime_lost(stranded: Weak<dyn OnRuntimeLost>) {
     }
 }
 
-/// Where a client's tasks run.
+/// The runtime on which a client's tasks run.
 pub(crate) enum Executor {
-    /// The engine's own thread, shared by all clients of the process.
+    /// The engine thread, shared by all clients of the process.
     Own(Arc<EngineRuntime>),
-    /// A runtime that the caller brought, or the host.
+    /// A runtime supplied by the application or by the WebAssembly host.
     External(Handle),
 }
 
 impl Executor {
-    /// The process's own runtime, started if need be.
+    /// Returns the shared runtime, and starts it if necessary. In WebAssembly, returns the host's runtime.
     pub(crate) fn own() -> Result<Self> {
         if let Some(handle) = runtime_of_host() {
             return Ok(Executor::External(handle));
@@ -181,12 +189,13 @@ impl Spawn for Executor {
     }
 }
 
-/// False where this thread ends: its destructors can call the engine, and not be part of a runtime.
+/// Returns false while this thread is exiting. Thread-local destructors may call the engine, but cannot enter a Tokio
+/// runtime.
 fn can_enter() -> bool {
     !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed())
 }
 
-/// A thread that runs tasks. It ends when this handle is dropped and its queue is empty.
+/// A handle to an engine thread. The thread exits when the handle is dropped and its queue is empty.
 pub(crate) struct EngineRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
@@ -207,7 +216,8 @@ impl EngineRuntime {
         let mut builder = Builder::new_current_thread();
         builder
             .enable_all()
-            // What another thread has woken, such as a call that it cancelled, goes before what that thread starts next.
+            // Run tasks woken by another thread, such as a cancelled call, before the next task that this other thread
+            // submits.
             .global_queue_interval(1)
             .on_thread_park(watch.park_hook(true))
             .on_thread_unpark(watch.park_hook(false));
@@ -217,7 +227,7 @@ impl EngineRuntime {
         let watched = Arc::clone(&watch);
         let body = move || {
             IS_ENGINE.set(true);
-            // Dropped, it would close its descriptors, which may be the reason why it failed.
+            // Leak the runtime after a panic. Its descriptors may have been closed and reused by the program.
             let runtime = ManuallyDrop::new(runtime);
             let served = catch_unwind(AssertUnwindSafe(|| {
                 runtime.block_on(async move {
@@ -246,7 +256,7 @@ impl EngineRuntime {
         })
     }
 
-    /// Runs `work` here with the runtime's timers.
+    /// Runs `work` on this thread with access to the runtime's timers.
     pub(super) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _entered = self.handle.enter();
         work()
@@ -254,17 +264,18 @@ impl EngineRuntime {
 
     pub(super) fn spawn(&self, task: Task) {
         if self.is_lost() {
-            // What it has begun is not ended either: that would use the descriptors. Whoever waits for it notices.
+            // Dropping the task could use the closed descriptors. Its caller notices the new epoch.
             std::mem::forget(task);
         } else if is_engine_thread() {
             drop(self.handle.spawn(task));
         } else {
-            // The thread ends only after this handle, so somebody takes the task.
+            // This cannot fail: the thread outlives this handle.
             let _ = self.tasks.send(task);
         }
     }
 
-    /// True where the engine is lost. Its own thread looks whenever it sleeps or wakes.
+    /// Returns true if the runtime is lost. The engine thread skips the descriptor check, because its park hook runs
+    /// that check.
     fn is_lost(&self) -> bool {
         if !is_engine_thread() && were_descriptors_closed() {
             self.monitor.mark_lost();
@@ -273,20 +284,20 @@ impl EngineRuntime {
     }
 }
 
-/// What is left to do where the process closes the runtime's descriptors, or its thread fails.
+/// Tracks whether a runtime is responsive, and handles its loss.
 #[derive(Default)]
 struct RuntimeMonitor {
     is_lost: AtomicBool,
-    /// The thread sleeps until somebody wakes it, and how often somebody did.
+    /// Whether the engine thread is parked.
     is_asleep: AtomicBool,
     wakes: AtomicU64,
-    /// What is lost with it.
+    /// The listeners to notify when the runtime is lost.
     listeners: Mutex<Vec<Weak<dyn OnRuntimeLost>>>,
 }
 
 impl RuntimeMonitor {
-    /// What the engine's thread does between its tasks: it stops for good where the engine is lost, because whatever
-    /// came next would use numbers that are others' by now.
+    /// Returns the hook that runs when the engine thread parks (`is_parking`) or unparks. If the runtime is lost, the
+    /// hook stops the thread permanently, because its descriptor numbers may now refer to the program's files.
     fn park_hook(self: &Arc<Self>, falls_asleep: bool) -> impl Fn() + Send + Sync + 'static {
         let watch = Arc::clone(self);
         move || {
@@ -294,7 +305,7 @@ impl RuntimeMonitor {
             if !falls_asleep {
                 watch.wakes.fetch_add(1, Ordering::Release);
             }
-            // A new engine may have cast the anchor anew.
+            // Check the flag first: a replacement runtime may have opened a new sentinel descriptor.
             if !watch.is_lost.load(Ordering::Acquire) {
                 if !were_descriptors_closed() {
                     return;
@@ -307,8 +318,7 @@ impl RuntimeMonitor {
         }
     }
 
-    /// The engine is lost. As after a fork nothing of it is touched any more, clients go on with a new one, and its
-    /// guards hold nothing. Whoever holds them is told of it.
+    /// Marks the runtime as lost, starts a new epoch and notifies the listeners. Does nothing the second time.
     fn mark_lost(self: &Arc<Self>) {
         if self.is_lost.swap(true, Ordering::AcqRel) {
             return;
@@ -318,19 +328,19 @@ impl RuntimeMonitor {
         let thread = thread::Builder::new()
             .name("quorlock-lost".into())
             .stack_size(STACK_BYTES);
-        // A thread of its own, since this one may be inside a lease. Without one nobody can be told.
+        // Use a new thread, because this one may hold a lease's mutex. If it cannot start, no listener is notified.
         drop(spawn_without_signals(thread, move || {
             watch.notify_listeners()
         }));
     }
 
-    /// Tells the holders of all locks.
+    /// Notifies every listener. Their callbacks must not block, as on the engine thread.
     fn notify_listeners(&self) {
         IS_ENGINE.set(true);
         let all = std::mem::take(&mut *locked(&self.listeners));
         for one in all.iter().filter_map(Weak::upgrade) {
             one.on_runtime_lost();
-            // The last reference must not be dropped: it would give back what it had.
+            // Leak the listener. Dropping the last reference would send releases on the closed descriptors.
             std::mem::forget(one);
         }
     }

@@ -1,4 +1,8 @@
-//! A watchdog for the caller's event loop: a loop that has stopped for good loses its locks.
+//! A watchdog for the application's event loop.
+//!
+//! Leases are renewed on the engine thread, so a process with a deadlocked event loop would keep its locks until
+//! `hold_max`. The renewal task pings the loop through a [`Pulse`], and gives up the leases if the loop stops
+//! responding.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,12 +12,13 @@ use std::time::Duration;
 use crate::runtime::run_user_callback;
 use crate::types::BootTime;
 
-/// Asks a host, such as an event loop, whether it still runs. While leases are renewed the engine
-/// calls the pulse's `ask` on its own thread; the host answers with [`Pulse::beat`] from wherever it
-/// runs. A host that stays silent for too long loses its locks with `Loss::HostSilent`, though
-/// renewal would go on: otherwise a dead-locked process holds them up to the hold limit.
+/// An event-loop watchdog that keeps a deadlocked process from holding locks.
 ///
-/// See [`ClientBuilder::pulse`](crate::ClientBuilder::pulse). Cloning it is cheap and shares everything.
+/// When the engine renews leases, it calls the function passed to [`Pulse::new`]. That function should schedule a call
+/// to [`Pulse::beat`] on your event loop. If the beat does not arrive in time, the client's locks are lost with
+/// [`Loss::HostSilent`](crate::Loss::HostSilent).
+///
+/// Install it with [`ClientBuilder::pulse`](crate::ClientBuilder::pulse). Clones share the same state.
 #[derive(Clone)]
 pub struct Pulse {
     inner: Arc<Inner>,
@@ -21,12 +26,13 @@ pub struct Pulse {
 
 struct Inner {
     ask: Box<dyn Fn() + Send + Sync>,
-    /// When the question without an answer was asked, in nanoseconds; 0 where none is open.
+    /// When the unanswered ping was sent, in nanoseconds since boot. 0 if no ping is pending.
     pending_since: AtomicU64,
 }
 
 impl Pulse {
-    /// A pulse that is felt by `ask`, which must be short and must not block.
+    /// Creates a watchdog. The engine calls `ask` on its own thread, and your loop responds by calling [`Pulse::beat`].
+    /// `ask` must return quickly and must not block.
     pub fn new(ask: impl Fn() + Send + Sync + 'static) -> Self {
         Pulse {
             inner: Arc::new(Inner {
@@ -36,12 +42,12 @@ impl Pulse {
         }
     }
 
-    /// The host's answer: it runs.
+    /// Reports that the event loop is running. Call it from the loop, in response to `ask`.
     pub fn beat(&self) {
         self.inner.pending_since.store(0, Ordering::Release);
     }
 
-    /// Asks the host, unless a question is open.
+    /// Pings the event loop, unless a ping is already pending.
     pub(crate) fn ping(&self, now: BootTime) {
         let asked = now.as_nanos().max(1);
         let open = self.inner.pending_since.compare_exchange(
@@ -55,7 +61,7 @@ impl Pulse {
         }
     }
 
-    /// How long the host has owed an answer.
+    /// Returns how long the pending ping has been unanswered, or zero if there is none.
     pub(crate) fn silence(&self, now: BootTime) -> Duration {
         match self.inner.pending_since.load(Ordering::Acquire) {
             0 => Duration::ZERO,
