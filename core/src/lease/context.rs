@@ -1,4 +1,7 @@
-//! What a lease knows of its client.
+//! The client state that leases need, and the table of a client's held leases.
+//!
+//! Leases refer to a [`LeaseContext`] instead of the engine, which keeps this module below `engine` in the layering.
+//! The renewal task finds leases by ID in [`Leases`], which holds only weak references.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,23 +18,22 @@ use crate::report::EventEmitter;
 use crate::runtime::{Calls, OnRuntimeLost, Pulse, locked};
 use crate::types::BootTime;
 
-/// What all leases of one client share.
+/// The state that all leases of one client share.
 pub(crate) struct LeaseContext {
     pub(crate) nodes: Arc<Membership>,
     pub(crate) events: Arc<EventEmitter>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) slot_hints: SlotHints,
-    /// Held while renewals are submitted and while a lease ends, so that no renewal of a lease is
-    /// sent after its release.
+    /// Locked while a renewal is submitted and while a lease ends, so that no renewal is sent after the release.
     pub(crate) renewal_gate: Mutex<()>,
     renewals: mpsc::UnboundedSender<u64>,
-    /// The watchdog of the caller's loop, and how long it may be silent.
+    /// The watchdog for the application's event loop, and how long the loop may be unresponsive.
     watchdog: Option<(Pulse, Duration)>,
 }
 
 impl LeaseContext {
-    /// No leases yet; the task that renews them begins, and ends with this.
+    /// Creates the context and spawns its renewal task. The task exits when the context is dropped.
     pub(crate) fn start(
         nodes: &Arc<Membership>,
         events: &Arc<EventEmitter>,
@@ -44,7 +46,7 @@ impl LeaseContext {
         let renewing = renewal::run(Arc::clone(nodes), Arc::clone(&leases), inbox);
         nodes.env.spawner.spawn(Box::pin(renewing));
         if let Some((watchdog, _)) = &watchdog {
-            // What the parent of a forked process asked its loop is answered to nobody here.
+            // Clear a ping inherited through a fork. The parent's loop will not answer it in this process.
             watchdog.beat();
         }
         Arc::new(LeaseContext {
@@ -59,28 +61,28 @@ impl LeaseContext {
         })
     }
 
-    /// Watches a new lease, which needs nothing before `due`: renews it, and notices its loss.
+    /// Registers a new lease with the renewal task, which must first check it no later than `due`.
     pub(super) fn register(&self, lease: &Arc<Lease>, due: BootTime) {
         if self.leases.add(lease.id, lease, due) {
             self.reschedule(lease);
         }
     }
 
-    /// Has the renewal look at a watched lease now.
+    /// Makes the renewal task check `lease` now.
     pub(super) fn reschedule(&self, lease: &Lease) {
-        // The task ends only with this.
+        // The receiver lives as long as this context, unless its runtime has shut down.
         let _ = self.renewals.send(lease.id);
     }
 
-    /// Asks the caller's loop whether it runs.
+    /// Pings the application's event loop, if the client has a watchdog.
     pub(crate) fn run_watchdog(&self) {
         if let Some((watchdog, _)) = &self.watchdog {
             watchdog.ping(self.nodes.env.now());
         }
     }
 
-    /// True where the caller's loop has been silent for too long since `held_since`: a loop that takes a lock
-    /// right after a long stop has not answered for the stop yet.
+    /// Returns true if the event loop has been unresponsive for too long. Only time after `held_since` counts: a loop
+    /// may acquire a lock right after a long pause, before it has answered the old ping.
     pub(crate) fn host_is_silent(&self, held_since: BootTime, now: BootTime) -> bool {
         let silent = |(watchdog, most): &(Pulse, Duration)| {
             watchdog.silence(now).min(now.since(held_since)) > *most
@@ -93,13 +95,13 @@ impl OnRuntimeLost for LeaseContext {
     fn on_runtime_lost(&self) {
         for lease in self.leases.all() {
             lease.on_runtime_lost();
-            // The last reference must not be dropped: it would give the lock back.
+            // Leak the lease. Dropping the last reference would use the lost runtime.
             std::mem::forget(lease);
         }
     }
 }
 
-/// The leases of one client that are held, by number: an ended one is forgotten at once.
+/// The held leases of one client, by ID. A lease is removed as soon as it is released or detached.
 #[derive(Default)]
 pub(crate) struct Leases {
     last_id: AtomicU64,
@@ -109,20 +111,20 @@ pub(crate) struct Leases {
 #[derive(Default)]
 struct LeaseTable {
     held: HashMap<u64, Weak<Lease>>,
-    /// Those that the renewal has not seen yet. Most locks are given back before it has to.
+    /// New leases that the renewal task will schedule at its next wake-up. Most are released before then, so this
+    /// avoids waking the task for every lock.
     unscheduled: Vec<u64>,
-    /// When the renewal looks here next; `None` while nothing makes it.
+    /// When the renewal task next reads `unscheduled`. `None` if it has no timer set.
     next_wakeup: Option<BootTime>,
 }
 
 impl Leases {
-    /// A number for a new lease.
+    /// Returns an unused lease ID.
     pub(crate) fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// `lease` is held under `number`. True where the renewal must be told of it, because it would look
-    /// here later than `due`.
+    /// Adds `lease`. Returns true if the caller must wake the renewal task, which would otherwise sleep past `due`.
     pub(crate) fn add(&self, number: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
         let mut book = locked(&self.table);
         book.held.insert(number, Arc::downgrade(lease));
@@ -133,8 +135,7 @@ impl Leases {
         !is_seen_in_time
     }
 
-    /// Those that the renewal has not seen yet. Where there are none, it looks here again at
-    /// `next_look` at the latest.
+    /// Returns the held leases that are not scheduled yet, and records when the renewal task will call this again.
     pub(crate) fn take_unscheduled(&self, next_look: Option<BootTime>) -> Vec<u64> {
         let mut book = locked(&self.table);
         book.next_wakeup = next_look;
@@ -143,22 +144,22 @@ impl Leases {
         unseen
     }
 
-    /// The lease of this number, while it is held.
+    /// Returns the lease with this ID, unless it has ended.
     pub(crate) fn get(&self, number: u64) -> Option<Arc<Lease>> {
         locked(&self.table).held.get(&number)?.upgrade()
     }
 
-    /// True while the lease of this number is held.
+    /// Returns true if the table contains this ID.
     pub(crate) fn contains(&self, number: u64) -> bool {
         locked(&self.table).held.contains_key(&number)
     }
 
-    /// The lease of this number has ended.
+    /// Removes a lease that has ended.
     pub(crate) fn remove(&self, number: u64) {
         locked(&self.table).held.remove(&number);
     }
 
-    /// Every lease that is held.
+    /// Returns all leases in the table.
     pub(crate) fn all(&self) -> Vec<Arc<Lease>> {
         locked(&self.table)
             .held

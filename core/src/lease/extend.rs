@@ -1,4 +1,10 @@
-//! Renewing by hand and handing over.
+//! Renewals that the holder requests: `extend`, and `detach`, which turns the lease into a ticket.
+//!
+//! A ticket lets another process adopt the lock without a moment in which it is free. Detaching is a renewal with the
+//! ticket's TTL that also sets the key on nodes that lack it. The lease then ends locally, without a release. If
+//! detaching fails, the guard still holds the lock.
+//!
+//! A lease has at most one renewal in progress, so these calls first wait for a running background renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,22 +21,23 @@ use crate::quorum::{
 use crate::runtime::locked;
 use crate::types::{Ticket, TicketId, Ttl};
 
-/// What other guards of a lease would lose it to, without a word.
+/// The action that [`Lease::check_not_reentered`] names in its error.
 const DETACH_ACTION: &str = "it is handed over";
 
-/// Renews `lease` now: for `ttl` from now on, where one is given.
+/// Renews `lease` now. If `ttl` is given, it becomes the lease's TTL.
 pub(crate) async fn extend(lease: &Arc<Lease>, ttl: Option<Ttl>) -> Result<()> {
     renew(lease, ttl, None, "extend").await
 }
 
-/// As [`extend`], to make sure that `lease` is still there before its work is said to be done.
+/// Renews `lease` to verify that it is still held, before its job is recorded as done.
 pub(super) async fn confirm(lease: &Arc<Lease>) -> Result<()> {
     renew(lease, None, None, "complete").await
 }
 
-/// Renews `lease` on all nodes with `ttl`, ends it here, and gives the ticket to it, for the holder `by`:
-/// meanwhile it may be released and passed on to another. A `ttl` below the lease's own is raised to that, unless it
-/// `is_exact`.
+/// Renews `lease` for `ttl`, ends it locally and returns its ticket.
+///
+/// Fails if the holder is no longer `holder_id`, which happens if the guard is released and handed over meanwhile. A
+/// `ttl` below the lease's TTL is raised to that TTL, unless `is_exact` is set.
 pub(crate) async fn detach(
     lease: &Arc<Lease>,
     by: u32,
@@ -38,7 +45,7 @@ pub(crate) async fn detach(
     is_exact: bool,
 ) -> Result<Ticket> {
     let asked = ttl;
-    // A shorter one would end the keys before the deadline the guard counts on if this fails.
+    // If the detach fails, a shorter TTL would make the keys expire before the guard's deadline.
     let ttl = ttl.max(lease.ttl());
     let sign = |error| lease.annotate("detach", error);
     lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
@@ -57,14 +64,15 @@ pub(crate) async fn detach(
     offer.commit();
     lease.held.cancel.set();
     if lease.held.ticket.is_some() {
-        // The ticket this lease came by is used up as well, and no release of this lease will say so.
-        // An owner that owns nothing gives nothing back and leaves the mark.
+        // This lease came from an earlier ticket, and no release will mark that ticket as spent. So send a release with
+        // an unused owner token: it deletes no key of this lease, but writes the record.
         let (reached, held) = lease.snapshot();
         let mut nobody = HeldLock {
             token: nodes.env.fresh_token(),
             ..held.clone().into_owned()
         };
-        // Locked afresh, it had nobody before it but itself, and its keys are the new ticket's now.
+        // A release also deletes the publisher's key. After a relock that is this lease's own key, which now belongs to
+        // the new ticket.
         let before = nobody.ticket.as_mut();
         if let Some(spent) = before.filter(|spent| spent.from == lease.held.token) {
             spent.from = nobody.token.clone();
@@ -76,7 +84,7 @@ pub(crate) async fn detach(
     let fence = lease.snapshot().1.fence;
     let ttl = if is_exact { asked } else { ttl };
     if ttl < lease.ttl() {
-        // The guard counts on nothing any more. Where this comes behind an adoption, it says nothing there.
+        // Shortening is safe now that the guard has ended. It has no effect if it arrives after an adoption.
         let renewal = Renewal {
             fence: None,
             worker_lock: None,
@@ -97,8 +105,8 @@ pub(crate) async fn detach(
     )
 }
 
-/// A hand-over under way. Dropped, it has come to nothing: the keys are to live as long as the lease's again, for
-/// should this process die they would be nobody's until the ticket's time is over.
+/// A detach in progress. Dropping it without `commit` restores the lease's own TTL on the keys. Otherwise a crash of
+/// this process would block the lock for the ticket's whole TTL.
 struct PendingDetach<'a>(&'a Arc<Lease>);
 
 impl<'a> PendingDetach<'a> {
@@ -109,7 +117,7 @@ impl<'a> PendingDetach<'a> {
         PendingDetach(lease)
     }
 
-    /// The keys are the ticket's now.
+    /// Leaves the ticket's TTL on the keys.
     fn commit(self) {
         locked(&self.0.state).offered_ttl = None;
     }
@@ -123,7 +131,7 @@ impl Drop for PendingDetach<'_> {
         if lease.status() != LeaseStatus::Held {
             return;
         }
-        // Else the renewal under way says the same.
+        // If a renewal is already in progress, that renewal restores the TTL.
         let ttl = lease.ttl();
         if let Some((turn, renewal)) = lease.begin_renewal(nodes, ttl) {
             let timeout = nodes.env.settings.node_timeout(ttl);
@@ -140,8 +148,10 @@ impl Drop for PendingDetach<'_> {
     }
 }
 
-/// Renews `lease` for `ttl`, or for as long as it lives anyway. With `fill_in` that is the ticket's time, and else the
-/// lease's own from now on.
+/// Renews `lease` for `ttl`, or for its current TTL. Retries while only slow nodes prevent a majority.
+///
+/// With `fill_in`, this is a detach: `ttl` applies to the ticket only, and missing keys are set. Otherwise `ttl`
+/// becomes the lease's TTL.
 async fn renew(
     lease: &Arc<Lease>,
     ttl: Option<Ttl>,
@@ -175,11 +185,11 @@ async fn renew_once(
     let mut nodes;
     let sets_again = fill_in.is_some();
     let (turn, mut extension) = loop {
-        // The background renewal is more patient than a caller.
+        // A background renewal can take longer than the caller wants to wait.
         if timeout_at(by, lease.renewal_over()).await.is_err() {
             return Err(lease.annotate(operation, unconfirmed_error()));
         }
-        // As in the background renewal: nothing of this lease is sent after its end.
+        // The gate keeps the renewal from being sent after a release.
         let _gate = locked(&lease.context.renewal_gate);
         lease
             .check()
@@ -207,7 +217,7 @@ async fn renew_once(
     };
     let renewed = turn.end(extended.sent_at, *votes, &extended.outcomes);
     if !sets_again {
-        // Who extends often leaves nothing to the background renewal, which does this else.
+        // Restore missing keys here too. If the holder extends often, the background renewal never runs.
         let missing = extension.collect_remaining(Duration::ZERO).await.missing;
         lease.refill(
             &nodes,

@@ -1,8 +1,11 @@
-//! Passing a held lock on to the next caller of the same client, without a word to the servers.
+//! Local handover: passing a released mutex directly to the next caller of the same client, with no round trip.
 //!
-//! The keys on the nodes stay as they are: they belong to the client's lease, and the client alone says
-//! which of its callers has it. Each gets a fencing token of its own, from a block that a majority was
-//! raised to while the lock was held.
+//! The keys on the nodes do not change. They belong to the lease, and the client decides which of its callers holds it.
+//! Each holder still gets a larger fencing token, from a block that the client reserves on a majority of nodes while it
+//! holds the lock.
+//!
+//! Handovers are limited in time and number, so that other clients do not starve. This file is the releasing side; the
+//! receiving side is in the `acquire` module.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,45 +16,44 @@ use crate::quorum::{LeaseStatus, has_waiters, reserve_tokens};
 use crate::runtime::locked;
 use crate::types::{BootTime, FencingToken, InjectedBug};
 
-/// How long a client passes a lock on before it looks whether other clients wait.
+/// How long handovers may continue after the lock was acquired, or after a check found no other client waiting.
 const HANDOVER_WINDOW: Duration = Duration::from_millis(10);
-/// How long a client passes a lock on at most. Clients that stand in no queue, such as other libraries, need a chance
-/// now and then to find it free.
+/// How long handovers may continue in total. Clients that do not queue, such as other Redlock libraries, need a chance
+/// to find the lock free.
 const HANDOVER_WINDOW_MAX: Duration = Duration::from_millis(50);
-/// When it looks, so that the answer is there in time.
+/// When to check for other waiters, measured from the start of the window. The reply must arrive before it ends.
 const CHECK_WAITERS_AFTER: Duration = Duration::from_millis(3);
-/// How often it passes a lock on at most while others are known to wait.
+/// The maximum number of handovers while other clients are known to wait.
 const PASSES_MAX: u32 = 16;
-/// How many fencing tokens are reserved at a time, at first and at most.
+/// The size of the first block of reserved fencing tokens. Later blocks grow up to `TOKENS_MAX`.
 const TOKENS_INITIAL: u64 = 16;
 const TOKENS_MAX: u64 = 1024;
 
-/// What a lease knows of being passed on.
+/// The local handover state of a lease.
 pub(super) struct LocalHandover {
-    /// Since when the client has the lock.
+    /// When the client acquired the lock from the nodes.
     acquired_at: BootTime,
-    /// Since when nobody else is known to wait; else since when the client has the lock.
+    /// The start of the current [`HANDOVER_WINDOW`].
     window_start: BootTime,
     passes: u32,
-    /// Who has it now, as a number: a different one for each holder, also for nobody.
+    /// An ID for the current holder. It also changes when the lock is parked.
     pub(super) holder_id: u32,
-    /// Other clients are known to wait, so that they are to be called.
+    /// Whether other clients are believed to wait, so that the release must notify one of them.
     pub(super) others_wait: bool,
     is_checking: bool,
-    /// Nobody has it, for the moment that the next caller needs to come.
+    /// Whether the lock has no holder and is reserved for a local caller that has not registered yet.
     is_parked: bool,
-    /// It is not passed on any more.
+    /// Whether handovers have been stopped for this lease.
     is_disabled: bool,
-    /// The last token that may be given away.
+    /// The largest reserved fencing token.
     reserved: u64,
     block: u64,
 }
 
-/// A lock on its way to the next caller. Dropped before that caller has it, it goes to the one after, or back to the
-/// servers.
+/// A lock in transit to the next caller. If it is dropped, it goes to another local caller or is released.
 pub(crate) struct HandedLock {
     pub(crate) share: Share,
-    /// How long the last holder had it.
+    /// How long the previous holder held the lock.
     pub(crate) held_for: Duration,
 }
 
@@ -71,7 +73,7 @@ impl LocalHandover {
         }
     }
 
-    /// What the nodes were raised to says nothing any more.
+    /// Discards the reserved tokens. They were reserved on a node list that the lease no longer uses.
     pub(super) fn discard_reserved_tokens(&mut self) {
         self.reserved = 0;
     }
@@ -85,16 +87,16 @@ impl LocalHandover {
 }
 
 impl Lease {
-    /// Passes the lock on, where it may stay in this client and somebody waits for it here; else it is to end. The
-    /// last guard has just been given up.
+    /// Hands the lock to the next local caller after its last guard was released. Returns `LeaveOutcome::Last` if no
+    /// suitable caller is waiting or a limit is reached; the lock must then be released on the nodes.
     pub(super) fn hand_to_next_caller(self: &Arc<Self>, state: &mut State) -> LeaveOutcome {
-        // Only callers that want a mutex wait for another one to pass it on.
+        // Only waiters for a single mutex accept a handover.
         let is_mutex = self.held.rw_state.is_none() && !self.held.keys.is_semaphore();
         let may_stay = self.options.local_handover && is_mutex && !self.held.keys.is_multi();
         if !may_stay || self.held.ticket.is_some() || state.end.is_some() {
             return LeaveOutcome::Last;
         }
-        // Extended to another time, it is not what the next caller asks for.
+        // After `extend_for`, the TTL is no longer the one that the next caller requested.
         if state.ttl != self.options.ttl {
             return LeaveOutcome::Last;
         }
@@ -107,7 +109,7 @@ impl Lease {
         };
         let now = self.context.nodes.env.now();
         let ttl = self.options.ttl.as_duration();
-        // Who renews needs time for that; who does not counts on a whole ttl.
+        // A holder that renews needs enough time for a renewal. A holder that does not renew expects a full TTL.
         let least = if self.options.renew {
             ttl / 2
         } else {
@@ -132,9 +134,9 @@ impl Lease {
             share,
             held_for: held,
         };
-        // Whoever receives it has to wait for the lease's state, which is locked here.
+        // The receiver cannot use the lease yet, because its state is locked here.
         let kept = match next_caller {
-            // It may just have gone.
+            // The send fails if that caller was just cancelled.
             Some(next_caller) => next_caller.send(handed).err(),
             None => Some(handed),
         };
@@ -148,7 +150,8 @@ impl Lease {
         LeaveOutcome::PassedOn
     }
 
-    /// A fencing token for the holder that the lock was passed on to; `Err` where there is none to be had.
+    /// Returns the fencing token for the new holder, or `None` if the lease has no token. Reserves another block if
+    /// necessary, and returns `Err` if that fails.
     pub(crate) async fn next_token(&self) -> Result<Option<FencingToken>, ()> {
         let nodes = &self.context.nodes;
         loop {
@@ -173,7 +176,7 @@ impl Lease {
             }
             let mut state = locked(&self.state);
             if !state.nodes.is_on(&asked) {
-                // On the list that it has followed its client to, nothing is reserved yet.
+                // The lease migrated meanwhile. Nothing is reserved on the new node list, so try again.
                 continue;
             }
             let cohort = &mut state.handover;
@@ -182,12 +185,12 @@ impl Lease {
         }
     }
 
-    /// Has the lock go back to the servers with its last guard.
+    /// Stops handovers, so that the last guard releases the lock on the nodes.
     pub(crate) fn disable_handover(&self) {
         locked(&self.state).handover.is_disabled = true;
     }
 
-    /// Looks in the background whether other clients wait, where it is time to know.
+    /// Starts a background check for waiters from other clients, if one is due. Finding none restarts the window.
     pub(crate) fn check_remote_waiters(self: &Arc<Self>) {
         let now = self.context.nodes.env.now();
         let position = self.held.position.as_ref().filter(|own| own.is_pending());

@@ -1,5 +1,7 @@
-//! The clients of this process, so that an error can say where a lock's holder is: people would look for it on
-//! other machines.
+//! Finds out whether a contended lock is held inside this process, for use in error messages.
+//!
+//! Without this hint, users search for the holder on other machines. The registry of clients serves no other purpose
+//! and has no effect on locking.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -11,9 +13,9 @@ type Clients = Arc<Mutex<Vec<Weak<LeaseContext>>>>;
 
 static CLIENTS: ProcessLocal<Clients> = ProcessLocal::empty();
 
-/// `client` is one of this process.
+/// Adds `client` to this process's registry.
 pub(crate) fn register_client(client: &Arc<LeaseContext>) {
-    // Without it errors say less, and nothing else.
+    // A failure only makes error messages less specific.
     if let Ok(clients) = CLIENTS.get_or_try_init(|| Ok(Clients::default())) {
         let mut clients = locked(&clients);
         clients.retain(|client| client.strong_count() > 0);
@@ -21,8 +23,8 @@ pub(crate) fn register_client(client: &Arc<LeaseContext>) {
     }
 }
 
-/// Who of this process is in the way of a caller of `client` that wants `keys`, in words; `None` where nobody is.
-/// The caller's `own` lease, if it has one, is not.
+/// Returns an explanation if a client in this process holds the lock that `client` wants, or else `None`. The lease
+/// `own_lease` is ignored, because an upgrade does not conflict with itself.
 pub(crate) fn describe_local_holder(
     client: &Arc<LeaseContext>,
     keys: &Keys,

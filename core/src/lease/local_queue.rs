@@ -1,5 +1,8 @@
-//! The local queue: callers of one client that want the same resource are served in order,
-//! and only the first talks to the servers.
+//! An in-process queue for the callers of one client that want the same lock.
+//!
+//! Callers get the *turn* in order, and only the caller with the turn contacts the nodes. A thousand waiting tasks
+//! therefore cost the servers no more than one. A caller stays a member while it holds the lock, so that its release
+//! can wake the next caller or hand the lock over directly (see `local_handover.rs`).
 
 use std::collections::HashMap;
 use std::mem::{replace, take};
@@ -14,7 +17,7 @@ use crate::lease::local_handover::HandedLock;
 use crate::runtime::locked;
 use crate::types::Keys;
 
-/// The local queues of one client, one for each resource in use.
+/// The local queues of one client, one for each lock in use.
 #[derive(Default)]
 pub(crate) struct LocalQueues {
     queues: Mutex<HashMap<Keys, Arc<LocalQueue>>>,
@@ -22,21 +25,21 @@ pub(crate) struct LocalQueues {
 }
 
 struct LocalQueue {
-    /// Who stands here; counted while the map of queues is locked, which forgets this one with the last.
+    /// The number of waiters and holders. Changed only while the map is locked; the last member removes the queue.
     members: AtomicUsize,
-    /// The one turn to talk to the servers; the semaphore serves its waiters in order.
+    /// One permit: the turn to contact the nodes. Tokio's semaphore serves waiters in order.
     turn: Arc<Semaphore>,
     holders: AtomicUsize,
-    /// Callers that wait here and may be given the lock by its holder.
+    /// The number of waiters that would accept a local handover.
     expecting: AtomicUsize,
-    /// The next caller, where the lock may be passed on to it, and its terms.
+    /// The options of the caller that is next for a handover, and the channel that delivers the lock to it.
     next_caller: Mutex<Option<(LeaseOptions, oneshot::Sender<HandedLock>)>>,
-    /// Counts releases by this client, and wakes who waits for the next.
+    /// The number of times that this client has released or lost the lock. `released` signals each change.
     releases: AtomicU64,
     released: Notify,
 }
 
-/// A caller in a local queue. It stays there while it holds the lock.
+/// A caller's membership in a local queue, kept while it waits for the lock and while it holds the lock.
 pub(crate) struct LocalWaiter {
     queues: Arc<LocalQueues>,
     keys: Keys,
@@ -47,7 +50,8 @@ pub(crate) struct LocalWaiter {
 }
 
 impl LocalQueues {
-    /// Joins the queue at its end; refuses the caller where `most` wait already.
+    /// Joins the queue for `keys`. Returns `Contended` if `limit` callers of this client are already waiting, counted
+    /// over all locks.
     pub(crate) fn join(self: &Arc<Self>, keys: &Keys, most: usize) -> Result<LocalWaiter> {
         if self.waiting.fetch_add(1, Ordering::Relaxed) >= most {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -82,37 +86,37 @@ impl LocalQueues {
 }
 
 impl LocalWaiter {
-    /// Waits for the turn to talk to the servers.
+    /// Waits for the turn to contact the nodes.
     pub(crate) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         let turn = Arc::clone(&self.queue.turn);
         turn.acquire_owned().await.ok()
     }
 
-    /// The turn, if nobody has it or waits for it.
+    /// Takes the turn if no other caller has it or is waiting for it.
     pub(crate) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.queue.turn).try_acquire_owned().ok()
     }
 
-    /// True where a guard of this client holds the resource, so that asking for it is idle.
+    /// Returns true if a guard of this client holds the lock.
     pub(crate) fn is_held_locally(&self) -> bool {
         self.queue.holders.load(Ordering::Relaxed) > 0
     }
 
-    /// The caller waits, and this client's holder may pass the lock on to it once it is the next.
+    /// Counts this caller as willing to accept a local handover.
     pub(crate) fn expect_hand_over(&mut self) {
         if !replace(&mut self.expecting, true) {
             self.queue.expecting.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Waits for the lock as the next whom this client's holder may pass it on to.
+    /// Registers this caller as the next to receive a handover, and returns the channel on which the lock arrives.
     pub(crate) fn register_as_next(&self, terms: LeaseOptions) -> oneshot::Receiver<HandedLock> {
         let (to, handed) = oneshot::channel();
         *locked(&self.queue.next_caller) = Some((terms, to));
         handed
     }
 
-    /// Where the lock reaches the next caller, if that still waits for one on these very terms.
+    /// Takes the channel to the next caller, if that caller is still waiting and requested equivalent `options`.
     pub(super) fn next_caller(&self, terms: &LeaseOptions) -> Option<oneshot::Sender<HandedLock>> {
         let mut next_caller = locked(&self.queue.next_caller);
         let next =
@@ -120,23 +124,22 @@ impl LocalWaiter {
         next.map(|(_, to)| to)
     }
 
-    /// True where callers of this client wait here whom the lock may be passed on to. Who has a lock, or had one
-    /// and lost it, stays in the queue and does not count.
+    /// Returns true if any waiter would accept a handover. Current and former holders do not count.
     pub(crate) fn has_handover_candidates(&self) -> bool {
         self.queue.expecting.load(Ordering::Relaxed) > 0
     }
 
-    /// True where anybody else is in this queue.
+    /// Returns true if the queue has another member, waiting or not.
     pub(super) fn has_other_members(&self) -> bool {
         self.queue.members.load(Ordering::Relaxed) > 1
     }
 
-    /// How often this client has released the resource.
+    /// Returns the queue's release count, for use with [`LocalWaiter::released_since`].
     pub(crate) fn releases(&self) -> u64 {
         self.queue.releases.load(Ordering::Acquire)
     }
 
-    /// Ends once this client has released the resource again since it had done so `seen` times.
+    /// Waits until the release count differs from `seen`.
     pub(crate) async fn released_since(&self, seen: u64) {
         loop {
             let mut released = std::pin::pin!(self.queue.released.notified());
@@ -148,13 +151,13 @@ impl LocalWaiter {
         }
     }
 
-    /// The release is on its way: whoever is next here need not wait to hear of it from a server.
+    /// Wakes the next local caller after a release or a loss, so that it need not wait for a node's notification.
     pub(crate) fn notify_released(&self) {
         self.queue.releases.fetch_add(1, Ordering::AcqRel);
         self.queue.released.notify_waiters();
     }
 
-    /// The caller has the lock now and no longer counts as waiting.
+    /// Counts this caller as a holder instead of a waiter.
     pub(crate) fn start_holding(&mut self) {
         self.stop_waiting();
         if !replace(&mut self.holding, true) {
@@ -162,7 +165,7 @@ impl LocalWaiter {
         }
     }
 
-    /// The caller's lock has ended.
+    /// Stops counting this caller as a holder.
     pub(crate) fn stop_holding(&mut self) {
         if take(&mut self.holding) {
             self.queue.holders.fetch_sub(1, Ordering::Relaxed);
@@ -220,7 +223,7 @@ mod tests {
         assert!(lost.has_handover_candidates());
         lost.start_holding();
         lost.stop_holding();
-        // Its guard lives on, which keeps it in the queue.
+        // A guard that has lost its lock remains a member of the queue.
         let (mut holder, tries) = (join(), join());
         holder.start_holding();
         assert!(

@@ -1,4 +1,10 @@
-//! How a lease follows its client to another list of nodes.
+//! Moves a held lease to the client's new node list after `change_nodes`.
+//!
+//! A lease is valid on one node list at a time, and votes from different lists are never added up. It migrates when a
+//! majority of the new list confirms a renewal. Until then it relies on the old list. After a failed migration the next
+//! renewal uses the old list, so that the lease does not expire while the new list is unavailable.
+//!
+//! [`LeaseNodes`] also records which nodes may have the lease's keys, so that the release reaches all of them.
 
 use std::sync::Arc;
 
@@ -9,22 +15,23 @@ use crate::quorum::{
 use crate::runtime::locked;
 use crate::types::{Ttl, ttl_covering};
 
-/// A lease stands on one list of nodes, the one that it was won on. Where its client goes on to another list, the lease
-/// follows with a renewal that a majority of that one confirms, and counts on the first until then.
+/// The node list on which a lease is valid, and the nodes that may have its keys.
+///
+/// Methods take `claimed`, the requests of the original acquisition, so that most leases need no copy of them.
 pub(super) struct LeaseNodes {
     nodes: Arc<NodeSet>,
-    /// Every node that may have a key of it: of the list that it stands on, and of the one that it is to follow to.
+    /// A list with every node that may have a key. It becomes the new list as soon as a key is set on an added node.
     reached: Arc<NodeSet>,
-    /// Where its keys may be, among those; `None` while that is where its claim went.
+    /// The requests that may have set keys, indexed by `reached`. `None` if they are the same as `claimed`.
     sent: Option<Vec<Sent>>,
-    /// Where its keys were set again since.
+    /// Later requests that restored missing keys.
     refilled: Vec<Sent>,
-    /// The last try to follow came to nothing, so the next renewal is of the list that it stands on.
+    /// Whether the last renewal was a failed migration. The next renewal then uses the old list.
     last_migration_failed: bool,
 }
 
 impl LeaseNodes {
-    /// That of a lease just won.
+    /// Creates the state for a lease that was just acquired on `nodes`.
     pub(super) fn new(nodes: Arc<NodeSet>) -> Self {
         LeaseNodes {
             reached: Arc::clone(&nodes),
@@ -35,12 +42,12 @@ impl LeaseNodes {
         }
     }
 
-    /// The list that it stands on.
+    /// Returns the list on which the lease is valid.
     pub(super) fn nodes(&self) -> &Arc<NodeSet> {
         &self.nodes
     }
 
-    /// The nodes that are to be told what becomes of its keys.
+    /// Returns the list to which a release must be sent.
     pub(super) fn reached(&self) -> &Arc<NodeSet> {
         &self.reached
     }
@@ -49,7 +56,7 @@ impl LeaseNodes {
         Arc::ptr_eq(&self.nodes, nodes)
     }
 
-    /// The list to renew it on, where its client uses `present`.
+    /// Returns the list for the next renewal. `current` is the client's list.
     pub(super) fn next<'a>(&'a self, present: &'a Arc<NodeSet>) -> &'a Arc<NodeSet> {
         match self.last_migration_failed {
             true => &self.nodes,
@@ -57,12 +64,12 @@ impl LeaseNodes {
         }
     }
 
-    /// A renewal on `nodes` was confirmed, or was not.
+    /// Records whether a renewal on `nodes` succeeded.
     pub(super) fn record_renewal(&mut self, nodes: &Arc<NodeSet>, is_confirmed: bool) {
         self.last_migration_failed = !is_confirmed && !self.is_on(nodes);
     }
 
-    /// Where its keys may be, if not where its claim went.
+    /// Returns the requests that may have set keys, or `None` if they are the same as `claimed`.
     pub(super) fn sent(&self, claimed: &[Sent]) -> Option<Vec<Sent>> {
         if self.refilled.is_empty() {
             return self.sent.clone();
@@ -72,7 +79,7 @@ impl LeaseNodes {
         Some(sent)
     }
 
-    /// Its keys were set again on some of `nodes`.
+    /// Records the requests that restored the keys on some of `nodes`.
     pub(super) fn record_refill(
         &mut self,
         claimed: &[Sent],
@@ -81,7 +88,7 @@ impl LeaseNodes {
     ) {
         let is_new = |sent: &Sent| sent.reindexed(nodes, &self.reached).is_none();
         if refilled.iter().any(is_new) {
-            // The one node more of the list that it is to follow to.
+            // A key was set on the node that the new list adds.
             self.reindex(claimed, nodes);
         }
         let refilled = refilled.iter();
@@ -93,7 +100,7 @@ impl LeaseNodes {
         self.refilled.extend(refilled);
     }
 
-    /// From now on it stands on `nodes`. Gives where its keys may be that are none of these.
+    /// Switches to `nodes`. Returns the previous list, and the entries for keys on nodes that were removed.
     pub(super) fn migrate(
         &mut self,
         claimed: &[Sent],
@@ -108,7 +115,7 @@ impl LeaseNodes {
         (before, left)
     }
 
-    /// Says from now on by the places of `nodes` where its keys may be; gives what is not there.
+    /// Converts the recorded node indices to indices of `nodes`. Returns the entries for nodes that are not in it.
     fn reindex(&mut self, claimed: &[Sent], nodes: &Arc<NodeSet>) -> Vec<Sent> {
         let sent = self.sent(claimed).unwrap_or_else(|| claimed.to_vec());
         let (mut carried, mut left) = (Vec::with_capacity(sent.len()), Vec::new());
@@ -129,23 +136,23 @@ impl LeaseNodes {
 }
 
 impl Lease {
-    /// True where it stands on another list than its client uses now.
+    /// Returns true if the client has switched to a node list that the lease does not use yet.
     pub(super) fn needs_migration(&self, state: &State) -> bool {
         !self.context.nodes.is_current(state.nodes.nodes())
     }
 
-    /// The nodes to renew it on next, where its client uses `present`.
+    /// Returns the node list for the next renewal. `current` is the client's list.
     pub(super) fn next_nodes(&self, present: &Arc<NodeSet>) -> Arc<NodeSet> {
         Arc::clone(locked(&self.state).nodes.next(present))
     }
 
-    /// True where the background renewal is to go on for as long as it is held.
+    /// Returns true if background renewal is on and has not reached `renewals_max`.
     pub(super) fn auto_renews(&self, state: &State) -> bool {
         self.options.renew && state.renewals < self.options.renewals_max
     }
 
-    /// What the background renewal asks for. A lease that is not to be renewed follows its client for what is left of
-    /// its time.
+    /// Returns the TTL for a background renewal. A lease without auto-renewal is renewed only to migrate, so it
+    /// requests just its remaining time.
     pub(super) fn renewal_ttl(&self) -> Ttl {
         let state = locked(&self.state);
         if self.auto_renews(&state) {
@@ -155,8 +162,8 @@ impl Lease {
         ttl_covering(left).min(state.ttl)
     }
 
-    /// A majority of `nodes` has confirmed it: from now on it stands there. Gives where its keys may be that are none
-    /// of these.
+    /// Switches to `nodes`, a majority of which has confirmed the lease. Returns the previous list, and the entries for
+    /// keys on nodes that were removed.
     pub(super) fn migrate(
         &self,
         state: &mut State,
@@ -166,9 +173,9 @@ impl Lease {
         state.nodes.migrate(&self.held.sent, nodes)
     }
 
-    /// Gives its keys back on the nodes that it has `left`, and tells who waits for that.
+    /// Deletes the keys on the `removed` nodes, and wakes the tasks that wait in [`Lease::migrated`].
     pub(super) fn finish_migration(&self, before: &Arc<NodeSet>, mut left: Vec<Sent>) {
-        // A server is taken off the list because it is gone, mostly. What is there ends with its ttl.
+        // Skip disconnected nodes. A removed server is usually gone, and its keys expire anyway.
         left.retain(|sent| before.epoch(sent.node).is_some());
         if !left.is_empty() {
             let held = HeldLock {
@@ -180,7 +187,7 @@ impl Lease {
         self.changed.notify_waiters();
     }
 
-    /// Its client has gone on to another list: it follows now, and not with its next renewal only.
+    /// Makes the lease migrate now instead of at its next regular renewal.
     pub(crate) fn schedule_migration(&self) {
         let mut state = locked(&self.state);
         if self.needs_migration(&state) {
@@ -190,7 +197,7 @@ impl Lease {
         }
     }
 
-    /// Ends once it stands on the list that its client uses, or is over.
+    /// Waits until the lease uses the client's current node list or is no longer held.
     pub(crate) async fn migrated(&self) {
         loop {
             let changed = self.changed.notified();
@@ -205,8 +212,8 @@ impl Lease {
     }
 }
 
-/// The votes of a renewal by which a lease follows its client. That nodes do not know it yet is no loss. Where it was
-/// passed on meanwhile, its new holder's fencing token is not known there, and the renewal does not count.
+/// Adjusts the votes of a migrating renewal. Missing keys on the new list do not mean that the lease is lost. If the
+/// lock was handed over meanwhile, the renewal does not count, because it carried the previous holder's fencing token.
 pub(super) fn migration_votes(votes: LeaseVotes, is_same_holder: bool) -> LeaseVotes {
     LeaseVotes {
         gone: 0,

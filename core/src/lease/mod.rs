@@ -1,4 +1,16 @@
-//! A held lock inside the engine: what its guard reads and its renewal changes.
+//! A lease: the client-side state of a held lock, which is valid until a deadline unless it is renewed.
+//!
+//! Guards read a [`Lease`], and the renewal task moves its deadline. This file has the state and handles loss. The
+//! other files add renewal, release, detaching, local handover (passing the lock to another caller of the same client)
+//! and migration to a new node list.
+//!
+//! Invariants:
+//!
+//! * A lease that has ended or was lost is never held again, and its loss is reported at most once.
+//! * No renewal is sent after the release. Both are submitted under `LeaseContext::renewal_gate`, which is locked
+//!   before the lease's state.
+//! * `is_held` compares the deadline with the clock, so it is correct even if the engine thread is late.
+//! * User callbacks never run while the lease's state is locked.
 
 mod context;
 mod extend;
@@ -35,14 +47,14 @@ use crate::quorum::{
 use crate::runtime::{locked, run_user_callback};
 use crate::types::{BootTime, FencingToken, Mode, RwState, Ttl};
 
-/// What a guard and the renewal share.
+/// A held lock, shared by its guards and the renewal task.
 pub(crate) struct Lease {
     pub(super) id: u64,
     pub(crate) context: Arc<LeaseContext>,
-    /// As it was won; [`Lease::holding`] has it as it is.
+    /// The lock as it was acquired. [`Lease::snapshot`] returns its current state.
     pub(crate) held: HeldLock,
     pub(crate) options: LeaseOptions,
-    /// The deadline in nanoseconds for reading without a lock; 0 once it is not held.
+    /// A copy of the deadline for lock-free reads, in nanoseconds since boot. 0 once the lease is not held.
     pub(super) deadline_nanos: AtomicU64,
     state: Mutex<State>,
     pub(super) changed: Notify,
@@ -51,51 +63,50 @@ pub(crate) struct Lease {
 
 struct State {
     lease: LeaseState,
-    /// How it stands, where it is a read/write lock's.
+    /// The current mode, if this is a read/write lock.
     mode: Option<HeldMode>,
-    /// The fencing token of its present holder.
+    /// The fencing token of the current holder.
     fence: Option<FencingToken>,
-    /// Where it is known to be, and the lease's keys.
+    /// The nodes known to have both the keys and that fencing token.
     confirmed: LastRenewal,
-    /// The nodes of its list that confirmed the current deadline, one bit for each: see [`crate::quorum::Backing`].
+    /// A bit mask of the nodes that confirmed the current deadline. See [`crate::quorum::Backing`].
     backed_by: u32,
-    /// How many renewals have begun.
+    /// The number of renewals started. Each renewal carries it, so that nodes can ignore an outdated one.
     renewal_sequence: u64,
     handover: LocalHandover,
-    /// Since when its present holder has it.
+    /// When the current holder got the lock. `hold_max` counts from here.
     held_since: BootTime,
     renewals: u32,
-    /// What the nodes said when too few of them renewed it, since it was renewed last.
+    /// The node outcomes of the last failed renewal. Cleared by a successful renewal.
     renewal_failures: Vec<NodeOutcome>,
-    /// How long it lives without renewal from now on: as asked for at first, until its holder extends it to
-    /// another time.
+    /// The TTL for future renewals. `extend_for` changes it.
     ttl: Ttl,
-    /// The longest time that its keys were ever given.
+    /// The largest TTL that this lease has set on its keys.
     ttl_longest: Ttl,
-    /// True once a renewal may have shortened its keys: see [`crate::protocol::Renewal::is_exact`].
+    /// Whether a renewal may have shortened the keys' TTL. See [`crate::protocol::Renewal::is_exact`].
     renews_exactly: bool,
-    /// What the renewal under way asks for.
+    /// The TTL requested by the renewal in progress, if there is one.
     renewing: Option<Ttl>,
     next_renewal: BootTime,
     nodes: LeaseNodes,
-    /// How long its keys may live where a hand-over came to nothing: it renewed them for the ticket, and set
-    /// those again that were missing.
+    /// The ticket TTL of a detach that is in progress or has failed. That detach may have set this TTL on the keys,
+    /// even on nodes that did not have them.
     offered_ttl: Option<Ttl>,
     local_waiter: Option<LocalWaiter>,
     end: Option<End>,
     released: Option<Released>,
-    /// How long the nodes are to remember that its job is done, where that is not what was said at first.
+    /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
     done_ms: Option<u64>,
-    /// Guards that have it.
+    /// The number of guards that currently hold the lease.
     guards: u32,
-    /// Shares given to guards so far, but for the first.
+    /// The ID of the most recently created share. The first share has ID 0.
     shares: u32,
-    /// Who wants to hear of a loss: the guard's share, and what to call.
+    /// The loss callbacks, each with the ID of the share that registered it.
     on_lost: Vec<(u32, LossCallback)>,
 }
 
 impl State {
-    /// What the nodes said where that is why it was lost.
+    /// Returns the failed node outcomes that explain `loss`. Empty if the nodes did not cause the loss.
     fn loss_causes(&self, loss: Loss) -> Vec<NodeOutcome> {
         match loss {
             Loss::Expired | Loss::Majority => {
@@ -109,8 +120,10 @@ impl State {
 }
 
 impl Lease {
-    /// The lease won by a claim or an adoption; given back, with an error, where the client was
-    /// closed meanwhile: closing has released every lease there was by then.
+    /// Creates the lease for a lock that was just acquired or adopted, and returns the first guard's share of it.
+    ///
+    /// If the client was closed meanwhile, releases the lock and returns `Closed`. The check comes after the lease is
+    /// registered, so either this function or `close` releases it.
     pub(crate) fn begin(
         context: &Arc<LeaseContext>,
         won: Acquired,
@@ -137,7 +150,7 @@ impl Lease {
         let now = context.nodes.env.now();
         let next_renewal = match context.nodes.is_current(&won.nodes) {
             true => now + terms.ttl.as_duration() / 3,
-            // The list was changed meanwhile.
+            // The node list changed during the acquisition, so migrate immediately.
             false => now,
         };
         let due = next_renewal.min(won.deadline).min(now + terms.hold_max);
@@ -184,22 +197,22 @@ impl Lease {
             held: won.held,
         });
         context.register(&lease, due);
-        // A change of the list finds it now.
+        // A node list change waits for this token. It can proceed now, because it will find the registered lease.
         drop(won.voting);
         lease
     }
 
-    /// The list of nodes that it stands on.
+    /// Returns the node list whose majority confirmed the lease.
     pub(crate) fn nodes(&self) -> Arc<NodeSet> {
         Arc::clone(locked(&self.state).nodes.nodes())
     }
 
-    /// True where the lock may be used now. Reads the clock, nothing else; false in a forked child.
+    /// Returns true if the lease is valid now. Takes no lock and does no I/O. Returns false in a forked child.
     pub(crate) fn is_held(&self) -> bool {
         self.remaining() > Duration::ZERO
     }
 
-    /// How long the lock may still be used unless renewed.
+    /// Returns the time until the deadline, or zero if the lease is not held.
     pub(crate) fn remaining(&self) -> Duration {
         if self.is_stale() {
             return Duration::ZERO;
@@ -208,12 +221,13 @@ impl Lease {
         until.since(self.context.nodes.env.now())
     }
 
-    /// True in a forked child: its locks may be held by threads that do not exist there.
+    /// Returns true after a fork, or after the engine thread was lost. `state` must not be locked then, because a
+    /// thread that no longer runs may hold it.
     pub(crate) fn is_stale(&self) -> bool {
         self.context.calls.is_stale()
     }
 
-    /// Why it was lost, if it was.
+    /// Returns why the lease was lost, or `None` if it was not lost.
     pub(crate) fn loss(&self) -> Option<Loss> {
         let mut state = locked(&self.state);
         self.expire(&mut state);
@@ -223,13 +237,13 @@ impl Lease {
         }
     }
 
-    /// The error of whoever relied on it when it was lost, with what the nodes said that did not renew it.
+    /// Returns the `LeaseLost` error for `loss`, with the outcomes of the nodes that failed to renew the lease.
     pub(crate) fn lost_error(&self, loss: Loss) -> Error {
         let outcomes = locked(&self.state).loss_causes(loss);
         Error::new(ErrorKind::LeaseLost, loss.to_string()).with_outcomes(outcomes)
     }
 
-    /// Why it cannot be used any more.
+    /// Returns the error for a lease that is no longer held: `LeaseLost` or `NotHeld`.
     pub(crate) fn ended_error(&self) -> Error {
         match self.status() {
             LeaseStatus::Lost(loss) => self.lost_error(loss),
@@ -237,7 +251,7 @@ impl Lease {
         }
     }
 
-    /// An error, to be signed, where it is not held.
+    /// Returns an error if the lease is not held. The caller adds context with [`Lease::annotate`].
     pub(crate) fn check(&self) -> Result<()> {
         match self.status() {
             LeaseStatus::Held => Ok(()),
@@ -245,7 +259,7 @@ impl Lease {
         }
     }
 
-    /// An error where other guards have it as well, who count on what is to `change`.
+    /// Returns an error if the lease has several guards, because `action` would affect the other guards.
     pub(crate) fn check_not_reentered(&self, change: &str) -> Result<()> {
         if locked(&self.state).guards <= 1 {
             return Ok(());
@@ -254,29 +268,29 @@ impl Lease {
         Err(Error::invalid("guard", message))
     }
 
-    /// `error`, with what was tried and the lock's name.
+    /// Adds the operation and the lock's name to `error`.
     pub(crate) fn annotate(&self, operation: &'static str, error: Error) -> Error {
         error
             .with_operation(operation)
             .with_resource(self.held.keys.name())
     }
 
-    /// Who has it now, as a number that no later holder in this client has.
+    /// Returns an ID for the current holder, which changes with every local handover.
     pub(crate) fn holder_id(&self) -> u32 {
         locked(&self.state).handover.holder_id
     }
 
-    /// From now on the nodes are to remember for `ms` that its job is done.
+    /// Sets how many milliseconds the nodes keep the completion record of this run-once job.
     pub(crate) fn set_done_retention(&self, ms: u64) {
         locked(&self.state).done_ms = Some(ms);
     }
 
-    /// What is held now, and the nodes that may have a part of it.
+    /// Returns the nodes that may have the lease's keys, and the lock's current state as a release needs it.
     pub(crate) fn snapshot(&self) -> (Arc<NodeSet>, Cow<'_, HeldLock>) {
         let mut held = Cow::Borrowed(&self.held);
         if held.adopted().is_some() {
-            // What its publisher left on a node out of reach lives for as long as the job might have waited. Each job
-            // leaves a clean-up of its own there, so that is not waited for.
+            // The TTL limits how long the release is retried. On an unreachable node, the publisher's key can live for
+            // the ticket's whole TTL. Retrying that long would pile up one clean-up task for each job.
             let held = held.to_mut();
             held.ttl = held.ttl.min(Ttl::FIVE_MINUTES).max(self.options.ttl);
         }
@@ -296,7 +310,7 @@ impl Lease {
             held.to_mut().rw_state = Some(mode.stance());
         }
         if state.fence != self.held.fence {
-            // No node is known to have the token of an upgrade, or of a holder that it was passed on to.
+            // After an upgrade or a local handover, no node is known to have stored the current token.
             let held = held.to_mut();
             held.fence = state.fence;
             held.sent.iter_mut().for_each(|sent| sent.raised = false);
@@ -304,8 +318,8 @@ impl Lease {
         (Arc::clone(state.nodes.reached()), held)
     }
 
-    /// How it is held; `None` where it is no read/write lock. In a forked child: as it was won, because a thread that
-    /// is not there may have the lock of its state for ever.
+    /// Returns the current mode, or `None` if this is not a read/write lock. A forked child cannot lock the state, so
+    /// it gets the mode in which the lock was acquired.
     pub(crate) fn mode(&self) -> Option<Mode> {
         let first = self.held.rw_state?;
         if self.is_stale() {
@@ -315,7 +329,7 @@ impl Lease {
         mode.as_ref().map(|mode| mode.stance().mode)
     }
 
-    /// The fencing token of its first holder: that of its upgrade where it has one.
+    /// Returns the first holder's fencing token, or the newer token from an upgrade.
     pub(crate) fn fence(&self) -> Option<FencingToken> {
         if self.held.rw_state.is_none() || self.is_stale() {
             return self.held.fence;
@@ -323,14 +337,14 @@ impl Lease {
         locked(&self.state).fence
     }
 
-    /// Its holder keeps this place in the local queue.
+    /// Replaces the previous holder's entry in the local queue with the new holder's.
     pub(crate) fn set_local_waiter(&self, mut local_waiter: LocalWaiter) {
         local_waiter.start_holding();
         let last = locked(&self.state).local_waiter.replace(local_waiter);
         drop(last);
     }
 
-    /// Ends when the lease is no longer held: with the reason where it was lost.
+    /// Waits until the lease is no longer held. Returns the reason if it was lost.
     pub(crate) async fn ended(&self) -> Option<Loss> {
         loop {
             let changed = self.changed.notified();
@@ -343,8 +357,8 @@ impl Lease {
         }
     }
 
-    /// Calls `callback` on the engine's thread once the lease is lost; never if it is released, or the
-    /// guard of `share` is.
+    /// Registers `callback` to run on the engine thread when the lease is lost. If it is already lost, runs `callback`
+    /// immediately. The callback is dropped if the lease or `share` is released first.
     pub(crate) fn on_lost(&self, share: &Share, callback: LossCallback) {
         let mut state = locked(&self.state);
         match state.lease.status() {
@@ -358,7 +372,7 @@ impl Lease {
         }
     }
 
-    /// Where the lease stands now.
+    /// Returns the current status, after checking the deadline.
     pub(crate) fn status(&self) -> LeaseStatus {
         let mut state = locked(&self.state);
         self.expire(&mut state);
@@ -379,16 +393,16 @@ impl Lease {
         loss.is_some()
     }
 
-    /// Signals the loss, once.
+    /// Marks the lease as lost, and notifies its callbacks and waiters. Call it only once.
     fn lose(&self, state: &mut State, loss: Loss) {
         state.lease.lose(loss);
         self.deadline_nanos.store(0, Ordering::Release);
         if let Some(local_waiter) = &mut state.local_waiter {
             local_waiter.stop_holding();
-            // Whoever waits here to have it next must ask the servers.
+            // The lock cannot be handed over locally any more, so the next local caller must ask the nodes.
             local_waiter.notify_released();
         }
-        // In a task of its own: a callback may ask this lease, whose lock is held here.
+        // Use a separate task, because a callback may call into this lease, whose state is locked here.
         let (events, keys) = (Arc::clone(&self.context.events), self.held.keys.clone());
         let callbacks = std::mem::take(&mut state.on_lost);
         let causes = state.loss_causes(loss);
@@ -398,12 +412,12 @@ impl Lease {
                 run_user_callback(|| callback(loss));
             }
         });
-        // Behind the callbacks: whoever has waited for the loss may count on them.
+        // Notify after spawning the task, so that the callbacks run before any waiter on the engine thread.
         self.changed.notify_waiters();
     }
 
-    /// It is lost with the engine's thread: whoever asked is told, and no task is woken, because that would write to
-    /// a descriptor.
+    /// Marks the lease as lost because the engine thread is gone, and runs its callbacks on this thread. Wakes no task,
+    /// because that would write to a descriptor that may be closed.
     pub(crate) fn on_runtime_lost(&self) {
         let mut state = locked(&self.state);
         if state.lease.status() != LeaseStatus::Held {
@@ -425,17 +439,20 @@ impl Lease {
     }
 }
 
-/// How a lease stands in a read/write lock.
+/// The mode in which a lease holds a read/write lock.
+///
+/// Every mode change has an operation number, and nodes ignore a request with an older number than they have seen. A
+/// delayed request therefore cannot undo a later change.
 pub(super) struct HeldMode {
     stance: RwState,
-    /// The last operation that any node may have heard of.
+    /// The highest operation number that may have been sent to a node.
     last_op: u64,
-    /// A try to upgrade is under way.
+    /// Whether an upgrade attempt is in progress.
     is_upgrading: bool,
 }
 
 impl HeldMode {
-    /// That of a lease just won.
+    /// Creates the state for a lease that was just acquired.
     pub(super) fn new(stance: RwState) -> Self {
         HeldMode {
             stance,
@@ -444,7 +461,7 @@ impl HeldMode {
         }
     }
 
-    /// The mode now, with the number of the operation that set it.
+    /// Returns the current mode and the number of the operation that set it.
     pub(super) fn stance(&self) -> RwState {
         self.stance
     }
@@ -455,7 +472,8 @@ impl HeldMode {
         RwState { mode, op }
     }
 
-    /// Begins a try to become a writer: what to claim, and what to go back to, which is what it is until it has won.
+    /// Starts an upgrade attempt. Returns the state to request and the state to roll back to. The rollback state has
+    /// the higher number, and is the current state until the attempt succeeds.
     pub(super) fn begin_upgrade(&mut self) -> (RwState, RwState) {
         let to = self.next(Mode::Write);
         self.stance = self.next(self.stance.mode);
@@ -463,17 +481,17 @@ impl HeldMode {
         (to, self.stance)
     }
 
-    /// The try has won.
+    /// Records that the upgrade succeeded.
     pub(super) fn commit_upgrade(&mut self, to: RwState) {
         self.stance = to;
     }
 
-    /// The try is over, whatever came of it.
+    /// Records that the upgrade attempt has finished, successfully or not.
     pub(super) fn end_upgrade(&mut self) {
         self.is_upgrading = false;
     }
 
-    /// Becomes a reader; what to tell the nodes. `None` while a try to upgrade is under way.
+    /// Switches to read mode, and returns the state to send to the nodes. Returns `None` during an upgrade attempt.
     pub(super) fn downgrade(&mut self) -> Option<RwState> {
         if self.is_upgrading {
             return None;

@@ -1,4 +1,11 @@
-//! How a lease ends by its holder's will: released, given up, or handed over.
+//! Ends a lease at its holder's request: by releasing, abandoning or detaching it.
+//!
+//! Each guard owns a [`Share`] of the lease, and a re-entered lock has several. Only the last share ends the lease,
+//! unless the lock is handed to another caller of the same client. The lease first ends locally, which stops renewal.
+//! Only then is the release sent to the nodes.
+//!
+//! Releasing and abandoning differ only for jobs (an adopted ticket or a run-once job). Releasing records on the nodes
+//! that the job is done. Abandoning does not, so the job can run again.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -13,34 +20,34 @@ use crate::quorum::{Cleanup, LeaseStatus, Loss, Released, release_outcome, start
 use crate::runtime::{locked, return_to_engine};
 use crate::types::{BootTime, FencingToken, InjectedBug};
 
-/// What a guard has called when its lease is lost.
+/// A callback that runs when a lease is lost.
 pub(crate) type LossCallback = Box<dyn FnOnce(Loss) + Send>;
 
-/// One guard's share. Dropped, it is given up in the background.
+/// One guard's share of a lease. Dropping it abandons the share in the background.
 pub(crate) struct Share {
     pub(crate) lease: Arc<Lease>,
-    /// Which, among the lease's own.
+    /// An ID that is unique within the lease.
     pub(super) id: u32,
-    /// The fencing token of a holder that the lease was passed on to; else the lease has it.
+    /// The fencing token of a holder that received the lease by local handover. `None` means the lease's own token.
     pub(crate) fence: Option<FencingToken>,
     outcome: OnceLock<LeaveOutcome>,
 }
 
-/// What became of a lease when a guard gave its share up.
+/// The effect on a lease of giving up one share.
 pub(crate) enum LeaveOutcome {
-    /// Other guards of it are left.
+    /// Other guards still hold the lease.
     Shared,
-    /// Another caller of the client has it now.
+    /// The lease was handed to another caller of the same client.
     PassedOn,
-    /// Another caller of the client is about to come for it. Until then this share is nobody's: it is to be released
-    /// once that caller's task has had time to run, and tells what became of the lease.
+    /// A local caller wants the lock but has not registered for it yet. This placeholder share holds the lease
+    /// meanwhile. Release it after that caller's task has had a chance to run.
     Parked(Arc<Share>),
-    /// It is to end.
+    /// The lease must be released on the nodes.
     Last,
 }
 
 impl Share {
-    /// The share of this number.
+    /// Creates a share. The caller updates the lease's guard count.
     pub(super) fn new(lease: &Arc<Lease>, number: u32, fence: Option<FencingToken>) -> Self {
         Share {
             lease: Arc::clone(lease),
@@ -50,7 +57,7 @@ impl Share {
         }
     }
 
-    /// One more share of the same lease, for the same owner.
+    /// Creates another share for the same holder. Fails if the lease is no longer held.
     pub(crate) fn reenter(&self) -> Result<Share> {
         let mut state = locked(&self.lease.state);
         if state.end.is_some() || state.lease.status() != LeaseStatus::Held {
@@ -61,15 +68,16 @@ impl Share {
         Ok(Share::new(&self.lease, state.shares, self.fence))
     }
 
-    /// True where it was given up and the lease went on without it.
+    /// Returns true if this share was given up and the lease continued without it.
     pub(crate) fn has_left(&self) -> bool {
         self.outcome
             .get()
             .is_some_and(|left| !matches!(left, LeaveOutcome::Last))
     }
 
-    /// Gives it up: what becomes of the lease, and whether that was decided just now. What its guard wanted to hear
-    /// of a loss is forgotten, unless the lease is to end with it.
+    /// Gives up this share, without I/O. Returns the effect on the lease, and true on the first call only.
+    ///
+    /// Removes the share's loss callbacks, unless the lease ends with this share.
     pub(crate) fn leave(&self) -> (&LeaveOutcome, bool) {
         let mut state = locked(&self.lease.state);
         if let Some(left) = self.outcome.get() {
@@ -86,13 +94,13 @@ impl Share {
             let ours = |(number, _): &mut (u32, _)| *number == self.id;
             let callbacks: Vec<_> = state.on_lost.extract_if(.., ours).collect();
             drop(state);
-            // What the caller put into them may run code of its own.
+            // Dropping a callback can run user code, so the state must be unlocked.
             drop(callbacks);
         }
         (left, true)
     }
 
-    /// Gives it up, and the lock back with the last one; tells what became of it.
+    /// Gives up this share, and releases the lock if this was the last share.
     pub(crate) async fn release(&self) -> Result<Released> {
         match self.leave().0 {
             LeaveOutcome::Shared => Ok(Released::StillHeld),
@@ -102,7 +110,7 @@ impl Share {
         }
     }
 
-    /// Gives it up without saying that the work is done; ends once the nodes were told, within one node timeout.
+    /// Gives up this share without marking its job as done. Waits up to one node timeout for the nodes' replies.
     pub(crate) async fn abandon_and_wait(&self) {
         match self.leave() {
             (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => {}
@@ -114,7 +122,7 @@ impl Share {
         }
     }
 
-    /// As [`Share::give_up`], and nobody waits for it.
+    /// Gives up this share like [`Share::abandon_and_wait`], but in the background.
     pub(crate) fn abandon(&self) {
         match self.leave() {
             (LeaveOutcome::Last, true) => self.lease.abandon_in_background(),
@@ -136,31 +144,30 @@ impl Drop for Share {
         if !self.lease.is_stale() {
             return self.abandon();
         }
-        // The parent's: its locks may be held by threads that do not exist here, so nothing of it
-        // may be touched, not even to be freed.
+        // The lease was inherited through a fork. Leak it, because its mutexes may be locked forever.
         std::mem::forget(Arc::clone(&self.lease));
     }
 }
 
-/// How a holder ended its lease.
+/// How the holder ended a lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// Its work is done.
+    /// The holder released it, which marks its job as done.
     Released,
-    /// Nobody said that its work is done: it may have failed, or never have begun.
+    /// The holder dropped or abandoned it. Its job may have failed or never started.
     Abandoned,
-    /// By the holder of this number; see [`Lease::holder`].
+    /// The holder with this [`Lease::holder_id`] turned it into a ticket.
     Detached(u32),
 }
 
-/// A release that is on its way to the nodes.
+/// A release that has been sent and whose replies are outstanding.
 pub(crate) struct PendingRelease {
     cleanup: Cleanup,
     started: BootTime,
 }
 
 impl Lease {
-    /// Ends the lease as lost where it is held.
+    /// Marks the lease as lost, if it is held.
     pub(crate) fn lose_now(&self, loss: Loss) {
         let mut state = locked(&self.state);
         if state.lease.status() == LeaseStatus::Held {
@@ -168,8 +175,10 @@ impl Lease {
         }
     }
 
-    /// Ends the lease by the holder's will, the first time it is asked to. True where it was held
-    /// until now; `None` where it was ended before, or others would have to hand it over as well.
+    /// Ends the lease locally. Returns whether it was still held, and the holder's entry in the local queue.
+    ///
+    /// Returns `None` if the lease has already ended. For a detach, also returns `None` if the lease has other guards
+    /// or a different holder.
     fn end(&self, end: End) -> Option<(bool, Option<LocalWaiter>)> {
         let gate = locked(&self.context.renewal_gate);
         let mut state = locked(&self.state);
@@ -197,7 +206,7 @@ impl Lease {
             self.context.leases.remove(self.id);
         }
         drop(gate);
-        // What the caller put into them may be a guard, which ends its own lease.
+        // Drop the callbacks outside both mutexes. One may own a guard, whose drop ends another lease.
         drop(callbacks);
         if others_wait {
             self.context
@@ -214,15 +223,15 @@ impl Lease {
         Some((held, local_waiter))
     }
 
-    /// Ends the lease for a hand-over by the holder of this number; true where it was held until this
-    /// moment, and by nobody else.
+    /// Ends the lease for a detach. Returns true if it was still held, and only by the holder `holder_id`.
     pub(crate) fn end_as_detached(&self, by: u32) -> bool {
         self.end(End::Detached(by)).is_some_and(|(held, _)| held)
     }
 
-    /// Gives the lock back; the second time it says what became of it the first time. Where it `asks_first`, and its
-    /// work is to count as done, the nodes are asked whether the lock is still here: a mark that was left in vain cannot
-    /// be taken back.
+    /// Releases the lock. A repeated call returns the result of the first.
+    ///
+    /// With `confirm_first`, a job's lease is renewed before the release, and is abandoned if it turns out to be lost.
+    /// This is needed because a completion record cannot be withdrawn once it is written.
     pub(crate) async fn release(self: &Arc<Self>, asks_first: bool) -> Result<Released> {
         if asks_first
             && self.held.ticket.is_some()
@@ -233,7 +242,7 @@ impl Lease {
             return Err(lost);
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
-        // Closing the client may have been first, which says of no work that it is done.
+        // `close` may have abandoned the lease first. The job was then not recorded as done.
         let was_given_up = locked(&self.state).end == Some(End::Abandoned);
         match released {
             Some(Released::Released) if was_given_up && self.held.ticket.is_some() => {
@@ -247,12 +256,12 @@ impl Lease {
         }
     }
 
-    /// Gives the lock back without saying that its work is done. Not for a forked child.
+    /// Starts releasing the lock without marking its job as done. Must not be called in a forked child.
     pub(crate) fn abandon(&self) -> Option<PendingRelease> {
         self.begin_release(End::Abandoned)
     }
 
-    /// As [`Lease::give_up`], and nobody waits for what becomes of it.
+    /// Abandons the lease like [`Lease::abandon`], and collects the replies in a background task.
     pub(crate) fn abandon_in_background(self: &Arc<Self>) {
         if let Some(pending_release) = self.abandon() {
             let lease = Arc::clone(self);
@@ -261,14 +270,14 @@ impl Lease {
         }
     }
 
-    /// Ends the lease and starts telling the nodes; `None` where it was ended before.
+    /// Ends the lease and sends the release. Returns `None` if the lease has already ended.
     fn begin_release(&self, end: End) -> Option<PendingRelease> {
         let (_, local_waiter) = self.end(end)?;
         let (nodes, mut held) = self.snapshot();
         let started = nodes.env.clock.now();
         if end == End::Abandoned && held.ticket.is_some() {
-            // The ticket this came by is not spent, so that a redelivery may lock afresh; its publisher's
-            // key goes all the same.
+            // Zero retention leaves the ticket unspent, so that a redelivered job can lock again. The release still
+            // deletes the publisher's key.
             let ticket = held.to_mut().ticket.as_mut();
             ticket.expect("looked").retention_ms = 0;
         }
@@ -283,7 +292,7 @@ impl Lease {
             if local_waiter.has_other_members() {
                 return_to_engine();
             }
-            // The release is on its way, so what the next local caller sends comes behind it.
+            // The release is already queued on each connection, so the next caller's acquire arrives after it.
             local_waiter.notify_released();
         }
         Some(PendingRelease {
@@ -292,8 +301,8 @@ impl Lease {
         })
     }
 
-    /// What became of the release, within one node timeout: of this one, or of the one before. `None`
-    /// where the lock was handed over.
+    /// Waits up to one node timeout for the result of `pending_release`. Without one, waits for the result of the
+    /// release that was started earlier. Returns `None` if the lock was detached.
     pub(crate) async fn finish_release(
         &self,
         pending_release: Option<PendingRelease>,
@@ -321,7 +330,7 @@ impl Lease {
         Some(released)
     }
 
-    /// What became of a release that somebody else began.
+    /// Waits for the result of a release that another task started. Returns `None` if the lock was detached.
     async fn release_result(&self) -> Option<Released> {
         loop {
             let changed = self.changed.notified();

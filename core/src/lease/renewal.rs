@@ -1,6 +1,12 @@
-//! Renewal: one task for all leases of a client, one timer, and one command per node for many
-//! leases. It runs on the engine's thread, so it goes on while the caller's thread, event loop or
-//! interpreter is blocked.
+//! Renews leases in the background, and detects when they expire.
+//!
+//! One task serves all leases of a client. It keeps a heap of due times and sends one command per node for each batch
+//! of leases. It runs on the engine thread, so it continues while the application's thread, event loop or interpreter
+//! is blocked.
+//!
+//! A lease is renewed after a third of its TTL, and sooner after a failure. It has at most one renewal in progress,
+//! represented by a [`RenewalTurn`]. Manual renewals and upgrades take the same turn, so that their requests reach each
+//! node in order.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -26,36 +32,36 @@ use crate::quorum::{
 use crate::runtime::locked;
 use crate::types::{BootTime, FencingToken, InjectedBug, RwState, TicketId, Ttl, deadline};
 
-/// Keys in one command; more would hold the server's one thread for too long at a time.
+/// The maximum number of keys in one command. A larger batch would block the single-threaded server for too long.
 const BATCH_KEYS_MAX: usize = 64;
 
-/// Renewals due within this of each other travel together.
+/// Renewals that are due within this time of each other are sent together.
 const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
-/// So many appointments are not worth clearing out.
+/// The heap size below which outdated entries are not worth removing.
 const COMPACT_THRESHOLD_MIN: usize = 1024;
 
-/// What a lease wants from the renewal when its time comes.
+/// What the renewal task must do next for a lease.
 pub(crate) enum Due {
-    /// Nothing any more.
+    /// Nothing, because the lease is no longer held.
     Nothing,
-    /// To be looked at again then.
+    /// Check the lease again at this time.
     Later(BootTime),
-    /// To be renewed.
+    /// Renew the lease now.
     Renew,
 }
 
-/// When to look at each lease.
+/// The time at which to check each lease. A heap entry is outdated if it differs from the entry in `due_at`.
 struct Schedule {
     leases: Arc<Leases>,
     due_at: HashMap<u64, BootTime>,
     heap: BinaryHeap<Reverse<(BootTime, u64)>>,
-    /// How many entries of `times` are too many to keep void ones among them.
+    /// The heap size above which outdated entries are removed.
     compact_threshold: usize,
 }
 
 impl Schedule {
-    /// Sets when to look at a lease next; an earlier appointment is void.
+    /// Sets when to check a lease next, replacing any previous time.
     fn set(&mut self, number: u64, when: BootTime) {
         self.due_at.insert(number, when);
         self.heap.push(Reverse((when, number)));
@@ -64,8 +70,7 @@ impl Schedule {
         }
     }
 
-    /// Forgets ended leases and void appointments: left alone, those of a lease with a ttl of a day
-    /// would stay for hours.
+    /// Removes ended leases and outdated heap entries. With a TTL of a day, they would otherwise stay for hours.
     fn compact(&mut self) {
         self.due_at
             .retain(|number, _| self.leases.contains(*number));
@@ -80,7 +85,7 @@ impl Schedule {
         self.heap.peek().map(|Reverse((when, _))| *when)
     }
 
-    /// Leases to renew now. Those of the next moments come along where that saves them a command of their own.
+    /// Returns the leases to renew now. If there are any, includes leases that are almost due, to save a command.
     fn due(&mut self, now: BootTime) -> Vec<(u64, Arc<Lease>)> {
         let (mut batch, mut later) = (Vec::new(), Vec::new());
         while let Some(&Reverse((when, number))) = self.heap.peek() {
@@ -109,7 +114,7 @@ impl Schedule {
     }
 }
 
-/// Renews what `inbox` brings until the engine is gone.
+/// Runs the renewal task until `inbox` is closed. `inbox` delivers the IDs of leases to check immediately.
 pub(crate) async fn run(
     nodes: Arc<Membership>,
     leases: Arc<Leases>,
@@ -127,7 +132,7 @@ pub(crate) async fn run(
         let due = schedule.due(now);
         for (list, batch) in batches(due, &nodes.current()) {
             for (id, lease) in &batch {
-                // Whatever the servers do, the end of the validity is noticed.
+                // Check at the deadline too, so that expiry is reported even if no node responds.
                 schedule.set(*id, now + lease.remaining());
             }
             under_way.push(renew(list, batch));
@@ -161,10 +166,10 @@ pub(crate) async fn run(
     }
 }
 
-/// Leases that are renewed together, by number.
+/// Leases that are renewed in one command, with their IDs.
 type Batch = Vec<(u64, Arc<Lease>)>;
 
-/// Leases that go in one command each, and the nodes that it goes to. One that holds more keys than that goes alone.
+/// Splits `due` into batches, each with the node list to send it to. A lease's keys are never split.
 fn batches(due: Batch, present: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
     let mut batches: Vec<(Arc<NodeSet>, Batch)> = Vec::new();
     let mut keys = 0;
@@ -188,15 +193,14 @@ fn batches(due: Batch, present: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
     batches
 }
 
-/// True where the leases of a batch are read/write locks' as `lease` is, or are not as it is not: a
-/// command speaks of one kind.
+/// Returns true if `lease` can join `batch`. Read/write locks use a different command from other locks.
 fn is_same_kind(batch: &[(u64, Arc<Lease>)], lease: &Arc<Lease>) -> bool {
     let is_shared = |lease: &Lease| lease.held.rw_state.is_some();
     let mut batch = batch.iter();
     batch.all(|(_, other)| is_shared(other) == is_shared(lease))
 }
 
-/// Renews one batch; tells when to look at each lease again.
+/// Renews one batch. Returns when to check each of its leases next.
 async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
     let Some(context) = batch.first().map(|(_, lease)| Arc::clone(&lease.context)) else {
         return Vec::new();
@@ -205,7 +209,7 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
     let sets_again = nodes.env.bugs.has(InjectedBug::RenewAfterRelease);
     let fill_in = sets_again.then(|| TicketId::random(&*nodes.env.entropy));
     let (turns, mut extension) = {
-        // No lease of the batch can end between being found held and being on its way.
+        // The gate keeps a lease from ending between the check that it is held and the submission of its renewal.
         let _gate = locked(&context.renewal_gate);
         let (mut turns, mut renewals, mut unsure) = (Vec::new(), Vec::new(), 0);
         let mut timeout = Duration::MAX;
@@ -234,14 +238,14 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
             turn.end(extended.sent_at, votes, &extended.outcomes) == RenewOutcome::Extended;
         leases.push((id, lease, fence, number, is_renewed));
     }
-    // The next renewal is not appointed before that, and must not wait for a node that hangs.
+    // Collect the remaining replies, but only briefly: the next renewal is not scheduled until this returns.
     let heard = extension.collect_remaining(spare).await;
     let mut next = Vec::new();
     for (index, (id, lease, fence, number, is_renewed)) in leases.into_iter().enumerate() {
         let mut state = locked(&lease.state);
         // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
         state.renews_exactly |= heard.outlives_ttl[index];
-        // One that began meanwhile may have found a key gone.
+        // Ignore these replies if a newer renewal has started, which may have found a key missing.
         if state.renewal_sequence == number {
             let over = Arc::clone(&heard.connections);
             state.confirmed = LastRenewal::new(fence, heard.confirmed[index], over);
@@ -263,8 +267,9 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
 }
 
 impl Lease {
-    /// What to do about this lease at `now`; notices that it ran out. A renewal due within `slack`
-    /// is taken as due.
+    /// Returns what to do for this lease at `now`. A renewal that is due within `slack` counts as due.
+    ///
+    /// Marks the lease as lost if it has expired or reached `hold_max`, or if the event loop is unresponsive.
     pub(crate) fn due(&self, now: BootTime, slack: Duration) -> Due {
         let mut state = locked(&self.state);
         let planted = &self.context.nodes.env.bugs;
@@ -290,7 +295,7 @@ impl Lease {
         } else {
             state.lease.deadline()
         };
-        // Also where only the holder extends it, by hand.
+        // `hold_max` also applies to a lease that is only extended manually.
         if now >= hold_end {
             self.lose(&mut state, Loss::HoldLimit);
             return Due::Nothing;
@@ -308,7 +313,8 @@ impl Lease {
         Due::Later(state.next_renewal.min(end).min(hold_end))
     }
 
-    /// The turn to renew with `ttl`, if the lease is held and no other renewal is under way.
+    /// Takes the renewal turn, and returns it with the request to send to `nodes`. Returns `None` if the lease is not
+    /// held, another renewal is in progress, or `nodes` is outdated.
     pub(crate) fn begin_renewal(
         self: &Arc<Self>,
         nodes: &Arc<NodeSet>,
@@ -316,7 +322,7 @@ impl Lease {
     ) -> Option<(RenewalTurn, Renewal)> {
         let mut state = locked(&self.state);
         if !state.nodes.is_on(nodes) && !self.context.nodes.is_current(nodes) {
-            // It has followed its client from there.
+            // Both the lease and the client have moved on to another node list.
             return None;
         }
         let planted = &self.context.nodes.env.bugs;
@@ -343,7 +349,7 @@ impl Lease {
         Some((turn, renewal))
     }
 
-    /// Returns the next renewal of this lease, with `ttl`.
+    /// Builds the next renewal request for this lease, with `ttl`.
     pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
         let planted = &self.context.nodes.env.bugs;
         let unfenced = planted.has(InjectedBug::FenceFromGrantsOnly);
@@ -367,8 +373,7 @@ impl Lease {
         }
     }
 
-    /// The turn under way has ended, with or without an answer, and makes room for the next: soon where nothing was
-    /// renewed.
+    /// Frees the renewal turn. After a renewal, delays the next one by at least [`min_renewal_interval`].
     fn end_turn(&self, by: RenewalKind) {
         let mut state = locked(&self.state);
         state.renewing = None;
@@ -382,7 +387,7 @@ impl Lease {
         self.renewal_over.notify_waiters();
     }
 
-    /// Ends once no renewal is under way.
+    /// Waits until no renewal is in progress.
     pub(crate) async fn renewal_over(&self) {
         loop {
             let over = self.renewal_over.notified();
@@ -393,7 +398,7 @@ impl Lease {
         }
     }
 
-    /// Counts the answers to the renewal of a turn, sent at `sent`.
+    /// Applies the votes of a renewal that was sent at `sent`: moves the deadline, schedules a retry or reports loss.
     fn end_renewal(
         &self,
         turn: &RenewalTurn,
@@ -412,7 +417,7 @@ impl Lease {
             state.lease.deadline(),
             state.lease.status() == LeaseStatus::Held,
         );
-        // A hand-over asks for longer, and counts on nothing before the ticket is made.
+        // A detach requests a longer TTL, but the lease itself must not rely on it.
         let ttl = state
             .renewing
             .map_or(state.ttl, |asked| asked.min(state.ttl));
@@ -430,7 +435,7 @@ impl Lease {
         } else {
             state.lease.renew(sent, now, ttl, votes)
         };
-        // Ahead of a loss, which is told with them.
+        // Store the outcomes first, because `lose` reports them.
         state.renewal_failures = match renewed {
             RenewOutcome::Extended => Vec::new(),
             RenewOutcome::Lost(_) if !was_held => std::mem::take(&mut state.renewal_failures),
@@ -456,7 +461,7 @@ impl Lease {
                 };
                 self.publish_deadline(&state);
             }
-            // Sooner than usual; the end of the turn sees to the floor.
+            // Retry soon. `end_turn` applies the minimum interval.
             RenewOutcome::Unknown => state.next_renewal = now,
             RenewOutcome::Lost(loss) if was_held => self.lose(&mut state, loss),
             RenewOutcome::Lost(_) | RenewOutcome::Ended => {}
@@ -473,12 +478,12 @@ impl Lease {
         renewed
     }
 
-    /// How long it lives without renewal.
+    /// Returns the lease's current TTL.
     pub(crate) fn ttl(&self) -> Ttl {
         locked(&self.state).ttl
     }
 
-    /// From now on it lives for `ttl` without renewal. The renewal that says so is about to be sent.
+    /// Changes the lease's TTL. Call it just before sending the renewal that carries the new TTL.
     pub(super) fn set_ttl(&self, ttl: Ttl) {
         let mut state = locked(&self.state);
         state.ttl = ttl;
@@ -490,19 +495,18 @@ impl Lease {
             .bugs
             .has(InjectedBug::ShortenedTooLate)
         {
-            // A node that hears it lets the key go sooner, whether or not its answer comes.
+            // Shorten the deadline now. A node may apply a shorter TTL even if its reply never arrives.
             let soonest = deadline(self.context.nodes.env.now(), ttl);
             state.lease.limit_deadline(soonest);
         }
         self.publish_deadline(&state);
         drop(state);
-        // Else the end of the old time would be the next to be looked at, should no answer come.
+        // Otherwise, if no node replies, the renewal task would notice the expiry only at the old deadline.
         self.context.reschedule(self);
     }
 
-    /// The turn for a try to become a writer, if the lease is held and no renewal is under way: how the nodes are to be
-    /// told of it, and what it goes back to. From now on the lease says of itself what it is if the try comes to nothing,
-    /// in an operation behind the try's. Nothing is renewed meanwhile.
+    /// Takes the renewal turn for an upgrade attempt, which blocks renewals until the turn is dropped. Returns the
+    /// turn, the state to request and the state to roll back to. Returns `None` like [`Lease::begin_renewal`].
     pub(crate) fn begin_upgrade(
         self: &Arc<Self>,
         nodes: &Arc<NodeSet>,
@@ -515,7 +519,7 @@ impl Lease {
         Some((turn, to, back))
     }
 
-    /// The try to become a writer has `won`; false where the lease is over.
+    /// Applies a successful upgrade. Returns false if the lease is no longer held.
     pub(crate) fn upgrade(&self, won: &Acquired, to: RwState) -> bool {
         let mut state = locked(&self.state);
         let now = self.context.nodes.env.now();
@@ -539,7 +543,7 @@ impl Lease {
         true
     }
 
-    /// Becomes a reader's; what to tell the nodes. `None` while a try to upgrade is under way.
+    /// Switches to read mode, and returns the state to send to the nodes. Returns `None` during an upgrade attempt.
     pub(crate) fn downgrade(&self) -> Option<RwState> {
         locked(&self.state).mode.as_mut()?.downgrade()
     }
@@ -552,8 +556,10 @@ impl Lease {
         node_timeout.max(min_renewal_interval(ttl))
     }
 
-    /// Sets its keys again on those of `nodes` that are `missing` them: they have lost them, or were not there when it
-    /// was won. What another has there is its publisher's where it came by a ticket, and else not to be had.
+    /// Restores the lease's keys on the nodes in `missing`, which lost them or were unreachable during the acquisition.
+    ///
+    /// A node with another owner's key is skipped, unless the lease was adopted. That key may then be the publisher's,
+    /// which the adoption can replace.
     pub(crate) fn refill(
         &self,
         nodes: &Arc<NodeSet>,
@@ -562,15 +568,15 @@ impl Lease {
         let may = |word| word == RenewStatus::Missing || self.held.adopted().is_some();
         let missing = missing.filter(|(_, word)| may(*word));
         let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
-        // Nothing of this lease is sent after its end.
+        // The gate keeps these requests from being sent after a release.
         let _gate = locked(&self.context.renewal_gate);
         let mode = self.mode();
-        // Claimed as it was at first; one that is more or less by now would be taken for what it was.
+        // Restoring repeats the original request. After an upgrade or downgrade, that would set the wrong mode.
         let is_as_won = self.held.rw_state.map(|stance| stance.mode) == mode;
         if missing.is_empty() || !is_as_won || self.status() != LeaseStatus::Held {
             return;
         }
-        // A ticket's keys may have lived for longer than this lease is to.
+        // An adopted lock was acquired with the ticket's TTL, which may be longer than the lease's.
         let held = HeldLock {
             ttl: self.ttl(),
             ..self.held.clone()
@@ -581,39 +587,39 @@ impl Lease {
     }
 }
 
-/// The one renewal of a lease that is under way. Dropped without an answer, it makes room for the next.
+/// The exclusive right to renew a lease. Dropping it allows the next renewal.
 pub(crate) struct RenewalTurn {
     lease: Arc<Lease>,
-    /// The nodes that are asked.
+    /// The node list that the renewal is sent to.
     nodes: Arc<NodeSet>,
-    /// The fencing token that they are told.
+    /// The fencing token that the renewal carries.
     fence: Option<FencingToken>,
-    /// Those that may not have it, or not the keys, one bit for each.
+    /// A bit mask of the nodes that may lack the keys or that fencing token.
     pub(super) unsure: u32,
-    /// The nodes that may confirm this renewal even if they are guarded.
+    /// The nodes whose confirmation counts even if the restart guard keeps them from voting.
     pub(super) backing: Backing,
     sequence: u64,
     kind: RenewalKind,
 }
 
-/// Who renews.
+/// The purpose for which a renewal turn was taken.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RenewalKind {
     Background,
-    /// The holder renews by itself.
+    /// The holder requested the renewal.
     Manual,
-    /// The holder tries to upgrade: nothing is renewed, and nothing may be meanwhile.
+    /// The holder is attempting an upgrade, during which no renewal may be sent.
     Upgrade,
 }
 
 impl RenewalTurn {
-    /// The holder's own renewal. The background renewal stands back for it, and is told when it is over.
+    /// Marks this as a manual renewal, so that the renewal task is woken when the turn ends.
     pub(super) fn into_manual(mut self) -> Self {
         self.kind = RenewalKind::Manual;
         self
     }
 
-    /// Counts the answers to the renewal sent at `sent`.
+    /// Applies the votes of the renewal that was sent at `sent`, and frees the turn.
     pub(super) fn end(
         self,
         sent: BootTime,
@@ -628,13 +634,13 @@ impl Drop for RenewalTurn {
     fn drop(&mut self) {
         self.lease.end_turn(self.kind);
         if self.kind != RenewalKind::Background {
-            // Else it would look again at the old deadline only.
+            // The renewal task skipped the lease during this turn, and would not check it again before the deadline.
             self.lease.context.reschedule(&self.lease);
         }
     }
 }
 
-/// The least time between two renewals of a lease that lives for `ttl`.
+/// Returns the minimum time between two renewals of a lease with this `ttl`.
 pub(super) fn min_renewal_interval(ttl: Ttl) -> Duration {
     (ttl.as_duration() / 12).max(Duration::from_millis(2))
 }
@@ -643,7 +649,7 @@ pub(super) fn min_renewal_interval(ttl: Ttl) -> Duration {
 mod tests {
     use super::*;
 
-    /// A million locks with a ttl of a day, taken and released, took 90 MB for eight hours.
+    /// Without compaction, a million released locks with a TTL of a day would occupy 90 MB for eight hours.
     #[test]
     fn ended_leases_do_not_stay_until_their_time() {
         let mut schedule = Schedule {

@@ -1,5 +1,8 @@
-//! Where a client looks first for free slots of a semaphore: at those it gave back last, which others
-//! leave alone as long as there are enough, else from a place of its own on.
+//! Guesses which slots of a semaphore are free, so that an uncontended acquire takes one round trip.
+//!
+//! A semaphore consists of numbered slots, each of which is a lock. A client first tries the slots that it released
+//! most recently, because other clients prefer their own. After those it counts up from an offset derived from its ID.
+//! A wrong guess costs an extra round trip and never affects safety.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -8,26 +11,26 @@ use crate::protocol::ClientId;
 use crate::runtime::locked;
 use crate::types::Keys;
 
-/// Above so many semaphores all is forgotten: a hint saves a round, no more.
+/// The number of semaphores at which all hints are discarded, to bound memory.
 const SEMAPHORES_MAX: usize = 1024;
 
-/// What one client knows of its slots.
+/// One client's guesses about free slots.
 pub(crate) struct SlotHints {
-    /// A number of the client's own.
+    /// The client-specific offset at which probing starts.
     offset: u64,
     semaphores: Mutex<HashMap<Keys, FreeSlots>>,
 }
 
 #[derive(Default)]
 struct FreeSlots {
-    /// Given back, the last one last.
+    /// The slots that this client released, most recent last.
     released: Vec<u32>,
-    /// How many others were looked at.
+    /// The number of slots probed from the offset so far.
     probes: u32,
 }
 
 impl SlotHints {
-    /// Nothing known yet, for this client.
+    /// Creates empty hints for `client`.
     pub(crate) fn new(client: &ClientId) -> Self {
         let mix = |own: u64, byte| own.wrapping_mul(31).wrapping_add(u64::from(byte));
         SlotHints {
@@ -36,7 +39,7 @@ impl SlotHints {
         }
     }
 
-    /// The slots to ask for first, as many as `keys` want.
+    /// Returns as many distinct slots as `keys` requests, most promising first, and consumes their hints.
     pub(crate) fn take(&self, keys: &Keys) -> Vec<u32> {
         let (limit, wanted) = (keys.total_permits(), keys.requested_permits());
         let mut semaphores = locked(&self.semaphores);
@@ -58,7 +61,8 @@ impl SlotHints {
         slots
     }
 
-    /// The slot to look at first where a home picks; 0 for anything but a semaphore.
+    /// Returns the slot at which the queue node (the node that keeps the wait queue) should start searching. Returns 0
+    /// for other lock types.
     pub(crate) fn first(&self, keys: &Keys) -> usize {
         if !keys.is_semaphore() {
             return 0;
@@ -69,7 +73,7 @@ impl SlotHints {
         last.unwrap_or_else(|| slot_at(self.offset, keys.total_permits())) as usize
     }
 
-    /// The slots of `keys` are given back.
+    /// Records that this client released the slots of `keys`. Ignores other lock types.
     pub(crate) fn record_release(&self, keys: &Keys) {
         if !keys.is_semaphore() {
             return;
@@ -81,7 +85,7 @@ impl SlotHints {
     }
 }
 
-/// What is known of a semaphore; where that makes too many, of no other any more.
+/// Returns the entry for a semaphore. Clears the map first if a new entry would exceed [`SEMAPHORES_MAX`].
 fn free_slots_of<'a>(
     semaphores: &'a mut HashMap<Keys, FreeSlots>,
     keys: &Keys,
@@ -119,7 +123,7 @@ mod tests {
         assert!(hints.take(&small).iter().all(|slot| *slot < 2));
     }
 
-    /// Who was refused everywhere gave nothing back, and so forgot nothing.
+    /// The size limit must also apply if every acquire fails and no slot is ever released.
     #[test]
     fn semaphores_that_were_asked_for_in_vain_do_not_stay() {
         let hints = SlotHints::new(&ClientId("\u{7}".into()));
