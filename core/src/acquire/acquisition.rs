@@ -1,4 +1,13 @@
-//! Acquiring: one round where the lock is free, a place in the queue where it is not.
+//! The life of one `acquire` or `try_acquire` call.
+//!
+//! 1. The caller joins its client's local queue. Only the first caller there contacts the nodes.
+//! 2. Unless the lock is known to be contended, it sends one attempt to all nodes.
+//! 3. If that fails, it waits in the queue on the lock's *queue node*, the one node that orders the waiters of all
+//!    clients. It attempts again when it is notified or polls (see `waiter.rs`).
+//!
+//! While it waits, another caller of the same client may hand it the lock directly (a *local handover*).
+//!
+//! Dropping the future at any point leaves the queues and rolls back the current attempt.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -24,13 +33,14 @@ use crate::quorum::{
 use crate::runtime::return_to_engine;
 use crate::types::{BootTime, InjectedBug, Keys, Mode, RwState, TicketId};
 
-/// How many slots that its home takes for free are tried at most, where they are others' on the other nodes.
+/// The maximum number of slots that a non-waiting semaphore call tries after its first guess. A slot can be free on the
+/// queue node and held on the others.
 const SLOT_ATTEMPTS_MAX: usize = 4;
 
 /// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
 const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
 
-/// Why nobody gets a lock where a majority of the nodes says no, as they do until somebody changes that.
+/// The message for a majority of nodes that rejects requests until an operator fixes the configuration.
 pub(crate) const MAJORITY_REJECTED: &str =
     "a majority of the nodes refuses for good: access rights, passwords or topology";
 
@@ -38,11 +48,11 @@ pub(crate) const MAJORITY_REJECTED: &str =
 #[derive(Clone)]
 pub(crate) struct LockRequest {
     pub(crate) keys: Keys,
-    /// The mode wanted of a read/write lock; `None` for every other lock.
+    /// The requested mode of a read/write lock. `None` for other lock types.
     pub(crate) rw_state: Option<RwState>,
-    /// The ticket whose work is done under the lock, and how long to remember that.
+    /// The expired ticket whose job runs under this lock, and how many milliseconds to remember its completion.
     pub(crate) consumes_ticket: Option<(TicketId, u64)>,
-    /// A candidate in an election asks. It queues again while somebody else leads, which is no failure.
+    /// Whether the caller is an election candidate. Its timeouts are routine and are not reported as failures.
     pub(crate) is_campaign: bool,
 }
 
@@ -58,7 +68,7 @@ impl From<Keys> for LockRequest {
 }
 
 impl LockRequest {
-    /// A request for a read/write lock in this stance.
+    /// Creates a request for a read/write lock.
     pub(crate) fn for_rwlock(keys: Keys, stance: Option<RwState>) -> Self {
         LockRequest {
             rw_state: stance,
@@ -66,20 +76,20 @@ impl LockRequest {
         }
     }
 
-    /// True where others may have the same at the same time.
+    /// Returns true if this requests read mode.
     fn is_read(&self) -> bool {
         self.rw_state
             .is_some_and(|stance| stance.mode == Mode::Read)
     }
 }
 
-/// One call that acquires a lock, from its start to the guard.
+/// The state of one call that acquires or upgrades a lock.
 pub(crate) struct Acquisition {
     pub(super) engine: Arc<Engine>,
-    /// The nodes that are asked.
+    /// The node list for the current attempt.
     nodes: Arc<NodeSet>,
     pub(super) request: LockRequest,
-    /// The lease that is to be upgraded, where it is had already.
+    /// The lease to upgrade, if this call is an upgrade.
     upgraded_lease: Option<Arc<Lease>>,
     pub(super) options: LeaseOptions,
     operation: &'static str,
@@ -88,7 +98,7 @@ pub(crate) struct Acquisition {
     pub(super) attempts: u32,
 }
 
-/// Takes the lock if it can be had in one round; `None` where somebody else has it.
+/// Acquires the lock without waiting. Returns `None` if it is contended.
 pub(crate) async fn try_acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
@@ -98,10 +108,10 @@ pub(crate) async fn try_acquire(
     let Ok(local_waiter) = acquisition.join_queue() else {
         return Ok(acquisition.contended());
     };
-    // Readers need not stand behind each other.
+    // Readers do not exclude each other, so they need no turn in the local queue.
     let reads = acquisition.request.is_read();
     let turn = local_waiter.try_turn().filter(|_| !reads);
-    // Of a semaphore others may have a slot to spare while one is being asked for.
+    // A semaphore may have a free slot even while another local caller has the turn.
     if turn.is_none() && !reads && !acquisition.request.keys.is_slot_choice_pending() {
         return Ok(acquisition.contended());
     }
@@ -119,7 +129,7 @@ pub(crate) async fn try_acquire(
     }
 }
 
-/// Takes the lock, waiting for it as long as the terms allow, and no longer than the client is open.
+/// Acquires the lock. Waits until `options.wait` has passed or the client is closed.
 pub(crate) async fn acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
@@ -136,7 +146,7 @@ pub(crate) async fn acquire(
     if acquisition.accepts_handover() {
         local_waiter.expect_hand_over();
     }
-    // Readers need not stand behind each other.
+    // Readers do not exclude each other, so they need no turn in the local queue.
     let reads = acquisition.request.is_read();
     let turn = match local_waiter.try_turn().filter(|_| !reads) {
         Some(turn) => Some(turn),
@@ -149,7 +159,7 @@ pub(crate) async fn acquire(
             acquisition.unless_closed(acquisition.wait_briefly_for_handover(&local_waiter)),
         );
         if let Some(handed) = soon.await? {
-            // The next local caller is there when this one passes the lock on.
+            // Free the turn now, so that the next local caller can register before this one releases.
             drop(turn);
             return Ok(acquisition.take_over(handed, local_waiter));
         }
@@ -161,7 +171,7 @@ pub(crate) async fn acquire(
         .contention
         .contains(&acquisition.request.keys.queue_key());
     let many = acquisition.request.keys.is_slot_choice_pending();
-    // Slots are many: the next local caller need not wait to ask for another one.
+    // An uncontended semaphore has other slots, so the next local caller may proceed concurrently.
     let turn = turn.filter(|_| !many || wanted);
     let in_vain = wanted || !many && local_waiter.is_held_locally();
     if reads || !in_vain {
@@ -180,7 +190,7 @@ pub(crate) async fn acquire(
         turn => turn,
     };
     let got = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
-    // The next local caller may stand in the queue while this one works.
+    // The next local caller can join the queue on the nodes while this one holds the lock.
     drop(turn);
     match got? {
         LockSource::Nodes(won) => acquisition.create_guard(won, local_waiter),
@@ -210,11 +220,11 @@ impl Acquisition {
         }
     }
 
-    /// An acquisition that makes `lease` a writer's.
+    /// Creates the acquisition that upgrades `lease` to write mode.
     pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, terms: LeaseOptions) -> Self {
         let request = LockRequest {
             keys: lease.held.keys.clone(),
-            // As the queue knows it: behind the first operation it is an upgrade.
+            // An operation number above 1 marks the waiter as an upgrade.
             rw_state: Some(RwState {
                 mode: Mode::Write,
                 op: u64::MAX,
@@ -229,7 +239,7 @@ impl Acquisition {
         }
     }
 
-    /// True where another caller of this client may pass the lock on to this one.
+    /// Returns true if this call can receive the lock by local handover.
     pub(super) fn accepts_handover(&self) -> bool {
         let request = &self.request;
         let is_plain = request.rw_state.is_none() && request.consumes_ticket.is_none();
@@ -243,19 +253,18 @@ impl Acquisition {
 
     pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
         let most = self.engine.env.settings.waiters_max;
-        // Of a semaphore those that want as many permits stand behind each other: who wants few may pass who waits
-        // for many, and whether it does is for the home to say.
+        // A semaphore has one local queue for each request size. Only the queue node decides whether a small request
+        // may overtake a large one.
         self.engine.local_queues.join(&self.request.keys, most)
     }
 
-    /// Waits for the turn to talk to the servers.
+    /// Waits for this caller's turn to contact the nodes.
     async fn turn(&self, local_waiter: &LocalWaiter) -> Result<OwnedSemaphorePermit> {
-        // By itself in memory, as is every step that is seldom taken: what all callers share stays small, and is
-        // copied and allocated for each call.
+        // Rare paths are boxed throughout this file. That keeps the future small, and every call allocates one.
         let turn = Box::pin(self.unless_closed(timeout_at(self.deadline, local_waiter.turn())));
         match turn.await? {
             Ok(Some(turn)) => Ok(turn),
-            // Who is first waits for servers that are away.
+            // The caller ahead is blocked by unreachable nodes, so report that instead of contention.
             _ if !self.engine.membership.current().can_vote() => {
                 Err(self.report_failure(self.no_quorum_error(), Vec::new()))
             }
@@ -266,7 +275,7 @@ impl Acquisition {
         }
     }
 
-    /// Lets a first connection come about: it must not eat the time of a round.
+    /// Waits for the initial connections, so that connecting does not consume the first attempt's timeout.
     async fn connect(&mut self) -> Result<()> {
         self.nodes = self.engine.membership.current();
         let nodes = &self.nodes;
@@ -277,8 +286,8 @@ impl Acquisition {
         Box::pin(self.unless_closed(nodes.wait_connected(by))).await
     }
 
-    /// Goes on with the list of nodes that the client uses now, or that the lease to be upgraded stands on. What it
-    /// returns is kept until the attempt on that list is over.
+    /// Switches to the client's current node list, or for an upgrade to the lease's list. Keep the returned token until
+    /// the attempt is over: a node list change waits for it.
     #[must_use]
     fn refresh_nodes(&mut self) -> Option<TaskToken> {
         if let Some(lease) = &self.upgraded_lease {
@@ -290,7 +299,8 @@ impl Acquisition {
         Some(voting)
     }
 
-    /// What may take long runs in the engine, and ends when the client is closed.
+    /// Awaits `waiting`, or fails when the client is closed. Moves the call to the engine thread first, because the
+    /// wait may be long.
     async fn unless_closed<T>(&self, waiting: impl Future<Output = T>) -> Result<T> {
         return_to_engine();
         tokio::select! {
@@ -311,7 +321,7 @@ impl Acquisition {
         }
     }
 
-    /// Returns true if an attempt failed because nodes that it cannot do without did not respond.
+    /// Returns true if an attempt failed because nodes that the majority needs did not respond.
     fn lacked_responses(&self, approach: &Strategy, not_won: &ClaimFailure) -> bool {
         match not_won.reason {
             FailReason::Vote(VoteFailure::Unavailable) => true,
@@ -322,8 +332,8 @@ impl Acquisition {
         }
     }
 
-    /// Returns true if a call that is about to give up must first ask the other nodes, because only the queue node `home`
-    /// has failed. An explicit node timeout allows no further attempt.
+    /// Returns true if only `queue_node` has failed, so that a call must try the other nodes before it gives up. An
+    /// explicit node timeout allows no further attempt.
     fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &ClaimFailure) -> bool {
         let has_failed =
             matches!(not_won.reason, FailReason::QueueNodeFailed) && !not_won.refusals.foreign;
@@ -373,7 +383,7 @@ impl Acquisition {
         Waiter::new(&self.engine, &self.nodes, &request.keys, request.rw_state)
     }
 
-    /// None yet; `None` of whoever does not want to write.
+    /// Returns an empty set of write intents if this requests write mode, or else `None`.
     fn intents(&self) -> Option<WriteIntents> {
         let request = &self.request;
         let writes = request
@@ -400,7 +410,7 @@ impl Acquisition {
             || Box::pin(has_waiters(&self.nodes, keys)).await == Some(true)
     }
 
-    /// One try at all nodes; of a semaphore, where the slots asked for are taken, one more by its home.
+    /// Makes one attempt on all nodes. If the guessed slots of a semaphore are held, lets the queue node choose others.
     async fn try_once(&mut self) -> Result<Acquired, ClaimFailure> {
         let first = match self.yields_to_waiters().await {
             true => Err(ClaimFailure {
@@ -437,8 +447,8 @@ impl Acquisition {
                     if !is_contended {
                         break;
                     }
-                    // The home alone took the slot for free; another may be. Or all are taken there, of which some may
-                    // have been left behind: one more node is asked.
+                    // Either the chosen slot was free only on the queue node, and another slot may work. Or the queue
+                    // node has no free slot, possibly because of stale keys, and one other node is asked.
                     let nodes = &self.nodes;
                     let is_last = all_taken_at.is_some() || nodes.size() == nodes.quorum();
                     if let Some(place) = last.refusals.waiters_ahead {
@@ -473,7 +483,8 @@ impl Acquisition {
         Ok(Guard::new(&self.engine, share))
     }
 
-    /// Waits in the queue, or by jittered retry where no node can keep one.
+    /// Retries until the lock is acquired or the deadline passes. Waits on the queue node, or with jittered backoff if
+    /// no node can keep a queue. `last` is the failure of the previous attempt, if there was one.
     pub(super) async fn wait(
         &mut self,
         local_waiter: &LocalWaiter,
@@ -504,7 +515,7 @@ impl Acquisition {
             }
             let _voting = self.refresh_nodes();
             if waiter.switch_nodes(&self.nodes) {
-                // It was called to a queue that it has left.
+                // The notification came from a queue on the old node list.
                 called = false;
                 intents = self.intents();
             }
@@ -514,7 +525,7 @@ impl Acquisition {
                 waiter.announce(home, called);
             }
             let picks = self.request.keys.is_slot_choice_pending();
-            // Which slot is free the others cannot be asked at once: one of them is asked to pick.
+            // A semaphore cannot recheck on all nodes, because one node must choose the slots. Ask another node.
             let home = home.map(|home| match doubts && picks {
                 true => waiter.alternative_to(home),
                 false => home,
@@ -575,7 +586,7 @@ impl Acquisition {
         }
     }
 
-    /// An error where trying again cannot help; else the attempt's result as it is.
+    /// Converts a permanent failure into the call's error, and returns any other failure unchanged.
     pub(super) fn check_retryable(&self, not_won: ClaimFailure) -> Result<ClaimFailure> {
         match not_won.reason {
             FailReason::Misconfigured(error) => Err(self.report_failure(error, not_won.outcomes)),
@@ -593,7 +604,7 @@ impl Acquisition {
             FailReason::Vote(VoteFailure::Contended) => {
                 self.contention_error(outcomes, "somebody else has it")
             }
-            // A key of another type: the one node that was asked cannot keep a queue beside it.
+            // The queue node has a key of another type under this name, so another program holds the lock.
             FailReason::QueueNodeFailed if not_won.refusals.foreign => {
                 self.contention_error(outcomes, "somebody else has it")
             }
@@ -640,19 +651,20 @@ impl Acquisition {
     }
 }
 
-/// How long a caller waits for the holder in its own client alone. Where that takes longer it stands in
-/// the queue as well, behind the callers of other clients that came before.
+/// How long a caller waits only for a local handover. After that it also joins the queue on the nodes, behind the
+/// waiters of other clients.
 const LOCAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
-/// Where a lock came from.
+/// The source of an acquired lock.
 pub(super) enum LockSource {
-    /// A majority of the nodes.
+    /// A majority of nodes granted it.
     Nodes(Acquired),
-    /// Another caller of the client.
+    /// Another caller of the same client handed it over.
     LocalHolder(HandedLock),
 }
 
-/// The lock, where a caller of this client passes it on before `other` comes to something; else what that came to.
+/// Waits for a local handover while `other` runs. Returns `Ok` with the lock if the handover comes first, or else `Err`
+/// with the result of `other`.
 async fn race_with_handover<T, E>(
     local_waiter: &LocalWaiter,
     terms: LeaseOptions,
@@ -666,7 +678,7 @@ async fn race_with_handover<T, E>(
             biased;
             came = &mut coming => match came {
                 Ok(handed) => Some(handed),
-                // Another caller is the next one now.
+                // Another caller has replaced this one as the next receiver.
                 Err(_) => return Err(other.await),
             },
             done = &mut other => {
@@ -674,8 +686,8 @@ async fn race_with_handover<T, E>(
                     return Err(done);
                 };
                 failed = Some(error);
-                // Whoever passed it on until now was told that it was given back: what came in the last moment is
-                // taken, and not dropped.
+                // Accept a handover that arrived at the last moment, instead of dropping it. Its sender has already
+                // reported the lock as released.
                 coming.close();
                 coming.try_recv().ok()
             }
@@ -691,8 +703,8 @@ async fn race_with_handover<T, E>(
     }
 }
 
-/// The lock with a fencing token of its own. Without one, or lost meanwhile, it is dropped: the servers have the next
-/// word.
+/// Gives a handed-over lock a new fencing token. If that fails or the lease is lost, drops the lock and returns `None`,
+/// so that the caller acquires it from the nodes.
 async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
     let HandedLock {
         mut share,
@@ -705,13 +717,13 @@ async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
             held_for: held,
         });
     }
-    // Passed on, it would come back here at once, and again.
+    // Otherwise dropping the share would hand the lock straight back to this caller, in a loop.
     share.lease.disable_handover();
     None
 }
 
 impl Acquisition {
-    /// The lock, where a caller of this client has it now and passes it on soon.
+    /// Waits up to [`LOCAL_WAIT_MAX`] for a handover, if another caller of this client holds the lock.
     pub(super) async fn wait_briefly_for_handover(
         &self,
         local_waiter: &LocalWaiter,
@@ -734,7 +746,7 @@ impl Acquisition {
             .ok()
     }
 
-    /// Waits as [`Acquisition::wait`] does, and for a caller of this client that passes the lock on.
+    /// Waits like [`Acquisition::wait`], and also accepts a local handover.
     pub(super) async fn wait_with_handover(
         &mut self,
         local_waiter: &LocalWaiter,
@@ -750,7 +762,7 @@ impl Acquisition {
         }
     }
 
-    /// The lock has come from another caller of this client.
+    /// Creates the guard for a handed-over lock, and reports the release and the acquisition as events.
     pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Guard {
         let HandedLock {
             share,

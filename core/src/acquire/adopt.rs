@@ -1,4 +1,10 @@
-//! Adopting: a handed-over lock is taken by exactly one of those who got the ticket.
+//! Adopts a ticket: takes over a lock that another guard has detached, usually in another process.
+//!
+//! Adoption replaces the publisher's key with the adopter's on a majority of nodes, so at most one adopter succeeds. If
+//! concurrent adopters split the votes, each rolls back and retries after a random pause.
+//!
+//! With the `relock` option, an expired ticket is not an error. The lock is acquired normally, and the ticket is then
+//! checked again, so that a redelivered job does not run twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +26,7 @@ use crate::types::{InjectedBug, Keys, RwState, Ticket};
 /// How long an adoption without `relock` is retried at most, for example while several adopters split the votes.
 const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Takes over the lock that `ticket` stands for; with `relock`, takes it afresh where the ticket has run out.
+/// Takes over the lock of `ticket`. With `relock`, acquires the lock again if the ticket has expired.
 pub(crate) async fn adopt(
     engine: Arc<Engine>,
     (keys, terms): (Keys, LeaseOptions),
@@ -65,8 +71,8 @@ pub(crate) async fn adopt(
                 let guard = Guard::new(&engine, share);
                 let lease = guard.lease();
                 if lease.held.ttl > terms.ttl {
-                    // The keys live as long as the job might have waited in its queue: too long, should this
-                    // process die over it. Where that fails, the next renewal tries again.
+                    // The keys still have the ticket's TTL, which would block the lock for too long if this process
+                    // crashed. If shortening it fails, the next renewal tries again.
                     drop(extend(lease, None).await);
                 }
                 if !guard.is_held() {
@@ -112,7 +118,7 @@ pub(crate) async fn adopt(
         if !again || Instant::now() >= limit {
             return Err(sign(rejection_error(why), attempts, outcomes));
         }
-        // The roll-back is on its way ahead of the next try; jitter lets one adopter come through.
+        // The rollback is queued ahead of the next attempt. Jitter lets one of the adopters win.
         let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
         sleep_until(limit.min(Instant::now() + most / 4 + nodes.env.jitter(most))).await;
         if !nodes.env.bugs.has(InjectedBug::AdoptWithOneToken) {

@@ -1,4 +1,7 @@
-//! From the call to the guard: acquiring a lock, waiting for it, adopting and upgrading one.
+//! Turns a lock request into a lease: by acquiring the lock, adopting a ticket or upgrading a read lock.
+//!
+//! The `quorum` module runs single attempts. This module decides when to attempt, how to wait in between, and which
+//! error to return. `acquisition.rs` has the main loop.
 
 mod acquisition;
 mod adopt;

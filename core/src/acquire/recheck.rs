@@ -1,5 +1,8 @@
-//! When a waiter doubts its home. The node that keeps the queue may have a key that nobody holds: its owner's release
-//! never came there. So who is told that the lock is taken asks the other nodes as well: soon, and then seldom.
+//! Decides when a waiter checks the other nodes, in case its queue node has a stale key.
+//!
+//! A waiter normally polls only the queue node, the one node that keeps the lock's wait queue. If that node missed a
+//! release, it reports the lock as held until the key expires, although a majority is free. So the first waiter also
+//! tries the other nodes: after about 50 ms, and then with exponential backoff.
 
 use std::time::Duration;
 
@@ -7,46 +10,48 @@ use tokio::time::Instant;
 
 use crate::quorum::NodeSet;
 
-/// How long the first in the queue believes its home at first; half of it more or less, as all spans here.
+/// The delay before the first check. Delays are jittered by up to 50 % in either direction.
 const FIRST_CHECK_DELAY: Duration = Duration::from_millis(50);
-/// The same of who is to write: only the home knows of readers that go first, and a short turn is not to be doubted.
+/// The delay before a writer's first check. Only the queue node knows about readers that go first, and an early check
+/// would overtake them.
 const FIRST_CHECK_DELAY_WRITER: Duration = Duration::from_millis(400);
-/// How long it believes it at most, after so many looks in vain.
+/// The upper limit of the backoff between checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// Whoever was called in vain asks the others after so long at most: the release may still be on its way to them.
+/// The maximum delay before a check if the lock is still held after a notification. The release may still be in
+/// transit.
 const CHECK_DELAY_AFTER_WAKEUP: Duration = Duration::from_millis(10);
-/// Times that a holder's key runs out at are the same where they differ by no more.
+/// The difference up to which two estimates of a key's expiry time count as equal.
 const EXPIRY_TOLERANCE: Duration = Duration::from_millis(30);
 
-/// What one waiter thinks of what its home says.
+/// One waiter's schedule for checking the other nodes.
 #[derive(Debug, Default)]
 pub(super) struct StaleKeyCheck {
-    /// When to ask the other nodes.
+    /// When the next check is due.
     next: Option<Instant>,
-    /// How often that was in vain, since a connection to the home was made.
+    /// The number of checks that found the lock held, which determines the backoff.
     vain: u32,
-    /// The home, and the connection to it.
+    /// The queue node's index and connection epoch at the last poll.
     queue_node: Option<(usize, Option<u64>)>,
-    /// When the key there runs out. It changes with each holder and each renewal, which show that somebody lives.
+    /// When the key on the queue node expires. A change shows a renewal or a new holder, so the key is not stale.
     expiry: Option<Instant>,
 }
 
-/// A node's word that somebody has the lock.
+/// A node's reply that the lock is held.
 pub(super) struct HeldReply {
-    /// The home; `None` where another node was asked.
+    /// The queue node, or `None` if the reply came from a check of the other nodes.
     pub(super) queue_node: Option<usize>,
-    /// How many stand before the waiter.
+    /// The number of waiters ahead in the queue.
     pub(super) waiters_ahead: u64,
-    /// How long the key there will live.
+    /// The remaining TTL of the holder's key.
     pub(super) key_ttl: Option<Duration>,
-    /// Whether the waiter is to write, in a read/write lock.
+    /// Whether the waiter wants a read/write lock in write or upgradeable mode.
     pub(super) writes: bool,
-    /// Whether somebody won past the home lately, which makes its word worth little.
+    /// Whether this client recently acquired the lock without the queue node, which suggests a stale key there.
     pub(super) is_suspect: bool,
 }
 
 impl StaleKeyCheck {
-    /// Somebody won past the home a moment ago: the others are to be asked at once.
+    /// Creates a schedule whose first check is due now.
     pub(super) fn immediate() -> Self {
         StaleKeyCheck {
             next: Some(Instant::now()),
@@ -54,17 +59,17 @@ impl StaleKeyCheck {
         }
     }
 
-    /// When to ask the others, if at all.
+    /// Returns when the next check is due, if one is scheduled.
     pub(super) fn next(&self) -> Option<Instant> {
         self.next
     }
 
-    /// How often the others were asked in vain.
+    /// Returns the number of checks that found the lock held.
     pub(super) fn vain(&self) -> u32 {
         self.vain
     }
 
-    /// The others were asked, and somebody has the lock there too.
+    /// Records that a check found the lock held on the other nodes too.
     pub(super) fn record_failed_check(&mut self) {
         self.vain += 1;
         self.next = None;
@@ -74,7 +79,7 @@ impl StaleKeyCheck {
     /// other waiter would overtake by winning there.
     pub(super) fn record_held(&mut self, nodes: &NodeSet, word: &HeldReply) {
         if nodes.size() <= nodes.quorum() {
-            // Without the home there is no majority.
+            // A majority needs every node, so the others cannot outvote the queue node.
             return;
         }
         if let Some(home) = word.queue_node {
@@ -97,7 +102,7 @@ impl StaleKeyCheck {
         self.next = Some(Instant::now() + span / 2 + nodes.env.jitter(span));
     }
 
-    /// Notices where the home is another one, or has another holder than before: doubt begins anew.
+    /// Cancels the scheduled check if the queue node, its connection or the key's expiry time has changed.
     fn reset_if_changed(&mut self, nodes: &NodeSet, home: usize, left: Option<Duration>) {
         let here = Some((home, nodes.epoch(home)));
         let expiry = left.and_then(|left| Instant::now().checked_add(left));
@@ -106,7 +111,7 @@ impl StaleKeyCheck {
             later.max(last.saturating_duration_since(now))
         });
         if self.queue_node.is_some() && self.queue_node != here {
-            // It may have restarted, which is when releases go astray.
+            // The node may have restarted, which is when releases get lost. Reset the backoff.
             (self.next, self.vain) = (None, 0);
         } else if apart.is_some_and(|apart| apart > EXPIRY_TOLERANCE) {
             self.next = None;
@@ -114,7 +119,7 @@ impl StaleKeyCheck {
         (self.queue_node, self.expiry) = (here, expiry);
     }
 
-    /// The waiter was called, and the home says that somebody has the lock.
+    /// Schedules an early check, because the queue node reports the lock as held right after notifying this waiter.
     pub(super) fn record_held_after_wakeup(&mut self, nodes: &NodeSet) {
         if nodes.size() > nodes.quorum() {
             self.vain = 0;
@@ -122,7 +127,7 @@ impl StaleKeyCheck {
         }
     }
 
-    /// The home does not say that somebody has the lock: there is nothing to doubt.
+    /// Cancels the scheduled check, because the queue node no longer reports the lock as held.
     pub(super) fn cancel(&mut self) {
         self.next = None;
     }

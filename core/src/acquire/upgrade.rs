@@ -1,4 +1,10 @@
-//! Upgrade and downgrade: a lease of a read/write lock becomes stronger or weaker while it is held.
+//! Upgrades and downgrades a held read/write lock.
+//!
+//! An upgrade is an acquisition in write mode with the lease's existing owner token. If it fails, the lease keeps its
+//! mode. A downgrade needs no vote: it takes effect locally, and the nodes are informed in the background.
+//!
+//! Renewals carry the mode too. Mode changes are therefore ordered with renewals, so that no node receives an older
+//! mode after a newer one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +24,11 @@ use crate::quorum::{
 use crate::runtime::locked;
 use crate::types::Mode;
 
-/// What other guards of a lease count on.
+/// The action that [`Lease::check_not_reentered`] names in its error.
 const MODE_CHANGE_ACTION: &str = "its mode changes";
 
-/// Makes a lease a writer's, waiting for its readers as long as the terms allow; a reader's is tried
-/// once, because two that wait would wait for each other.
+/// Upgrades `lease` to write mode, waiting up to `options.wait` for readers. A plain reader gets only one attempt,
+/// because two waiting readers would deadlock.
 pub(crate) async fn upgrade(
     engine: Arc<Engine>,
     lease: Arc<Lease>,
@@ -42,7 +48,7 @@ pub(crate) async fn upgrade(
     Acquisition::upgrading(engine, lease, terms).upgrade().await
 }
 
-/// Makes a lease a reader's, at once.
+/// Downgrades `lease` to read mode. Waits only for an upgrade attempt that is in progress.
 pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
     let sign = |error| lease.annotate("downgrade", error);
     if lease.held.rw_state.is_none() {
@@ -50,8 +56,8 @@ pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
     }
     loop {
         {
-            // A renewal that says what it was must not come behind the word that it is less: the nodes would have
-            // heard of something newer, and the lease would count as lost.
+            // The gate keeps a renewal with the old mode from being sent after the downgrade. The nodes would reject
+            // that renewal as outdated, and the lease would count as lost.
             let _gate = locked(&lease.context.renewal_gate);
             lease
                 .check_not_reentered(MODE_CHANGE_ACTION)
@@ -71,11 +77,10 @@ pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
     }
 }
 
-/// One try to make `lease` a writer's, on the nodes that it stands on. No renewal of it is under way meanwhile, so that
-/// no node hears of the older stance behind the newer one.
+/// Makes one upgrade attempt on the lease's node list. Holds the renewal turn throughout.
 ///
-/// An approach through a home speaks of `nodes`: where the lease has followed its client from there, it has to be found
-/// anew.
+/// A queue node in `strategy` is an index into `nodes`. If the lease has migrated to another list, the attempt fails as
+/// if the queue node had failed, so that the caller chooses a new one.
 pub(crate) async fn try_upgrade(
     lease: &Arc<Lease>,
     nodes: &Arc<NodeSet>,
@@ -86,7 +91,7 @@ pub(crate) async fn try_upgrade(
         lease.due(lease.context.nodes.env.now(), Duration::ZERO),
         Due::Renew
     ) {
-        // Tries may follow each other too closely for the background renewal to come between.
+        // Renew here, because back-to-back attempts can keep the background renewal from getting its turn.
         let _ = extend(lease, None).await;
     }
     let (nodes, (turn, to, back)) = loop {
@@ -117,7 +122,7 @@ pub(crate) async fn try_upgrade(
     let won = match claim(&nodes, bid, &terms, approach).await {
         Ok(won) => won,
         Err(not_won) => {
-            // They take an upgrade from those alone whom they know: the next try may find it known.
+            // A node upgrades only a holder that it knows. Restore the missing keys for the next attempt.
             let said = not_won.outcomes.iter().enumerate();
             let unknown = said.filter(|(_, said)| said.status == NodeStatus::Missing);
             lease.refill(
@@ -127,7 +132,7 @@ pub(crate) async fn try_upgrade(
             return Err(not_won);
         }
     };
-    // Whatever ends the lease sees the one or the other.
+    // Under the gate, a concurrent release sees the lease either before or after the upgrade.
     let gate = locked(&lease.context.renewal_gate);
     if !lease.upgrade(&won, to) {
         drop(gate);
@@ -148,7 +153,7 @@ fn fatal_failure(error: Error) -> ClaimFailure {
     not_won(FailReason::Misconfigured(error))
 }
 
-/// No node was asked.
+/// Returns the failure of an attempt that contacted no node.
 fn not_won(why: FailReason) -> ClaimFailure {
     ClaimFailure {
         reason: why,
@@ -158,7 +163,7 @@ fn not_won(why: FailReason) -> ClaimFailure {
 }
 
 impl Acquisition {
-    /// Upgrades: at once where nobody else reads, else as the first of the waiting writers.
+    /// Upgrades immediately if there are no other readers. Otherwise waits ahead of all other writers.
     async fn upgrade(mut self) -> Result<()> {
         let local_waiter = self
             .join_queue()

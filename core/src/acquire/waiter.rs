@@ -1,4 +1,10 @@
-//! A waiter: where it stands, how long it rests, and what wakes it.
+//! A caller's position in a lock's wait queue, and the timing of its attempts.
+//!
+//! The queue is stored on one node, the lock's *queue node*. A release notifies the first waiter over pub/sub. Waiters
+//! also poll, which keeps their position alive and covers lost notifications. If the queue node fails, waiters move to
+//! the next node and keep their order through their score (arrival time).
+//!
+//! The queue only provides fairness. Safety never depends on it, because every acquisition needs a majority.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,59 +23,59 @@ use crate::quorum::{
 };
 use crate::types::{Keys, Mode, RwState};
 
-/// A waiter polls its queue at least this often, which keeps its place. One that listens is woken much sooner.
+/// The longest time between polls. Each poll keeps the waiter's position alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often a waiter that cannot listen asks at most, as the next in a queue that moves.
+/// The shortest time between polls, for a waiter near the front that cannot receive notifications.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Where the queue stands still it asks less often: after this part of the time for which it has.
+/// If the queue does not move, such a waiter polls after the time without progress divided by this number.
 const IDLE_BACKOFF_DIVISOR: u32 = 10;
-/// A waiter that has not polled for this many intervals counts as dead and loses its place.
+/// The number of missed polls after which a waiter counts as dead and loses its position.
 const MISSED_POLLS_MAX: u32 = 3;
 /// How long a waiter keeps its position without polling.
 const POSITION_TTL: Duration = POLL_INTERVAL.saturating_mul(MISSED_POLLS_MAX);
-/// A client sets the waiting flag of a lock at most this often.
+/// The minimum time between two updates of a lock's waiting flag by one client.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(150);
 /// If the first waiters die, the flag lasts until their positions have expired and the next waiter has polled.
 const FLAG_LIFETIME: Duration = ANNOUNCE_INTERVAL
     .saturating_add(POSITION_TTL)
     .saturating_add(POLL_INTERVAL);
-/// The longest pause of jittered retry.
+/// The upper limit of the jittered backoff.
 const RETRY_MAX: Duration = Duration::from_millis(200);
-/// The first pause of jittered retry; the measured round trip where that is longer.
+/// The base of the jittered backoff. The measured round trip is used if it is longer.
 const RETRY_MIN: Duration = Duration::from_millis(4);
-/// How long a node that failed as home is passed over.
+/// How long a waiter avoids a queue node that has failed.
 const QUEUE_NODE_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// How many times it may move on to the queue of another of its names before it pauses.
+/// How many times in a row a multi-resource waiter may switch queues before it backs off.
 const IMMEDIATE_MOVES_MAX: u32 = 2;
 
-/// A waiter: its place in the queue and its ear for wake-ups. Dropping it leaves the queue.
+/// A caller's queue position and its subscription to notifications. Dropping it leaves the queue.
 pub(crate) struct Waiter {
     engine: Arc<Engine>,
     nodes: Arc<NodeSet>,
     keys: Keys,
-    /// How it is to stand in a read/write lock; `None` for every other lock.
+    /// The requested mode of a read/write lock. `None` for other lock types.
     rw_state: Option<RwState>,
     listener: WakeListener,
     score: Option<u64>,
-    /// Nodes in whose queues it stands.
+    /// The nodes on which it may have a queue position.
     queued_on: BTreeSet<usize>,
     avoided_until: Vec<Option<Instant>>,
-    /// How often in a row it had the home and not the others.
+    /// The number of consecutive attempts that the queue node granted but the majority did not.
     minority_grants: u32,
-    /// How often in a row it went to the queue of another of several names.
+    /// The number of consecutive switches to another resource's queue.
     moves: u32,
-    /// Nobody stood before it when it last asked.
+    /// Whether it was first in the queue at its last poll.
     is_first: bool,
-    /// How many stood before it when it last asked, and since when that is so.
+    /// The number of waiters ahead at the last poll, and when that number last changed.
     last_progress: (Option<u64>, Instant),
     /// When the queue node last confirmed its position.
     confirmed_at: Instant,
     /// When it last sent a request to the queue node.
     polled_at: Instant,
-    /// Of what the home says.
+    /// The schedule for checking whether the queue node has a stale key.
     doubt: StaleKeyCheck,
-    /// Of several names the one it waits for; of a semaphore the slot it would like.
+    /// For a multi-resource lock, the index of the resource it waits for. For a semaphore, its preferred slot.
     key_index: usize,
 }
 
@@ -80,7 +86,7 @@ impl Waiter {
         keys: &Keys,
         stance: Option<RwState>,
     ) -> Self {
-        // Whoever has the right to write already goes before every other writer.
+        // An upgrade goes before every other writer, so it gets the lowest score.
         let upgrades = stance.is_some_and(|stance| stance.op > 1);
         let doubt = match engine.bypassed_queue_nodes.contains(&keys.queue_key()) {
             true => StaleKeyCheck::immediate(),
@@ -106,14 +112,14 @@ impl Waiter {
         }
     }
 
-    /// The node that keeps the queue: the resource's own, or the next in ring order that can.
+    /// Returns the lock's queue node, or the next usable node in the lock's ranking.
     pub(crate) fn queue_node(&self) -> Option<usize> {
         let now = Instant::now();
         let avoided = |node: usize| self.avoided_until[node].is_some_and(|until| until > now);
         pick_queue_node(&self.nodes, self.keys.queue_at(self.key_index), avoided)
     }
 
-    /// Goes on among `nodes`, and keeps its place by when it came; true where these are others than before.
+    /// Switches to the list `nodes`, keeping the waiter's score. Returns true if the list has changed.
     pub(crate) fn switch_nodes(&mut self, nodes: &Arc<NodeSet>) -> bool {
         if Arc::ptr_eq(&self.nodes, nodes) {
             return false;
@@ -125,7 +131,7 @@ impl Waiter {
         true
     }
 
-    /// True where it is time to ask more nodes than the home.
+    /// Returns true if it is time to check the other nodes for a stale key on the queue node.
     pub(crate) fn is_recheck_due(&self) -> bool {
         // A semaphore's waiter then asks another node instead of the queue node, so it must know that it is first.
         let may_ask = self.is_first || !self.keys.is_semaphore();
@@ -143,8 +149,8 @@ impl Waiter {
         self.rw_state.is_some() || self.confirmed_at.elapsed() < POSITION_TTL / 2
     }
 
-    /// Makes the witnesses show newcomers that this lock has a waiter on `home`. A waiter that knows of two others ahead
-    /// of it leaves that to them.
+    /// Sets the lock's waiting flag on some other nodes, which makes newcomers yield to the queue on `queue_node`. A
+    /// waiter that knows of two others ahead of it leaves that to them.
     pub(crate) fn announce(&self, home: usize, called: bool) {
         if !called && self.last_progress.0 > Some(1) {
             return;
@@ -157,7 +163,7 @@ impl Waiter {
         }
     }
 
-    /// The node to ask instead of `home`, which says that all slots are taken: each time another one.
+    /// Returns the node to ask when `queue_node` reports all slots as held. Rotates with each failed check.
     pub(crate) fn alternative_to(&self, home: usize) -> usize {
         let nodes = &self.nodes;
         let others = nodes.size().saturating_sub(1).max(1);
@@ -173,8 +179,8 @@ impl Waiter {
         passed.last().copied().unwrap_or(home)
     }
 
-    /// The node asked said that somebody has the lock, or something else; where the others were asked as well, or
-    /// instead, that was in vain.
+    /// Updates the stale-key schedule after a failed attempt. `was_notified` means that a notification triggered the
+    /// attempt, and `was_recheck` that the attempt was itself a check of the other nodes.
     pub(crate) fn doubt(
         &mut self,
         home: Option<usize>,
@@ -213,7 +219,7 @@ impl Waiter {
         }
     }
 
-    /// How long to rest behind `before` others in the queue of `home`, unless called.
+    /// Returns the polling interval for a waiter with `waiters_ahead` others before it on `queue_node`.
     fn poll_interval(&self, home: usize, before: u64) -> Duration {
         let abilities = self.nodes.all[home].capabilities();
         // A stale key on the queue node can suppress notifications.
@@ -224,12 +230,12 @@ impl Waiter {
         if abilities.is_some_and(|can| can.wake) && !is_stale {
             return POLL_INTERVAL;
         }
-        // Whoever stands far behind has time.
+        // A waiter further back can poll less often.
         let least = FAST_POLL_INTERVAL * u32::try_from(before.max(1)).unwrap_or(u32::MAX).min(10);
         (self.last_progress.1.elapsed() / IDLE_BACKOFF_DIVISOR).clamp(least, POLL_INTERVAL)
     }
 
-    /// The place to ask for in the queue of `home`.
+    /// Returns the position to send with the next request to `queue_node`, and remembers to leave that queue later.
     pub(crate) fn position_on(&mut self, home: usize) -> QueuePosition {
         self.queued_on.insert(home);
         self.polled_at = Instant::now();
@@ -261,7 +267,7 @@ impl Waiter {
 
     pub(crate) fn record_failure(&mut self, home: Option<usize>, not_won: &ClaimFailure) {
         self.score = not_won.refusals.score.or(self.score);
-        // Of a read/write lock the home alone knows whose turn a release begins.
+        // For a read/write lock, only the queue node knows who goes next after a release.
         self.is_first = match not_won.refusals.waiters_ahead {
             Some(0) => self.rw_state.is_none(),
             // The only position ahead belongs to this client's holder of the mutex.
@@ -275,7 +281,7 @@ impl Waiter {
             self.last_progress = (not_won.refusals.waiters_ahead, Instant::now());
         }
         let said = home.and_then(|home| not_won.outcomes.get(home));
-        // An upgrade cannot begin on a node that does not know what it upgrades.
+        // A node that does not know the read lock cannot upgrade it.
         let unknown = said.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
         if let Some(home) =
             home.filter(|_| unknown || matches!(not_won.reason, FailReason::QueueNodeFailed))
@@ -287,7 +293,7 @@ impl Waiter {
         let alone = is_home && contended && not_won.refusals.waiters_ahead.is_none();
         self.minority_grants = if alone { self.minority_grants + 1 } else { 0 };
         if self.keys.is_semaphore() {
-            // The slot its home picked is another's elsewhere: the next one may not be.
+            // The slot that the queue node chose is held on other nodes. Try the next slot.
             if alone {
                 self.key_index = not_won.refusals.blocked_index.unwrap_or(self.key_index) + 1;
             }
@@ -302,15 +308,14 @@ impl Waiter {
         }
     }
 
-    /// No node can keep the queue at the moment. Asking all of them, it would find itself before it there.
+    /// Leaves all queues. Call it before an attempt as a newcomer, which would otherwise yield to its own position.
     pub(crate) fn leave_queues(&mut self) {
         self.send_leave();
         self.queued_on.clear();
         self.is_first = false;
     }
 
-    /// Another of several names keeps it from having all: it waits for that one, holding nothing
-    /// meanwhile. Its place is by when it came, also there.
+    /// Moves to the queue of the resource at `key_index`, which blocked the last attempt. The waiter keeps its score.
     fn move_to(&mut self, at: usize) {
         self.leave_queues();
         self.avoided_until.fill(None);
@@ -327,7 +332,7 @@ impl Waiter {
         }
     }
 
-    /// How long to rest before asking again.
+    /// Returns how long to sleep before the next attempt, unless a notification arrives.
     pub(crate) fn pause(&self, not_won: &ClaimFailure, tries: u32) -> Duration {
         let nodes = &self.nodes;
         let slowest = not_won
@@ -340,7 +345,7 @@ impl Waiter {
         let jittered = |most: Duration| least / 2 + nodes.env.jitter(most.min(RETRY_MAX));
         let backed_off = least * 2u32.saturating_pow(tries.min(6));
         match &not_won.reason {
-            // Another node takes over as home at once.
+            // Retry immediately with another queue node.
             FailReason::QueueNodeFailed => Duration::ZERO,
             FailReason::Vote(VoteFailure::Contended) if not_won.refusals.foreign => jittered(
                 not_won
@@ -350,21 +355,21 @@ impl Waiter {
                     .min(backed_off * 4),
             ),
             FailReason::Vote(VoteFailure::Contended) => match self.queue_node() {
-                // Each home takes its own name for free, and sends it to the other.
+                // The resources' queue nodes keep sending the waiter to each other. Back off.
                 Some(_) if self.moves > IMMEDIATE_MOVES_MAX => {
                     jittered(least * 2u32.saturating_pow(self.moves.min(6)))
                 }
-                // In no queue yet.
+                // Join the queue immediately.
                 Some(_) if self.queued_on.is_empty() => Duration::ZERO,
-                // Home is ours but others are not yet: stand again as the first, soon. If it goes on,
-                // the holder won without the home, which calls us all the same when it releases.
+                // The queue node granted the lock, but the majority did not. Retry soon as the first waiter. If the
+                // holder acquired the lock without the queue node, its release still notifies us.
                 Some(_) if not_won.refusals.waiters_ahead.is_none() => {
                     jittered(least * 2u32.saturating_pow(self.minority_grants.clamp(1, 6)))
                 }
                 Some(home) => {
                     let beat =
                         self.poll_interval(home, not_won.refusals.waiters_ahead.unwrap_or(0));
-                    // The first in the queue is there when the holder's key runs out.
+                    // The first waiter retries as soon as the holder's key expires.
                     let expiry = not_won
                         .refusals
                         .holder_ttl
@@ -381,8 +386,10 @@ impl Waiter {
         }
     }
 
-    /// Rests until `until`, until it doubts its home, or until called; true where called: by the server that keeps
-    /// the queue, or as the first there, by a holder of this very client that has released since `seen`.
+    /// Sleeps until `until`, the next stale-key check or a notification. Returns true for a notification.
+    ///
+    /// Notifications come from the queue node. The first waiter is also notified when a holder in the same client
+    /// releases, which changes the release count from `seen`.
     pub(crate) async fn sleep(
         &self,
         until: Instant,
@@ -392,7 +399,7 @@ impl Waiter {
         let until = self.doubt.next().map_or(until, |next| next.min(until));
         tokio::select! {
             biased;
-            // In no queue, it is called by what it asks itself.
+            // Outside a queue, any notification is a side effect of the waiter's own requests.
             () = self.listener.notified(), if !self.queued_on.is_empty() => true,
             () = local_waiter.released_since(seen), if self.is_first => true,
             () = sleep_until(until) => false,
@@ -401,7 +408,7 @@ impl Waiter {
 }
 
 impl Waiter {
-    /// Leaves every queue it stands in.
+    /// Sends a request to leave to every node on which the waiter may have a position.
     fn send_leave(&self) {
         for &node in &self.queued_on {
             let leave = Command::Leave {
@@ -423,8 +430,8 @@ impl Drop for Waiter {
     }
 }
 
-/// The intents of one waiting writer. Each counts for three polls, is renewed by every
-/// poll, and is taken back when this is dropped.
+/// A waiting writer's markers, which block new readers on every node so that the writer does not starve. Each poll
+/// renews them, and they expire with the queue position. Dropping this value removes them.
 pub(crate) struct WriteIntents {
     nodes: Arc<NodeSet>,
     keys: Keys,
@@ -434,7 +441,7 @@ pub(crate) struct WriteIntents {
 }
 
 impl WriteIntents {
-    /// None yet, of a writer that has the lock as upgradeable or not at all.
+    /// Creates an empty set. `upgrades` is true if the writer already holds the lock in a weaker mode.
     pub(crate) fn new(nodes: &Arc<NodeSet>, keys: &Keys, upgrades: bool) -> Self {
         WriteIntents {
             nodes: Arc::clone(nodes),
@@ -445,7 +452,7 @@ impl WriteIntents {
         }
     }
 
-    /// Renews them on every node but the `home`, which is polled.
+    /// Renews the intent on every node except `queue_node`, where the poll itself does that.
     pub(crate) fn renew(&mut self, home: usize, place: &QueuePosition) {
         self.waiter = Some(place.waiter.clone());
         let others = (0..self.nodes.size()).filter(|node| *node != home);
