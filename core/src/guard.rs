@@ -1,4 +1,8 @@
-//! The guard: a held lock, and the only thing here that has state.
+//! The public [`Guard`], through which users hold a lock.
+//!
+//! A guard is a thin handle to one share of a `Lease`, which has the state. Each method checks that the guard is usable
+//! and then starts a task on the engine. The check for a fork always comes first, because a child must not lock the
+//! mutexes that it inherited.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,17 +19,20 @@ use crate::quorum::{Loss, Released, is_job_done, start_release};
 use crate::runtime::{CallStyle, Pending, forked_error};
 use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 
-/// How long to rest before nodes are asked again, where too few could tell.
+/// The pause between checks of a run-once job's completion record while too few nodes respond.
 pub(crate) const DONE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A held lock.
 ///
-/// The engine renews it in the background until it is released, handed over, lost, or the cap on
-/// its total hold time is reached. Dropping the guard releases it in the background; of a lock that
-/// came by a ticket only [`Guard::release`] says that the work is done, dropping it does not.
+/// By default the lock is renewed in the background until it is released, detached or lost, or reaches `hold_max`
+/// (default: 1 hour). A lock can be lost at any time, so call [`Guard::check`] before each step that needs it, and pass
+/// [`Guard::fencing_token`] with every write.
 ///
-/// *Threads*: all methods may be called from any thread. *Fork*: in a forked child the guard is
-/// inert: it is not held there, and neither extends nor releases what the parent holds.
+/// Dropping the guard releases the lock in the background. For an adopted ticket or a [`Once`](crate::Once) job,
+/// dropping does not mark the job as done. Call [`Guard::release`] or [`Guard::complete`] for that.
+///
+/// All methods can be called from any thread. In a forked child, an inherited guard is not held, and cannot extend or
+/// release the parent's lock.
 pub struct Guard {
     engine: Arc<Engine>,
     share: Share,
@@ -41,7 +48,7 @@ impl Guard {
         &self.share.lease
     }
 
-    /// Ends the lease as a leader's who resigns: every guard of it hears of that.
+    /// Ends a leader's lease, so that all its guards report `Loss::Resigned`.
     pub(crate) fn resign(&self) {
         let planted = &self.engine.env.bugs;
         if planted.has(InjectedBug::ResignLeavesGuards) {
@@ -51,12 +58,12 @@ impl Guard {
         self.lease().lose_now(Loss::Resigned);
     }
 
-    /// The resource this lock is for, as it was named; of several, all of them.
+    /// Returns the lock's name. For a multi-resource lock, returns all names in one string.
     pub fn resource(&self) -> &str {
         self.lease().held.keys.name()
     }
 
-    /// The resources this lock is for: one, or those of a multi-resource lock in the order of their names.
+    /// Returns the names of the locked resources, sorted. Only a multi-resource lock can have more than one.
     pub fn resources(&self) -> Vec<&str> {
         let keys = &self.lease().held.keys;
         if keys.is_semaphore() {
@@ -65,25 +72,26 @@ impl Guard {
         keys.parts().iter().map(Keys::name).collect()
     }
 
-    /// What stands in the lock's key on every node, for programs that look there themselves. Whoever has it can end
-    /// the lock: treat it like a password.
+    /// Returns the value of the lock's key on the nodes, for programs that read the key directly.
+    ///
+    /// Treat it like a password: any client that knows the value can release the lock.
     pub fn value(&self) -> &str {
         self.lease().held.token.expose()
     }
 
-    /// The slots of a semaphore that are held, each a number below its limit that nobody else has
-    /// meanwhile; empty for any other lock.
+    /// Returns the semaphore slots that this guard holds exclusively. Each is a number below the semaphore's limit.
+    /// Empty for other lock types.
     pub fn slots(&self) -> &[u32] {
         self.lease().held.keys.slots()
     }
 
-    /// True where the lock may be used at this moment. Local, no I/O, well under a microsecond; it
-    /// tells the truth also after the process was paused, whether or not the loss was signalled yet.
+    /// Returns true if the lock is held now. Reads the local clock, with no I/O. If the lease expired while the process
+    /// was paused, this is false immediately, even before the loss is reported.
     pub fn is_held(&self) -> bool {
         !self.share.has_left() && self.lease().is_held()
     }
 
-    /// How long the lock may still be used unless it is renewed; zero once it may not. Local.
+    /// Returns how long the lock stays valid without another renewal, or zero if it is not held. Does no I/O.
     pub fn remaining(&self) -> Duration {
         if self.share.has_left() {
             return Duration::ZERO;
@@ -91,26 +99,30 @@ impl Guard {
         self.lease().remaining()
     }
 
-    /// The fencing token: hand it to every store you write to. `None` where fencing is off or a
-    /// majority of the nodes cannot count.
+    /// Returns the fencing token, which is larger than the token of every earlier holder. Pass it with every write, so
+    /// that the data store can reject writes with an older token.
+    ///
+    /// Returns `None` if fencing is off, or if the ACL on a majority of nodes denies the commands that fencing needs.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.share.fence.or_else(|| self.lease().fence())
     }
 
-    /// True where this lock came by a ticket, without a gap since the publisher acquired it.
+    /// Returns true if the lock was adopted from a ticket, and so has been held continuously since the publisher
+    /// acquired it. Returns false if `relock` had to acquire it again.
     pub fn is_adopted(&self) -> bool {
         self.lease().held.adopted().is_some()
     }
 
-    /// True where this lock is of a job that is done once: releasing it says that the job is done,
-    /// abandoning it does not.
+    /// Returns true if this guard belongs to a [`Once`](crate::Once) job. Releasing such a guard records the job as
+    /// done.
     pub fn is_once(&self) -> bool {
         self.lease().options.once_retention_ms.is_some()
     }
 
-    /// Ends when the lock is lost, with the reason; never where it is released or handed over
-    /// first. Given once per lease, within 50 ms of the deadline, also when every server hangs.
-    /// Dropping the future changes nothing.
+    /// Waits until the lock is lost, and returns the reason. Never completes if the lock is released or detached first.
+    ///
+    /// An expiry is reported within 50 ms of the deadline, even if every node hangs. Dropping the future has no effect
+    /// on the lock.
     pub async fn lost(&self) -> Loss {
         if self.is_stale() {
             return std::future::pending().await;
@@ -121,7 +133,7 @@ impl Guard {
         }
     }
 
-    /// Why the lock was lost; `None` where it was not, and in a forked child.
+    /// Returns why the lock was lost. Returns `None` if it was not lost, and in a forked child.
     pub fn loss(&self) -> Option<Loss> {
         if self.is_stale() || self.share.has_left() {
             return None;
@@ -129,9 +141,10 @@ impl Guard {
         self.lease().loss()
     }
 
-    /// Calls `callback` once if the lock is lost, on the engine's thread: it must be short and
-    /// must not block. Where the lock is lost already it is called here and now; in a forked child
-    /// never.
+    /// Registers `callback` to run once if the lock is lost.
+    ///
+    /// The callback runs on the engine thread, so it must return quickly and must not block. If the lock is already
+    /// lost, it runs immediately on this thread. It never runs in a forked child.
     pub fn on_lost(&self, callback: impl FnOnce(Loss) + Send + 'static) {
         if self.is_stale() {
             return;
@@ -143,16 +156,17 @@ impl Guard {
         self.lease().is_stale()
     }
 
-    /// An error where the lock may not be used now: put it before each step that needs the lock.
+    /// Returns an error if the lock is not held. Call it before each step that needs the lock. Does no I/O.
     ///
     /// # Errors
-    /// `LeaseLost` where it was lost, `NotHeld` where it was released or handed over, `Forked` in
-    /// a forked child.
+    /// * `LeaseLost` if the lock was lost.
+    /// * `NotHeld` if the guard was released or detached.
+    /// * `Forked` in a forked child.
     pub fn check(&self) -> Result<()> {
         self.check_for("check")
     }
 
-    /// As [`Guard::check`], ahead of `operation`.
+    /// Checks like [`Guard::check`], and names `operation` in the error.
     fn check_for(&self, operation: &'static str) -> Result<()> {
         if self.is_stale() {
             return Err(forked_error());
@@ -164,31 +178,32 @@ impl Guard {
         checked.map_err(|error| self.lease().annotate(operation, error))
     }
 
-    /// The error of whoever relied on the lock when it was lost.
+    /// Returns the `LeaseLost` error for `loss`.
     pub(crate) fn lost_error(&self, loss: Loss) -> Error {
         self.lease().lost_error(loss)
     }
 
-    /// Gives the lock back: on every node, in one round, within one node timeout.
+    /// Releases the lock on all nodes, and waits up to one node timeout for their replies.
     ///
-    /// It may be called again, and tells the same each time. Cancelled, the release still goes on.
-    /// Where the lock came by a ticket, the ticket is used up: a duplicate delivery is told to stop.
-    /// Where other guards of the lock are left ([`Guard::reenter`]), this one alone ends, without I/O,
-    /// and the result is [`Released::StillHeld`].
+    /// For an adopted ticket or a [`Once`](crate::Once) job, this also marks the job as done, so that duplicates are
+    /// rejected. If the lock has other guards ([`Guard::reenter`]), only this guard ends, and the result is
+    /// [`Released::StillHeld`].
+    ///
+    /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
     ///
     /// # Errors
-    /// `NotHeld` where the lock was handed over, `Forked` in a forked child. That the lease had
-    /// expired, or that too few nodes answered, is a result and not an error.
+    /// `NotHeld` if the guard was detached, or `Forked` in a forked child. An expired lock or too few replies is not an
+    /// error; see [`Released`].
     pub async fn release(&self) -> Result<Released> {
         self.begin_release(false, CallStyle::Await).await
     }
 
-    /// Begins [`Guard::release`]: the same, to be waited for, awaited or delivered.
+    /// Starts [`Guard::release`] and returns its [`Pending`] result.
     pub fn start_release(&self) -> Pending<Released> {
         self.begin_release(false, CallStyle::Start)
     }
 
-    /// Begins to give the lock back. Who has to be `sure` that its work counts as done has the nodes asked first.
+    /// Starts the release. With `confirm_first`, a job's lease is verified on the nodes before it is marked as done.
     fn begin_release(&self, sure: bool, caller: CallStyle) -> Pending<Released> {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
@@ -202,7 +217,7 @@ impl Guard {
                     .engine
                     .calls
                     .run_deferred(async move { kept.release().await });
-                // That would be wrong until the next caller has it, or the nodes were told.
+                // The injected bug reports success before the next caller has the lock or the nodes have released it.
                 if self.engine.env.bugs.has(InjectedBug::ReleasedTooEarly) {
                     return Pending::ready(Ok(Released::Released));
                 }
@@ -219,54 +234,58 @@ impl Guard {
         }
     }
 
-    /// Gives the lock back, and makes sure that it counts: an error where a majority was not told, as a job
-    /// that is done once wants to know. Where too few nodes can be told at once, such a job waits for them,
-    /// for as long as the lock would have been held without renewal.
+    /// Releases the lock like [`Guard::release`], but returns an error unless a majority confirms the release. Use it
+    /// to be sure that a job is recorded as done.
+    ///
+    /// If too few nodes respond, a [`Once`](crate::Once) job keeps waiting for them until the lock would have expired.
     ///
     /// # Errors
-    /// As [`Guard::release`]; `LeaseLost` where the lease was gone before: the work does not count as done, and
-    /// somebody else may do it. `QuorumUnavailable` where too few nodes confirmed in time (the engine goes on
-    /// telling them).
+    /// * `LeaseLost` if the lock was lost first. The job is not marked as done, and another caller may run it.
+    /// * `QuorumUnavailable` if too few nodes confirmed in time. The client keeps retrying in the background.
+    /// * The errors of [`Guard::release`].
     pub async fn complete(&self) -> Result<()> {
         self.start_complete().await
     }
 
-    /// As [`Guard::complete`], for a job that is done once: the nodes remember for `retention` from now that it is
-    /// done, instead of for as long as [`Client::once`](crate::Client::once) was told. For a job that may be begun
-    /// again so long after its beginning, however long it took. 1 s to 366 days; of no matter for any other lock.
+    /// Completes a [`Once`](crate::Once) job like [`Guard::complete`], and keeps its record for `retention` from now
+    /// instead of the job's own retention.
+    ///
+    /// Use it to make a job runnable again at a fixed time after its start. `retention` must be from 1 s to 366 days.
+    /// It has no effect on other locks.
     ///
     /// ```
     /// # use std::time::Duration;
     /// # let client = quorlock::blocking::Client::connect(["memory://complete-doc"])?;
     /// let report = client.once("report", Duration::from_secs(24 * 60 * 60));
     /// if let Some(guard) = report.begin(())? {
-    ///     // … the work, which took four hours …
+    ///     // The work took four hours, so allow the next run in twenty.
     ///     guard.complete_for(Duration::from_secs(20 * 60 * 60))?;
     /// }
     /// # Ok::<(), quorlock::Error>(())
     /// ```
     ///
     /// # Errors
-    /// As [`Guard::complete`]; `InvalidArgument` where `retention` is out of bounds: the job goes on.
+    /// `InvalidArgument` if `retention` is out of range; the lock is then still held. Otherwise the same as
+    /// [`Guard::complete`].
     pub async fn complete_for(&self, retention: Duration) -> Result<()> {
         self.start_complete_for(retention).await
     }
 
-    /// Begins [`Guard::complete_for`].
+    /// Starts [`Guard::complete_for`] and returns its [`Pending`] result.
     pub fn start_complete_for(&self, retention: Duration) -> Pending<()> {
         match retention_ms(retention) {
             Err(error) => {
                 let error = error.with_operation("complete");
                 return Pending::ready(Err(error.with_resource(self.resource())));
             }
-            // The parent's lock may be held by a thread that does not exist here.
+            // A forked child must not lock the lease's state.
             Ok(_) if self.is_stale() => {}
             Ok(ms) => self.lease().set_done_retention(ms),
         }
         self.start_complete()
     }
 
-    /// Begins [`Guard::complete`].
+    /// Starts [`Guard::complete`] and returns its [`Pending`] result.
     pub fn start_complete(&self) -> Pending<()> {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
@@ -275,7 +294,7 @@ impl Guard {
         if let Err(lost) = self.check_for("complete")
             && lost.kind() == ErrorKind::LeaseLost
         {
-            // Whoever hears an error takes back what was done.
+            // The caller will treat the job as failed, so it must not be recorded as done.
             let giving_up = self.start_abandon();
             return self
                 .engine
@@ -295,17 +314,20 @@ impl Guard {
         })
     }
 
-    /// Gives the lock back in the background, as dropping the guard does, without saying that the work is
-    /// done: a ticket that the lock came by is not used up, so that a redelivery may go on. For work that
-    /// failed. Does nothing once the lock is released or handed over, and in a forked child.
+    /// Releases the lock in the background without marking its job as done, like dropping the guard. Use it after
+    /// failed work, so that a redelivered job can run.
+    ///
+    /// Does nothing if the guard was already released or detached, or in a forked child.
     pub fn abandon(&self) {
         if !self.is_stale() {
             self.share.abandon();
         }
     }
 
-    /// As [`Guard::abandon`], for who wants to wait until the nodes were told, within one node timeout:
-    /// a process that ends at once leaves the lock to its ttl otherwise. It never fails.
+    /// Abandons the lock like [`Guard::abandon`], and returns a [`Pending`] that completes when the nodes have replied
+    /// or one node timeout has passed. It never fails.
+    ///
+    /// Wait for it before the process exits. Otherwise the lock may stay on the nodes until its TTL expires.
     pub fn start_abandon(&self) -> Pending<()> {
         if self.is_stale() {
             return Pending::ready(Ok(()));
@@ -331,23 +353,22 @@ impl Guard {
         }
     }
 
-    /// Renews the lock now, beside the background renewal.
+    /// Renews the lock now for its current TTL, independently of background renewal.
     ///
     /// # Errors
-    /// `LeaseLost` where it is lost, `QuorumUnavailable` where too few nodes confirmed in time (the
-    /// old validity stands), `NotHeld` where it was released or handed over, `Forked` in a child.
+    /// * `QuorumUnavailable` if too few nodes confirmed in time. The lock stays valid until its previous deadline.
+    /// * The errors of [`Guard::check`].
     pub async fn extend(&self) -> Result<()> {
         self.start_extend().await
     }
 
-    /// Begins [`Guard::extend`].
+    /// Starts [`Guard::extend`] and returns its [`Pending`] result.
     pub fn start_extend(&self) -> Pending<()> {
         self.begin_extend(Ok(None))
     }
 
-    /// As [`Guard::extend`], to another time: from now on the lock lives for `ttl` without renewal, be that longer
-    /// or shorter than before, and the background renewal goes by it. 10 ms to 24 h. It does not raise the cap on
-    /// the total hold time.
+    /// Renews the lock now and changes its TTL to `ttl`, from 10 ms to 24 h. The new TTL may be shorter than the old
+    /// one, and background renewal uses it too. `hold_max` does not change.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -359,13 +380,13 @@ impl Guard {
     /// ```
     ///
     /// # Errors
-    /// As [`Guard::extend`]; `InvalidArgument` where `ttl` is out of bounds. Where too few nodes confirmed a shorter
-    /// time, the lock is counted on for no longer than that.
+    /// `InvalidArgument` if `ttl` is out of range, and the errors of [`Guard::extend`]. A shorter TTL shortens the
+    /// guard's validity even if too few nodes confirm it.
     pub async fn extend_for(&self, ttl: Duration) -> Result<()> {
         self.start_extend_for(ttl).await
     }
 
-    /// Begins [`Guard::extend_for`].
+    /// Starts [`Guard::extend_for`] and returns its [`Pending`] result.
     pub fn start_extend_for(&self, ttl: Duration) -> Pending<()> {
         self.begin_extend(Ttl::from_duration("extend.ttl_ms", ttl).map(Some))
     }
@@ -382,18 +403,18 @@ impl Guard {
         }
     }
 
-    /// How a read/write lock is held; `None` for every other lock. Local, no I/O. In a forked child: as it
-    /// was acquired.
+    /// Returns the current mode of a read/write lock, or `None` for other lock types. Does no I/O. In a forked child,
+    /// returns the mode in which the lock was acquired.
     pub fn mode(&self) -> Option<Mode> {
         self.lease().mode()
     }
 
-    /// Makes this guard of a read/write lock a writer's, with a new, larger fencing token.
+    /// Upgrades a read/write lock to write mode. The guard gets a new, larger fencing token.
     ///
-    /// An upgradeable guard waits until the readers have left, for as long as the options or the
-    /// client's settings say; no new reader comes in meanwhile. A reader is tried once, whatever the
-    /// wait: two that waited would wait for each other. A writer stays one. On an error, and where the
-    /// future is dropped, the guard holds the lock as it did before. Of the options only the wait counts.
+    /// An upgradeable guard waits for the readers to release, and blocks new readers meanwhile. A read guard makes only
+    /// one attempt, because two waiting readers would deadlock. A write guard is unchanged.
+    ///
+    /// Only `wait` is used from `options`. If the call fails or is cancelled, the guard keeps its previous mode.
     ///
     /// ```
     /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -410,14 +431,14 @@ impl Guard {
     /// ```
     ///
     /// # Errors
-    /// `Timeout`, or `Contended` where the wait is zero: others are reading. `QuorumUnavailable`,
-    /// `LeaseLost`, `NotHeld`, `Closed`, `Forked`; `InvalidArgument`, field `guard`, where it is no
-    /// read/write lock or was re-entered.
+    /// * `Timeout` if other readers still hold the lock after the wait, or `Contended` if there was no wait.
+    /// * `InvalidArgument` for the field `guard` if this is not a read/write lock or it was re-entered.
+    /// * `QuorumUnavailable`, `Closed` and the errors of [`Guard::check`].
     pub async fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
         self.start_upgrade(options.into()).await
     }
 
-    /// Begins [`Guard::upgrade`].
+    /// Starts [`Guard::upgrade`] and returns its [`Pending`] result.
     pub fn start_upgrade(&self, options: AcquireOptions) -> Pending<()> {
         let (engine, lease) = (Arc::clone(&self.engine), Arc::clone(self.lease()));
         let terms = options.resolve_with_default_ttl(&engine.env.settings, lease.options.ttl);
@@ -428,17 +449,17 @@ impl Guard {
         }
     }
 
-    /// Makes this guard of a read/write lock a reader's, at once: [`Guard::mode`] says so when this
-    /// returns, and other readers come in. It keeps its validity and its fencing token.
+    /// Downgrades a read/write lock to read mode, which admits other readers. Does not wait for the nodes. The guard
+    /// keeps its validity and its fencing token.
     ///
     /// # Errors
-    /// `LeaseLost`, `NotHeld`, `Forked`; `InvalidArgument`, field `guard`, where it is no read/write
-    /// lock or was re-entered.
+    /// `InvalidArgument` for the field `guard` if this is not a read/write lock or it was re-entered, and the errors of
+    /// [`Guard::check`].
     pub async fn downgrade(&self) -> Result<()> {
         self.start_downgrade().await
     }
 
-    /// Begins [`Guard::downgrade`].
+    /// Starts [`Guard::downgrade`] and returns its [`Pending`] result.
     pub fn start_downgrade(&self) -> Pending<()> {
         if let Err(error) = self.check_for("downgrade") {
             return Pending::ready(Err(error));
@@ -449,11 +470,10 @@ impl Guard {
             .run(async move { downgrade(&lease).await })
     }
 
-    /// One more guard of the same lock, for the same owner: a part of the work that locks for itself
-    /// gets it from whoever has the lock already. No I/O.
+    /// Returns another guard for the same lock, for nested code that needs its own guard. Does no I/O.
     ///
-    /// Each guard is released, or dropped, by itself; the lock is given back with the last one, on
-    /// whose word its work counts as done or not. A loss reaches all.
+    /// Acquiring a lock that you already hold would wait for yourself, so use this instead. The lock is released with
+    /// its last guard, and that guard decides whether a job is marked as done. All guards report a loss.
     ///
     /// ```
     /// # use quorlock::{blocking::Client, Released};
@@ -467,7 +487,7 @@ impl Guard {
     /// ```
     ///
     /// # Errors
-    /// As [`Guard::check`].
+    /// Same as [`Guard::check`].
     pub fn reenter(&self) -> Result<Guard> {
         self.check_for("reenter")?;
         let share = self.share.reenter();
@@ -475,35 +495,37 @@ impl Guard {
         Ok(Guard::new(&self.engine, share))
     }
 
-    /// Hands the lock over: the guard ends here, and whoever adopts the ticket goes on with it.
+    /// Turns the lock into a [`Ticket`] that another process can pass to [`Client::adopt`](crate::Client::adopt). This
+    /// guard ends, but the lock stays held on the nodes.
     ///
-    /// The lease is renewed once on all nodes, so that the ticket is good for one ttl from now;
-    /// nothing renews it until it is adopted. Dropping the future before it is done may leave the
-    /// lock either held by this guard or waiting for its ttl.
+    /// The ticket is valid for one TTL from now, and is not renewed until it is adopted. If you drop the future early,
+    /// either this guard still holds the lock, or the lock stays held until its TTL expires.
     ///
     /// # Errors
-    /// `LeaseLost`, `NotHeld`, `QuorumUnavailable` (the guard still holds the lock), `Forked`;
-    /// `InvalidArgument`, field `guard`, where other guards hold it as well.
+    /// * `QuorumUnavailable` if too few nodes confirmed in time. This guard still holds the lock.
+    /// * `InvalidArgument` for the field `guard` if the lock was re-entered or belongs to a run-once job.
+    /// * The errors of [`Guard::check`].
     pub async fn detach(&self) -> Result<Ticket> {
         self.start_detach(None).await
     }
 
-    /// Like [`Guard::detach`], with a ticket that is good for `ttl` from now: how long the job may
-    /// stay in its queue. 10 ms to 24 h; the lease's own ttl where that is longer.
+    /// Detaches like [`Guard::detach`], with a ticket that is valid for `ttl`, from 10 ms to 24 h.
+    ///
+    /// Choose the longest time that the job may spend in its queue. If the lock's own TTL is longer, that TTL is used.
     ///
     /// # Errors
-    /// As [`Guard::detach`]; `InvalidArgument` where `ttl` is out of bounds.
+    /// `InvalidArgument` if `ttl` is out of range, and the errors of [`Guard::detach`].
     pub async fn detach_for(&self, ttl: Duration) -> Result<Ticket> {
         self.start_detach(Some(ttl)).await
     }
 
-    /// Begins [`Guard::detach`], or [`Guard::detach_for`] where a ttl is given.
+    /// Starts [`Guard::detach`], or [`Guard::detach_for`] if `ttl` is given, and returns its [`Pending`] result.
     pub fn start_detach(&self, ttl: Option<Duration>) -> Pending<Ticket> {
         self.begin_detach(ttl, false)
     }
 
-    /// Begins a hand-over whose ticket is good for `ttl` and no longer, also where the lease's own ttl is: for a
-    /// job that is to begin at once or not at all.
+    /// Starts [`Guard::detach_for`] with a ticket that is valid for exactly `ttl`, even if the lock's own TTL is
+    /// longer. Use it for a job that must start soon or not at all.
     pub fn start_detach_exactly(&self, ttl: Duration) -> Pending<Ticket> {
         self.begin_detach(Some(ttl), true)
     }
@@ -512,7 +534,7 @@ impl Guard {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
         }
-        // Before the check: by then it was still this guard's.
+        // Read the ID before the check. If the check passes, the ID was still this guard's.
         let by = self.lease().holder_id();
         let ttl = ttl.map_or_else(
             || Ok(self.lease().ttl()),
@@ -530,7 +552,7 @@ impl Guard {
     }
 }
 
-/// Who has the lock, as the nodes know it: the same for all guards of a lease, and for whom it is passed on to.
+/// Returns the owner token that the nodes store. It stays the same across re-entry and local handover.
 #[cfg(feature = "testing")]
 pub fn owner_of(guard: &Guard) -> crate::types::OwnerToken {
     guard.lease().held.token.clone()
@@ -539,7 +561,7 @@ pub fn owner_of(guard: &Guard) -> crate::types::OwnerToken {
 impl Drop for Guard {
     fn drop(&mut self) {
         if self.is_stale() {
-            // As little as the lease may the parent's engine be freed here.
+            // The engine was inherited through a fork. Leak it, as `Share` leaks the lease.
             std::mem::forget(Arc::clone(&self.engine));
         }
     }
@@ -556,7 +578,7 @@ impl fmt::Debug for Guard {
     }
 }
 
-/// True once a majority knows that the job is done, of which too few could be told at first.
+/// Polls until a majority has the job's completion record. Returns false if `deadline` passes or the client closes.
 async fn wait_until_recorded(lease: &Lease, limit: Instant) -> bool {
     let context = &lease.context;
     while Instant::now() < limit && context.calls.check_open().is_ok() {
@@ -571,10 +593,10 @@ async fn wait_until_recorded(lease: &Lease, limit: Instant) -> bool {
     false
 }
 
-/// An error where the release did not tell a majority that the job is done.
+/// Returns an error unless `released` shows that the job was recorded as done.
 fn check_completed(released: &Released) -> Result<()> {
     match released {
-        // Another guard of it is left, and tells them.
+        // With `StillHeld`, the last guard records the completion later.
         Released::Released | Released::StillHeld => Ok(()),
         Released::AlreadyExpired => Err(Error::new(
             ErrorKind::LeaseLost,

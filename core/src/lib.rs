@@ -1,10 +1,10 @@
-//! Quorlock: distributed locks over N independent Redis or Valkey servers.
+//! Distributed locks on independent Redis or Valkey servers, based on the Redlock algorithm.
 //!
-//! One Redlock engine that keeps its promises on real servers: a lock is held on a majority of the
-//! nodes or not at all, its validity is counted from before the first byte was sent, waiters stand
-//! in a queue and are woken instead of polling, renewal goes on while the caller is blocked, and
-//! every lease carries a fencing token. What locks cannot promise is in
-//! [Guarantees](https://github.com/quorlock/quorlock/blob/main/docs/guarantees.md).
+//! A lock is held only if a majority of the servers (*nodes*) grants it. It expires after its TTL unless it is renewed.
+//! A background thread renews it, even while your code is blocked. Waiters queue in order and are notified when the
+//! lock is released. Each acquisition gets a *fencing token*, an increasing number with which a data store can reject
+//! writes from an earlier holder. Read [Guarantees](https://github.com/quorlock/quorlock/blob/main/docs/guarantees.md)
+//! for the limits.
 //!
 //! ```
 //! # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -12,19 +12,25 @@
 //! use quorlock::{AcquireOptions, Client};
 //! use std::time::Duration;
 //!
-//! // Five servers in production; here one embedded node, no server needed.
+//! // `memory://` is an in-process node for tests. In production, list three or five `redis://` URLs.
 //! let client = Client::connect(["memory://"])?;
 //! let options = AcquireOptions::new().ttl(Duration::from_secs(5)).wait(Duration::from_secs(1));
 //! let guard = client.mutex("invoice:42").acquire(options).await?;
-//! // … the work, with guard.fencing_token() on every write …
+//! // Do the work here. Pass guard.fencing_token() with every write.
 //! guard.check()?;
 //! guard.release().await?;
 //! # Ok::<(), quorlock::Error>(())
 //! # }).unwrap();
 //! ```
 //!
-//! For code that blocks, [`blocking::Client`] is the same from any thread. To hand a held lock to
-//! another process, [`Guard::detach`] gives a [`Ticket`] and [`Client::adopt`] takes it.
+//! # Where to start
+//!
+//! * [`Client`] connects to the nodes and creates locks. [`blocking::Client`] is the synchronous version.
+//! * [`Mutex`], [`Multi`], [`Semaphore`] and [`RwLock`] are the lock types. Acquiring one returns a [`Guard`].
+//! * [`Election`] elects a leader, and [`Once`] runs a job once across all processes.
+//! * [`Guard::detach`] turns a held lock into a [`Ticket`], which another process passes to [`Client::adopt`].
+//!
+//! The "Errors" sections name variants of [`ErrorKind`], which [`Error::kind`] returns.
 #![forbid(unsafe_code)]
 
 mod acquire;
@@ -70,7 +76,7 @@ pub use error::{
 };
 pub use quorum::{Loss, Released};
 
-/// What an engine in WebAssembly needs of whoever embeds it.
+/// The interfaces through which a WebAssembly host provides connections and a runtime to the engine.
 #[cfg(target_family = "wasm")]
 pub mod host {
     pub use crate::node::TlsFailure;

@@ -1,4 +1,5 @@
-//! A held lock whose calls block the calling thread.
+//! The blocking [`Guard`]. It wraps the async guard: each method starts the async call and parks the thread until the
+//! call completes.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::error::Result;
 use crate::quorum::{Loss, Released};
 use crate::types::{FencingToken, Mode, Ticket};
 
-/// A held lock; see [`crate::Guard`]. Dropping it releases the lock in the background.
+/// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
 #[derive(Debug)]
 pub struct Guard {
     inner: crate::guard::Guard,
@@ -19,152 +20,154 @@ impl Guard {
         Guard { inner }
     }
 
-    /// The resource this lock is for.
+    /// Returns the lock's name. For a multi-resource lock, returns all names in one string.
     pub fn resource(&self) -> &str {
         self.inner.resource()
     }
 
-    /// See [`crate::Guard::resources`].
+    /// Returns the names of the locked resources. See [`crate::Guard::resources`].
     pub fn resources(&self) -> Vec<&str> {
         self.inner.resources()
     }
 
-    /// See [`crate::Guard::slots`].
+    /// Returns the semaphore slots that this guard holds. See [`crate::Guard::slots`].
     pub fn slots(&self) -> &[u32] {
         self.inner.slots()
     }
 
-    /// See [`crate::Guard::is_held`].
+    /// Returns true if the lock is held now. See [`crate::Guard::is_held`].
     pub fn is_held(&self) -> bool {
         self.inner.is_held()
     }
 
-    /// See [`crate::Guard::remaining`].
+    /// Returns how long the lock stays valid without another renewal. See [`crate::Guard::remaining`].
     pub fn remaining(&self) -> Duration {
         self.inner.remaining()
     }
 
-    /// See [`crate::Guard::fencing_token`].
+    /// Returns the fencing token to pass with every write. See [`crate::Guard::fencing_token`].
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.inner.fencing_token()
     }
 
-    /// See [`crate::Guard::is_adopted`].
+    /// Returns true if the lock was adopted from a ticket. See [`crate::Guard::is_adopted`].
     pub fn is_adopted(&self) -> bool {
         self.inner.is_adopted()
     }
 
-    /// See [`crate::Guard::is_once`].
+    /// Returns true if this guard belongs to a run-once job. See [`crate::Guard::is_once`].
     pub fn is_once(&self) -> bool {
         self.inner.is_once()
     }
 
-    /// See [`crate::Guard::loss`].
+    /// Returns why the lock was lost, if it was. See [`crate::Guard::loss`].
     pub fn loss(&self) -> Option<Loss> {
         self.inner.loss()
     }
 
-    /// See [`crate::Guard::on_lost`].
+    /// Registers `callback` to run once if the lock is lost. It must not block. See [`crate::Guard::on_lost`].
     pub fn on_lost(&self, callback: impl FnOnce(Loss) + Send + 'static) {
         self.inner.on_lost(callback);
     }
 
-    /// See [`crate::Guard::check`].
+    /// Returns an error if the lock is not held. Does no I/O.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::check`].
+    /// Same as [`crate::Guard::check`].
     pub fn check(&self) -> Result<()> {
         self.inner.check()
     }
 
-    /// See [`crate::Guard::release`].
+    /// Releases the lock, and marks its job as done if it has one.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::release`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::release`], and `InvalidArgument` inside an async task.
     pub fn release(&self) -> Result<Released> {
         wait(|| self.inner.start_release())
     }
 
-    /// See [`crate::Guard::reenter`].
+    /// Returns another guard for the same lock. The lock is released with its last guard.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::reenter`].
+    /// Same as [`crate::Guard::reenter`].
     pub fn reenter(&self) -> Result<Guard> {
         self.inner.reenter().map(Guard::new)
     }
 
-    /// See [`crate::Guard::complete`].
+    /// Releases the lock, and returns an error unless a majority confirms the release.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::complete`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::complete`], and `InvalidArgument` inside an async task.
     pub fn complete(&self) -> Result<()> {
         wait(|| self.inner.start_complete())
     }
 
-    /// See [`crate::Guard::complete_for`].
+    /// Completes a run-once job, and keeps its record for `retention` from now.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::complete_for`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::complete_for`], and `InvalidArgument` inside an async task.
     pub fn complete_for(&self, retention: Duration) -> Result<()> {
         wait(|| self.inner.start_complete_for(retention))
     }
 
-    /// As [`crate::Guard::abandon`], and waits until the nodes were told, for one node timeout at most: the
-    /// process may end right after. Where nobody may block it goes on in the background.
+    /// Releases the lock without marking its job as done. See [`crate::Guard::abandon`].
+    ///
+    /// Waits up to one node timeout for the nodes, so the process can exit right afterwards. On a thread that must not
+    /// block, returns immediately and releases in the background.
     pub fn abandon(&self) {
-        // An error only says that this thread must not wait.
+        // An error only means that this thread must not block.
         let _ = self.inner.start_abandon().wait();
     }
 
-    /// See [`crate::Guard::extend`].
+    /// Renews the lock now for its current TTL.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::extend`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::extend`], and `InvalidArgument` inside an async task.
     pub fn extend(&self) -> Result<()> {
         wait(|| self.inner.start_extend())
     }
 
-    /// See [`crate::Guard::extend_for`].
+    /// Renews the lock now and changes its TTL to `ttl`.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::extend_for`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::extend_for`], and `InvalidArgument` inside an async task.
     pub fn extend_for(&self, ttl: Duration) -> Result<()> {
         wait(|| self.inner.start_extend_for(ttl))
     }
 
-    /// See [`crate::Guard::mode`].
+    /// Returns the current mode of a read/write lock, or `None` for other lock types.
     pub fn mode(&self) -> Option<Mode> {
         self.inner.mode()
     }
 
-    /// See [`crate::Guard::upgrade`].
+    /// Upgrades a read/write lock to write mode.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::upgrade`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::upgrade`], and `InvalidArgument` inside an async task.
     pub fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
         wait(|| self.inner.start_upgrade(options.into()))
     }
 
-    /// See [`crate::Guard::downgrade`].
+    /// Downgrades a read/write lock to read mode.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::downgrade`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::downgrade`], and `InvalidArgument` inside an async task.
     pub fn downgrade(&self) -> Result<()> {
         wait(|| self.inner.start_downgrade())
     }
 
-    /// See [`crate::Guard::detach`].
+    /// Turns the lock into a ticket that another process can adopt.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::detach`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::detach`], and `InvalidArgument` inside an async task.
     pub fn detach(&self) -> Result<Ticket> {
         wait(|| self.inner.start_detach(None))
     }
 
-    /// See [`crate::Guard::detach_for`].
+    /// Turns the lock into a ticket that is valid for `ttl`, or for the lock's own TTL if that is longer.
     ///
     /// # Errors
-    /// Those of [`crate::Guard::detach_for`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Guard::detach_for`], and `InvalidArgument` inside an async task.
     pub fn detach_for(&self, ttl: Duration) -> Result<Ticket> {
         wait(|| self.inner.start_detach(Some(ttl)))
     }

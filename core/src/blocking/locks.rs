@@ -1,4 +1,7 @@
-//! The lock for code that blocks.
+//! The blocking lock types, run-once job and election.
+//!
+//! Each wraps its async counterpart and has no state of its own. A method starts the async call and parks the thread
+//! until the call completes. Unlike the async versions, `using` and `run` cannot cancel work when the lock is lost.
 
 use std::time::Duration;
 
@@ -10,57 +13,59 @@ use crate::quorum::Released;
 use crate::report::Inspection;
 use crate::types::{FencingToken, Mode};
 
-/// A lock that is to be taken; see [`crate::Lock`].
+/// A named lock. Blocking version of [`crate::Lock`].
 #[derive(Debug, Clone)]
 pub struct Lock<K = ()> {
     pub(super) inner: crate::locks::Lock<K>,
 }
 
-/// See [`crate::Mutex`].
+/// A lock with one holder at a time. Blocking version of [`crate::Mutex`].
 pub type Mutex = Lock<kind::Mutex>;
 
-/// See [`crate::Multi`].
+/// A lock on several resources. Blocking version of [`crate::Multi`].
 pub type Multi = Lock<kind::Multi>;
 
-/// See [`crate::Semaphore`].
+/// A lock with a limited number of permits. Blocking version of [`crate::Semaphore`].
 pub type Semaphore = Lock<kind::Semaphore>;
 
-/// See [`crate::ModeLock`].
+/// An [`RwLock`] with a chosen mode. Blocking version of [`crate::ModeLock`].
 pub type ModeLock = Lock<kind::ReadWrite>;
 
 impl<K> Lock<K> {
-    /// The resource's name; of several, all of them.
+    /// Returns the lock's name. For a [`Multi`], returns all names separated by commas.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// The resources' names: one, but for a [`Multi`].
+    /// Returns the resource names in the order given. Only a [`Multi`] can have more than one.
     pub fn names(&self) -> &[String] {
         self.inner.names()
     }
 
-    /// See [`crate::Lock::acquire`].
+    /// Acquires the lock, and blocks while waiting for it. Pass `()` to use the client's settings.
     ///
     /// # Errors
-    /// Those of [`crate::Lock::acquire`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Lock::acquire`], and `InvalidArgument` inside an async task.
     pub fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
         wait(|| self.inner.start_acquire(options.into())).map(Guard::new)
     }
 
-    /// See [`crate::Lock::try_acquire`].
+    /// Acquires the lock without waiting. Returns `None` if the lock is held or other callers are waiting for it.
     ///
     /// # Errors
-    /// Those of [`crate::Lock::try_acquire`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Lock::try_acquire`], and `InvalidArgument` inside an async task.
     pub fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let tried = wait(|| self.inner.start_try_acquire(options.into()))?;
         Ok(tried.map(Guard::new))
     }
 
-    /// Runs `work` under the lock and releases it whatever comes of it. `work` goes on if the lock
-    /// is lost meanwhile: ask `guard.check()` before each step that needs it.
+    /// Acquires the lock, runs `work`, releases the lock and returns the result of `work`.
+    ///
+    /// Losing the lock does not interrupt `work` and is not an error here. Call [`Guard::check`] before each step that
+    /// needs the lock.
     ///
     /// # Errors
-    /// Those of [`Lock::acquire`].
+    /// Same as [`Lock::acquire`].
     pub fn using<T>(
         &self,
         options: impl Into<AcquireOptions>,
@@ -68,40 +73,40 @@ impl<K> Lock<K> {
     ) -> Result<T> {
         let guard = self.acquire(options)?;
         let done = work(&guard);
-        // Whatever becomes of the release, the engine sees it through.
+        // The engine keeps retrying an unconfirmed release, so the caller has nothing to handle.
         let _ = guard.release();
         Ok(done)
     }
 }
 
 impl Semaphore {
-    /// How many permits there are in all.
+    /// Returns the total number of permits.
     pub fn limit(&self) -> u32 {
         self.inner.limit()
     }
 
-    /// The older name of [`Semaphore::limit`].
+    /// Deprecated alias of [`Semaphore::limit`].
     pub fn permits(&self) -> u32 {
         self.limit()
     }
 
-    /// See [`crate::Semaphore::inspect`].
+    /// Returns the holder of each slot, and the number of waiters on each node.
     ///
     /// # Errors
-    /// Those of [`crate::Semaphore::inspect`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Semaphore::inspect`], and `InvalidArgument` inside an async task.
     pub fn inspect(&self) -> Result<Inspection> {
         wait(|| self.inner.start_inspect())
     }
 }
 
 impl ModeLock {
-    /// How it will be held.
+    /// Returns the mode in which the lock will be acquired.
     pub fn mode(&self) -> Mode {
         self.inner.mode()
     }
 }
 
-/// See [`crate::RwLock`].
+/// A lock for many readers or one writer. Blocking version of [`crate::RwLock`].
 ///
 /// ```
 /// use quorlock::{Mode, blocking::Client};
@@ -119,58 +124,60 @@ pub struct RwLock {
 }
 
 impl RwLock {
-    /// The resource's name.
+    /// Returns the lock's name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// See [`crate::RwLock::read`].
+    /// Selects read mode, which is shared with other readers.
     pub fn read(&self) -> ModeLock {
         self.in_mode(Mode::Read)
     }
 
-    /// See [`crate::RwLock::write`].
+    /// Selects write mode, which is exclusive.
     pub fn write(&self) -> ModeLock {
         self.in_mode(Mode::Write)
     }
 
-    /// See [`crate::RwLock::upgradeable`].
+    /// Selects a read mode that can be upgraded. See [`crate::RwLock::upgradeable`].
     pub fn upgradeable(&self) -> ModeLock {
         self.in_mode(Mode::Upgradeable)
     }
 
-    /// See [`crate::RwLock::in_mode`].
+    /// Selects `mode`.
     pub fn in_mode(&self, mode: Mode) -> ModeLock {
         let inner = self.inner.in_mode(mode);
         Lock { inner }
     }
 }
 
-/// See [`crate::Once`].
+/// A job that runs once across all processes. Blocking version of [`crate::Once`].
 #[derive(Debug, Clone)]
 pub struct Once {
     pub(super) inner: crate::locks::Once,
 }
 
 impl Once {
-    /// The job's name.
+    /// Returns the job's name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// See [`crate::Once::begin`].
+    /// Returns a guard if the caller should run the job, or `None` if the job is already done.
     ///
     /// # Errors
-    /// Those of [`crate::Once::begin`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Once::begin`], and `InvalidArgument` inside an async task.
     pub fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let begun = wait(|| self.inner.start_begin(options.into()))?;
         Ok(begun.map(Guard::new))
     }
 
-    /// See [`crate::Once::run`]; `work` goes on if the lock is lost meanwhile, and is an error then.
+    /// Runs `work` and records the job as done. Returns `None` without running `work` if the job is already done.
+    ///
+    /// Losing the lock does not interrupt `work`. The call returns `LeaseLost` after `work` has finished.
     ///
     /// # Errors
-    /// Those of [`crate::Once::run`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Once::run`], and `InvalidArgument` inside an async task.
     pub fn run<T, E: From<Error>>(
         &self,
         options: impl Into<AcquireOptions>,
@@ -184,86 +191,86 @@ impl Once {
         Ok(Some(done))
     }
 
-    /// See [`crate::Once::is_done`].
+    /// Returns true if the job is recorded as done.
     ///
     /// # Errors
-    /// Those of [`crate::Once::is_done`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Once::is_done`], and `InvalidArgument` inside an async task.
     pub fn is_done(&self) -> Result<bool> {
         wait(|| self.inner.start_is_done())
     }
 }
 
-/// A candidate for a leadership; see [`crate::Election`]. Dropping it hands over in the background.
+/// A candidate in a leader election. Blocking version of [`crate::Election`]. Dropping it resigns in the background.
 #[derive(Debug)]
 pub struct Election {
     pub(super) inner: crate::locks::Election,
 }
 
 impl Election {
-    /// The name that is led.
+    /// Returns the election's name.
     pub fn name(&self) -> &str {
         self.inner.name()
     }
 
-    /// See [`crate::Election::is_leader`].
+    /// Returns true if this candidate is the leader now. See [`crate::Election::is_leader`].
     pub fn is_leader(&self) -> bool {
         self.inner.is_leader()
     }
 
-    /// See [`crate::Election::fencing_token`].
+    /// Returns the current term's fencing token. See [`crate::Election::fencing_token`].
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.inner.fencing_token()
     }
 
-    /// See [`crate::Election::wait_until_leader`].
+    /// Blocks until this candidate is the leader, and returns a guard for the term.
     ///
     /// # Errors
-    /// Those of [`crate::Election::wait_until_leader`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Election::wait_until_leader`], and `InvalidArgument` inside an async task.
     pub fn wait_until_leader(&self) -> Result<Guard> {
         wait(|| self.inner.start_wait_until_leader(None)).map(Guard::new)
     }
 
-    /// See [`crate::Election::wait_until_leader_within`].
+    /// Blocks for at most `limit` until this candidate is the leader, and returns a guard for the term.
     ///
     /// # Errors
-    /// Those of [`crate::Election::wait_until_leader_within`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Election::wait_until_leader_within`], and `InvalidArgument` inside an async task.
     pub fn wait_until_leader_within(&self, limit: Duration) -> Result<Guard> {
         wait(|| self.inner.start_wait_until_leader(Some(limit))).map(Guard::new)
     }
 
-    /// The older name of [`Election::wait_until_leader`].
+    /// Deprecated alias of [`Election::wait_until_leader`].
     ///
     /// # Errors
-    /// Those of [`Election::wait_until_leader`].
+    /// Same as [`Election::wait_until_leader`].
     pub fn won(&self) -> Result<Guard> {
         self.wait_until_leader()
     }
 
-    /// The older name of [`Election::wait_until_leader_within`].
+    /// Deprecated alias of [`Election::wait_until_leader_within`].
     ///
     /// # Errors
-    /// Those of [`Election::wait_until_leader_within`].
+    /// Same as [`Election::wait_until_leader_within`].
     pub fn won_within(&self, limit: Duration) -> Result<Guard> {
         self.wait_until_leader_within(limit)
     }
 
-    /// See [`crate::Election::leader`].
+    /// Queries the nodes for the leader's label. Returns `None` if there is no leader.
     ///
     /// # Errors
-    /// Those of [`crate::Election::leader`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Election::leader`], and `InvalidArgument` inside an async task.
     pub fn leader(&self) -> Result<Option<String>> {
         wait(|| self.inner.start_leader())
     }
 
-    /// See [`crate::Election::trouble`].
+    /// Returns the error of the last attempt to become leader. See [`crate::Election::trouble`].
     pub fn trouble(&self) -> Option<Error> {
         self.inner.trouble()
     }
 
-    /// See [`crate::Election::resign`].
+    /// Leaves the election permanently, and releases the leadership if this candidate has it.
     ///
     /// # Errors
-    /// Those of [`crate::Election::resign`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Election::resign`], and `InvalidArgument` inside an async task.
     pub fn resign(&self) -> Result<Released> {
         wait(|| self.inner.start_resign())
     }

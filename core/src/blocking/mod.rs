@@ -1,8 +1,10 @@
-//! The same client for code that blocks: no async runtime needed, callable from any thread.
+//! The synchronous API. It needs no async runtime and works from any thread.
 //!
-//! Each call hands its work to the engine's thread and parks the caller. Inside an async runtime,
-//! or in a callback on the engine's own thread, a call returns `InvalidArgument` instead of
-//! blocking what it depends on.
+//! Each type wraps the async type of the same name, which has the full documentation. A call runs on the engine's
+//! background thread while the calling thread is parked.
+//!
+//! Do not use these types inside an async task or in a Quorlock callback. A call that would block returns
+//! `InvalidArgument` there instead of risking a deadlock. Tokio's `spawn_blocking` is fine.
 
 mod guard;
 mod locks;
@@ -20,7 +22,9 @@ use crate::types::Ticket;
 pub use guard::Guard;
 pub use locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore};
 
-/// A client whose calls block the calling thread. Cloning it is cheap and shares everything.
+/// A client whose calls block the current thread. Blocking version of [`crate::Client`].
+///
+/// Clones are cheap and share connections and locks.
 ///
 /// ```
 /// use quorlock::blocking::Client;
@@ -31,61 +35,62 @@ pub use locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore}
 /// # Ok::<(), quorlock::Error>(())
 /// ```
 ///
-/// *Fork*: a client made before `fork` works in the child, with an engine and connections of its
-/// own; the parent's guards are inert there.
+/// A client created before `fork` also works in the child, where it opens new connections. The parent's guards are not
+/// held in the child.
 #[derive(Clone)]
 pub struct Client {
     inner: crate::client::Client,
 }
 
 impl Client {
-    /// See [`crate::Client::connect`].
+    /// Creates a client with default options, and connects in the background. See [`crate::Client::connect`].
     ///
     /// # Errors
-    /// `Config`, naming the node as `nodes[i]`.
+    /// Returns `Config` if the list is invalid. The error identifies an invalid URL as `nodes[i]`.
     pub fn connect<S: AsRef<str>>(nodes: impl IntoIterator<Item = S>) -> Result<Self> {
         crate::client::Client::connect(nodes).map(Self::from)
     }
 
-    /// Options first, then [`ClientBuilder::connect`], and `Client::from` around it.
+    /// Returns a builder for a client with custom options. [`ClientBuilder::connect`] returns an async client; convert
+    /// it with `Client::from`.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
 
-    /// The mutex of this name. No I/O.
+    /// Returns the [`Mutex`] with this name. Does no I/O.
     pub fn mutex(&self, name: impl Into<String>) -> Mutex {
         let inner = self.inner.mutex(name);
         Lock { inner }
     }
 
-    /// See [`crate::Client::rwlock`].
+    /// Returns the [`RwLock`] with this name. Does no I/O.
     pub fn rwlock(&self, name: impl Into<String>) -> RwLock {
         let inner = self.inner.rwlock(name);
         RwLock { inner }
     }
 
-    /// See [`crate::Client::once`].
+    /// Returns the run-once job with this name. See [`crate::Client::once`].
     pub fn once(&self, name: impl Into<String>, retention: Duration) -> Once {
         let inner = self.inner.once(name, retention);
         Once { inner }
     }
 
-    /// See [`crate::Client::multi`].
+    /// Returns a [`Multi`] lock, which acquires all of `names` or none of them. Does no I/O.
     pub fn multi<S: Into<String>>(&self, names: impl IntoIterator<Item = S>) -> Multi {
         let inner = self.inner.multi(names);
         Lock { inner }
     }
 
-    /// See [`crate::Client::semaphore`].
+    /// Returns the [`Semaphore`] with this name and `limit` permits, from 1 to 1,000. Does no I/O.
     pub fn semaphore(&self, name: impl Into<String>, limit: u32) -> Semaphore {
         let inner = self.inner.semaphore(name, limit);
         Lock { inner }
     }
 
-    /// See [`crate::Client::elect`].
+    /// Joins the leader election `name` as a candidate, and campaigns in the background.
     ///
     /// # Errors
-    /// Those of [`crate::Client::elect`].
+    /// Same as [`crate::Client::elect`].
     pub fn elect(
         &self,
         name: impl AsRef<str>,
@@ -95,58 +100,58 @@ impl Client {
         Ok(Election { inner })
     }
 
-    /// See [`crate::Client::adopt`].
+    /// Takes over the lock of `ticket`, and returns its guard.
     ///
     /// # Errors
-    /// Those of [`crate::Client::adopt`].
+    /// Same as [`crate::Client::adopt`], and `InvalidArgument` inside an async task.
     pub fn adopt(&self, ticket: &Ticket) -> Result<Guard> {
         self.adopt_with(ticket, ())
     }
 
-    /// See [`crate::Client::adopt_with`].
+    /// Takes over the lock of `ticket` with options, and returns its guard.
     ///
     /// # Errors
-    /// Those of [`crate::Client::adopt_with`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::adopt_with`], and `InvalidArgument` inside an async task.
     pub fn adopt_with(&self, ticket: &Ticket, options: impl Into<AcquireOptions>) -> Result<Guard> {
         wait(|| self.inner.start_adopt(ticket, &options.into())).map(Guard::new)
     }
 
-    /// See [`crate::Client::inspect`].
+    /// Returns who holds the lock `name`, as reported by each node.
     ///
     /// # Errors
-    /// Those of [`crate::Client::inspect`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::inspect`], and `InvalidArgument` inside an async task.
     pub fn inspect(&self, name: &str) -> Result<Inspection> {
         wait(|| self.inner.start_inspect(name))
     }
 
-    /// See [`crate::Client::inspect_all`].
+    /// Inspects the mutex, read/write lock, semaphore and run-once job with this name.
     ///
     /// # Errors
-    /// Those of [`crate::Client::inspect_all`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::inspect_all`], and `InvalidArgument` inside an async task.
     pub fn inspect_all(&self, name: &str) -> Result<FullInspection> {
         wait(|| self.inner.start_inspect_all(name))
     }
 
-    /// See [`crate::Client::health`].
+    /// Checks whether the nodes are suitable for locks, and returns a report.
     ///
     /// # Errors
-    /// Those of [`crate::Client::health`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::health`], and `InvalidArgument` inside an async task.
     pub fn health(&self) -> Result<Health> {
         wait(|| self.inner.start_health())
     }
 
-    /// See [`crate::Client::admit`].
+    /// Lets `node` vote although the restart guard is blocking it. Read the warning at [`crate::Client::admit`] first.
     ///
     /// # Errors
-    /// Those of [`crate::Client::admit`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::admit`], and `InvalidArgument` inside an async task.
     pub fn admit(&self, node: &str) -> Result<()> {
         wait(|| self.inner.start_admit(node))
     }
 
-    /// See [`crate::Client::change_nodes`].
+    /// Adds or removes one node while the client is in use. Follow the procedure at [`crate::Client::change_nodes`].
     ///
     /// # Errors
-    /// Those of [`crate::Client::change_nodes`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::change_nodes`], and `InvalidArgument` inside an async task.
     pub fn change_nodes<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
@@ -155,24 +160,24 @@ impl Client {
         self::wait(|| self.inner.start_change_nodes(nodes, wait))
     }
 
-    /// See [`crate::Client::stats`].
+    /// Returns this client's counters and timings for the current process.
     ///
     /// # Errors
-    /// Those of [`crate::Client::stats`].
+    /// Same as [`crate::Client::stats`].
     pub fn stats(&self) -> Result<Stats> {
         self.inner.stats()
     }
 
-    /// See [`crate::Client::close`].
+    /// Closes the client and releases all its locks. Returns true if all calls and clean-up finished within `limit`.
     ///
     /// # Errors
-    /// Those of [`crate::Client::close`]; `InvalidArgument` inside an async runtime.
+    /// Same as [`crate::Client::close`], and `InvalidArgument` inside an async task.
     pub fn close(&self, limit: Duration) -> Result<bool> {
         wait(|| self.inner.start_close(limit))
     }
 }
 
-/// Begins a call and waits for its result, where this thread may block.
+/// Starts a call and blocks until it completes. On a thread that must not block, fails without starting the call.
 fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T> {
     check_may_block()?;
     begin().wait()

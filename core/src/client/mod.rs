@@ -1,4 +1,8 @@
-//! The client: what users call. Its rooms, and which may import which, are in `docs/architecture.md`.
+//! The public [`Client`] and its builder.
+//!
+//! A `Client` holds only configuration. Connections and leases belong to its `Engine`, which is created once in each
+//! process, so a client keeps working after a fork. Each method validates its arguments and starts a task on the
+//! engine. The methods that create locks are in the `locks` module.
 
 mod builder;
 mod spans;
@@ -25,7 +29,9 @@ use crate::report::{FullInspection, Health, Inspection, Stats};
 use crate::runtime::{Pending, ProcessEpoch, ProcessLocal, current_epoch};
 use crate::types::{Keys, PERMITS_MAX, Ticket};
 
-/// A client of N independent servers. Cloning it is cheap and shares everything.
+/// An async client for locks on a set of independent Redis or Valkey servers (*nodes*).
+///
+/// Create one client for the process and clone it. Clones are cheap and share connections and locks.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -39,37 +45,39 @@ use crate::types::{Keys, PERMITS_MAX, Ticket};
 /// # }).unwrap();
 /// ```
 ///
-/// *Runtime*: calls may be awaited on any async runtime; the work runs on the engine's own thread,
-/// one per process. *Fork*: a client made before `fork` works in the child, with an engine and
-/// connections of its own.
+/// You can await its calls on any async runtime. I/O and renewal run on one background thread per process.
+///
+/// A client created before `fork` also works in the child, where it opens new connections.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// The list as it is now, also for children this process forks later.
+    /// The current node list. A child that is forked after `change_nodes` starts with this list.
     nodes: Arc<ArcSwap<Vec<NodeAddress>>>,
     settings: Settings,
-    /// The caller's runtime and the process it runs in: a forked child has none of its threads.
+    /// The application's runtime, if it supplied one, and the epoch in which that runtime's threads exist.
     runtime: Option<(ProcessEpoch, tokio::runtime::Handle)>,
     host: HostHooks,
-    /// Set for good, also for children this process forks later.
+    /// Set permanently by `close`. A child that is forked later inherits it.
     closed: Arc<AtomicBool>,
     engine: ProcessLocal<Arc<Engine>>,
 }
 
 impl Client {
-    /// A client with default options over these nodes: `redis://`, `rediss://`, `redis+sentinel://`, `redis+cluster://`, `unix://` or
-    /// `memory://name` URLs. Connections are made in the background; nothing here waits.
+    /// Creates a client with default options. Returns immediately and connects in the background.
+    ///
+    /// Each node is a URL with the scheme `redis://`, `rediss://`, `redis+sentinel://`, `redis+cluster://`, `unix://`
+    /// or `memory://`.
     ///
     /// # Errors
-    /// `Config`, naming the node as `nodes[i]`.
+    /// Returns `Config` if the list is invalid. The error identifies an invalid URL as `nodes[i]`.
     pub fn connect<S: AsRef<str>>(nodes: impl IntoIterator<Item = S>) -> Result<Self> {
         Self::builder().connect(nodes)
     }
 
-    /// Options first, then [`ClientBuilder::connect`].
+    /// Returns a builder for a client with custom options. Finish with [`ClientBuilder::connect`].
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -89,26 +97,47 @@ impl Client {
             engine: ProcessLocal::empty(),
         });
         let client = Client { shared };
-        // At once, so that the first call finds connections made.
+        // Start connecting now, so that the first call does not have to wait.
         client.engine()?;
         Ok(client)
     }
 
-    /// Takes over the lock that `ticket` stands for. Exactly one of all who try wins; renewal and
-    /// a new, larger fencing token begin with it.
+    /// Takes over the lock that [`Guard::detach`] turned into `ticket`, and returns its guard.
+    ///
+    /// If several callers adopt the same ticket, at most one succeeds. The new guard has a larger fencing token and is
+    /// renewed like any other lock.
+    ///
+    /// ```
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    /// # runtime.block_on(async {
+    /// # let client = quorlock::Client::connect(["memory://adopt-doc"])?;
+    /// // The producer locks the resource and sends the ticket with the job.
+    /// let ticket = client.mutex("invoice:42").acquire(()).await?.detach().await?;
+    /// // The worker, usually in another process, continues with the same lock.
+    /// let guard = client.adopt(&ticket).await?;
+    /// guard.release().await?;
+    /// // A duplicate delivery of the job is rejected.
+    /// assert!(client.adopt(&ticket).await.is_err());
+    /// # Ok::<(), quorlock::Error>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
-    /// `NotHeld` where the ticket is used up, in use, or has run out (the message tells which);
-    /// `QuorumUnavailable`, `Contended` (several adopters at once, none won in time), `Closed`.
+    /// * `NotHeld` if the ticket is spent, is held by another adopter or has expired. See [`Error::ticket_state`].
+    /// * `Contended` if concurrent adopters kept splitting the votes.
+    /// * `QuorumUnavailable` if too few nodes responded.
+    /// * `Closed` if the client is closed.
     pub async fn adopt(&self, ticket: &Ticket) -> Result<Guard> {
         self.start_adopt(ticket, &AcquireOptions::new()).await
     }
 
-    /// Like [`Client::adopt`], with options. The ticket's ttl was how long the lock may wait for this call; from
-    /// now on it is the client's, unless set, as for every lock.
+    /// Adopts `ticket` like [`Client::adopt`], with options.
+    ///
+    /// The adopted lock uses the TTL from `options`, or else the client's TTL. The ticket's own TTL only limits how
+    /// long the ticket can wait to be adopted.
     ///
     /// # Errors
-    /// As [`Client::adopt`], and `InvalidArgument`.
+    /// Same as [`Client::adopt`], and `InvalidArgument` if an option is invalid.
     pub async fn adopt_with(
         &self,
         ticket: &Ticket,
@@ -117,7 +146,7 @@ impl Client {
         self.start_adopt(ticket, &options.into()).await
     }
 
-    /// Begins [`Client::adopt_with`]: the same, to be waited for, awaited or delivered.
+    /// Starts [`Client::adopt_with`] and returns its [`Pending`] result.
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
@@ -139,22 +168,22 @@ impl Client {
     pub fn stats(&self) -> Result<Stats> {
         let engine = match self.engine() {
             Ok(engine) => Some(engine),
-            // A child that was forked from a closed client has no engine, and has counted nothing.
+            // The child of a closed client has no engine, so its counters are zero.
             Err(error) if error.kind() == ErrorKind::Closed => self.shared.engine.get(),
             Err(error) => return Err(error.with_operation("stats")),
         };
         Ok(engine.map_or_else(Stats::default, |engine| engine.events.stats()))
     }
 
-    /// Shows, node by node, who holds `name`: read-only.
+    /// Returns who holds the lock `name`, as reported by each node. Writes nothing.
     ///
     /// # Errors
-    /// `InvalidArgument`, `Closed`. A node that does not answer is part of the result.
+    /// `InvalidArgument` if `name` is invalid, or `Closed`. An unreachable node is reported in the result.
     pub async fn inspect(&self, name: &str) -> Result<Inspection> {
         self.start_inspect(name).await
     }
 
-    /// Begins [`Client::inspect`].
+    /// Starts [`Client::inspect`] and returns its [`Pending`] result.
     pub fn start_inspect(&self, name: &str) -> Pending<Inspection> {
         self.start_inspect_keys(name, Keys::new(&self.settings().key_prefix, name))
     }
@@ -168,7 +197,7 @@ impl Client {
         self.start_inspect_all(name).await
     }
 
-    /// Begins [`Client::inspect_all`].
+    /// Starts [`Client::inspect_all`] and returns its [`Pending`] result.
     pub fn start_inspect_all(&self, name: &str) -> Pending<FullInspection> {
         let prefix = &self.settings().key_prefix;
         let keys = Keys::new(prefix, name)
@@ -182,7 +211,7 @@ impl Client {
         })
     }
 
-    /// Begins to look at what `keys` stand for.
+    /// Starts an inspection of `keys`. Errors carry `name` as their resource.
     pub(crate) fn start_inspect_keys(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
         self.start_call(("inspect", Some(name)), keys, |engine, keys| {
             let nodes = engine.membership.current();
@@ -191,16 +220,17 @@ impl Client {
         })
     }
 
-    /// Checks the nodes before they are relied on: reach, role, version, persistence, eviction,
-    /// the same server twice.
+    /// Checks whether the nodes are suitable for locks, and returns a report.
+    ///
+    /// The checks cover reachability, replication role, version, persistence, eviction policy and duplicate servers.
     ///
     /// # Errors
-    /// `Closed`. Whatever is wrong with the nodes is part of the report.
+    /// `Closed` if the client is closed. Problems with nodes are reported in the result.
     pub async fn health(&self) -> Result<Health> {
         self.start_health().await
     }
 
-    /// Begins [`Client::health`].
+    /// Starts [`Client::health`] and returns its [`Pending`] result.
     pub fn start_health(&self) -> Pending<Health> {
         self.start_call(("health", None), Ok(()), |engine, ()| {
             let (nodes, known) = (engine.membership.current(), Arc::clone(&engine.info_cache));
@@ -209,19 +239,22 @@ impl Client {
         })
     }
 
-    /// Goes on to another list of nodes, while locks are held and waited for: `nodes` is the whole new list, as
-    /// [`Client::connect`] takes it, with one node more or one less than before. The order does not matter.
+    /// Adds or removes one node while the client is in use. `nodes` is the complete new list, in any order, in the
+    /// format of [`Client::connect`].
     ///
-    /// Ends once every lock of this client stands on the new list. **Only when that is so in every process may any of them
-    /// take the next step**: a majority of one list and one of the next share a node, and two steps apart they need
-    /// not. A node that is added has no vote for the longest ttl in use, as after a restart. The client goes on with its
-    /// old list until then, and where that takes longer than `wait`, nothing has changed. `None` waits for as long as
-    /// [`ClientBuilder::wait`](crate::ClientBuilder::wait) says.
+    /// Returns when the new list has confirmed every lock of this client. **Wait until the call has returned in every
+    /// process before you make the next change.** Majorities of two lists that differ by one node always overlap.
+    /// Majorities of lists that differ by two nodes may not.
     ///
-    /// To rename a server, replace its address in one call, or add the new address and then remove the old one. The client
-    /// verifies that both addresses reach the same server. The server keeps its locks and has one vote throughout.
+    /// An added node cannot vote until the largest TTL in use has passed, as after a restart. The client uses the old
+    /// list until then. If that takes longer than `wait`, the list does not change. `None` uses
+    /// [`ClientBuilder::wait`].
     ///
-    /// The list that it has already is no error: it ends once every lock stands on it.
+    /// To rename a server, replace its address in one call, or add the new address and then remove the old one. The
+    /// client verifies that both addresses reach the same server. The server keeps its locks and has one vote
+    /// throughout.
+    ///
+    /// Passing the current list is allowed, and waits until that list has confirmed every lock.
     ///
     /// ```
     /// # use quorlock::blocking::Client;
@@ -233,10 +266,12 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Config` where the list is wrong, differs by more than one node, or another change is under way: the old list stays.
-    /// `QuorumUnavailable` where the new list cannot serve in time: the old one stays. `Timeout` where the new list is in
-    /// use and some locks do not stand on it yet: call again with the same list. `InvalidArgument` for a `wait` above
-    /// seven days, `Closed`.
+    /// * `Config` if the list is invalid or differs by more than one node, or if another change is in progress. The old
+    ///   list stays in use.
+    /// * `QuorumUnavailable` if the new list is not ready within `wait`. The old list stays in use.
+    /// * `Timeout` if the new list is in use but has not confirmed every lock yet. Call again with the same list.
+    /// * `InvalidArgument` if `wait` exceeds seven days.
+    /// * `Closed` if the client is closed.
     pub async fn change_nodes<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
@@ -245,7 +280,8 @@ impl Client {
         self.start_change_nodes(nodes, wait).await
     }
 
-    /// Begins [`Client::change_nodes`]. Dropped before the new list is in use, the old one stays.
+    /// Starts [`Client::change_nodes`] and returns its [`Pending`] result. If you drop the result before the new list
+    /// is in use, the old list stays.
     pub fn start_change_nodes<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
@@ -274,20 +310,21 @@ impl Client {
         Ok((wanted, wait))
     }
 
-    /// Lets a node vote that is kept from voting because it came back without its data. Every client
-    /// counts its answers from then on.
+    /// Lets `node` vote immediately, although the restart guard is blocking it. This affects every client.
     ///
-    /// Only where no lease from before the restart can be valid any more, or none matters: a lease that
-    /// the node forgot may be given to a second holder.
+    /// The restart guard keeps a node that restarted without its data from voting until its lost locks have expired.
+    /// **Override it only if no lock from before the restart can still be held.** Otherwise two clients can hold the
+    /// same lock.
     ///
     /// # Errors
-    /// `InvalidArgument` where `node` is none of the client's nodes, as `health` names them, or where no
-    /// node is kept from voting (`restart_guard`); `QuorumUnavailable` where it does not answer, `Closed`.
+    /// * `InvalidArgument` if `node` is not an address that [`Client::health`] lists, or the restart guard is off.
+    /// * `QuorumUnavailable` if the node does not respond.
+    /// * `Closed` if the client is closed.
     pub async fn admit(&self, node: &str) -> Result<()> {
         self.start_admit(node).await
     }
 
-    /// Begins [`Client::admit`].
+    /// Starts [`Client::admit`] and returns its [`Pending`] result.
     pub fn start_admit(&self, node: &str) -> Pending<()> {
         self.start_call(
             ("admit", None),
@@ -297,13 +334,13 @@ impl Client {
     }
 
     fn resolve_node(&self, node: &str) -> Result<(Arc<NodeSet>, usize)> {
-        // Also one that is being added to the list.
+        // Use the newest list, which includes a node that `change_nodes` is still adding.
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         if nodes.env.markers.is_none() {
             let message = "no node is kept from voting: restart_guard is off, or auto with fewer than three nodes";
             return Err(Error::invalid("node", message));
         }
-        // However it is written, with a password or without.
+        // Normalize the URL, so that it matches with or without a password.
         let wanted = NodeAddress::parse("node", node).map(|address| address.to_string());
         let index = nodes.all.iter().position(|one| {
             one.address() == node
@@ -315,17 +352,17 @@ impl Client {
         Ok((nodes, index.ok_or_else(unknown)?))
     }
 
-    /// Closes: later calls and callers that wait for a lock fail with `Closed`, every lock of this
-    /// client is released and its guard told of the loss ([`crate::Loss::Closed`]), and what else is under way may
-    /// finish within `limit`. True where all of it did.
+    /// Closes the client and releases all its locks. Returns true if all calls and clean-up finished within `limit`.
+    ///
+    /// Guards report [`Loss::Closed`](crate::Loss::Closed). Waiting calls and later calls fail with `Closed`.
     ///
     /// # Errors
-    /// `Forked` where the process cannot make an engine.
+    /// `Forked` if the process forks while this call is running, and the child awaits it.
     pub async fn close(&self, limit: Duration) -> Result<bool> {
         self.start_close(limit).await
     }
 
-    /// Begins [`Client::close`].
+    /// Starts [`Client::close`] and returns its [`Pending`] result.
     pub fn start_close(&self, limit: Duration) -> Pending<bool> {
         match self.shared.engine.get() {
             Some(engine) => {
@@ -334,7 +371,7 @@ impl Client {
                     .calls
                     .run_untracked(async move { Ok(closing.close(limit).await) })
             }
-            // Nothing was begun in this process, and nothing will be.
+            // This process has not used the client, so there is nothing to wait for.
             None => {
                 self.shared.closed.store(true, Ordering::SeqCst);
                 Pending::ready(Ok(true))
@@ -342,8 +379,8 @@ impl Client {
         }
     }
 
-    /// Begins a call that was checked: `run` has the engine run it with what is `ready`. What keeps it from
-    /// beginning names the operation, and the resource if there is one.
+    /// Calls `run` with the engine and the validated arguments. If validation failed or the client is closed, returns
+    /// that error, annotated with `operation` and `resource`.
     pub(crate) fn start_call<R, T>(
         &self,
         (operation, resource): (&'static str, Option<&str>),
@@ -366,7 +403,7 @@ impl Client {
         &self.shared.settings
     }
 
-    /// This process's engine, started if this is the first use here.
+    /// Returns this process's engine, and starts it on first use.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         let shared = &self.shared;
         crate::runtime::usable(&shared.closed)?;
@@ -384,7 +421,7 @@ impl Client {
 }
 
 impl Shared {
-    /// The caller's runtime, in its own process; a child goes on with an engine's thread of its own.
+    /// Returns the application's runtime. Returns `None` in a forked child, which uses the engine thread instead.
     fn external_runtime(&self) -> Option<&tokio::runtime::Handle> {
         let here = |(pid, _): &&(ProcessEpoch, _)| *pid == current_epoch();
         self.runtime.as_ref().filter(here).map(|(_, handle)| handle)

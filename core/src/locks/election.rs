@@ -1,4 +1,8 @@
-//! A leader for as long as it lives: campaigns in the background, and hands over when it goes.
+//! Leader election on top of a mutex: the leader is the process that holds it.
+//!
+//! [`Election`] is the public handle. A background task ([`campaign`]) acquires the mutex, and acquires it again after
+//! a loss. The task keeps the guard of each leadership term, and users get re-entered guards. So releasing a user's
+//! guard never ends the term, while the end of the term reaches every guard.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -17,39 +21,39 @@ use crate::quorum::Released;
 use crate::runtime::{Pending, forked_error, locked};
 use crate::types::{BootTime, FencingToken, InjectedBug, Keys};
 
-/// A candidate for the leadership of one name, over all processes that use the same nodes.
+/// A candidate in a leader election among all processes that use the same nodes and name.
 ///
-/// From [`Client::elect`] on it campaigns in the background: it waits in the queue of the mutex of that
-/// name, holds it for as long as this value lives, and campaigns again where it was lost. Dropping it,
-/// [`Election::resign`] and closing the client hand over at once.
+/// Create it with [`Client::elect`]. In the background it waits for the mutex of that name, holds it, and waits again
+/// if the mutex is lost. Dropping the `Election`, calling [`Election::resign`] or closing the client lets the next
+/// candidate take over immediately.
 ///
-/// The limits of ordinary locks on hold time and renewals do not end a leadership. Where the options name
-/// a `hold_max`, each tenure ends there, and the next candidate in the queue has its turn.
+/// The client's `hold_max` and `renewals_max` do not apply to a leader. To make leaders take turns, set `hold_max` in
+/// the options of [`Client::elect`].
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
 /// # runtime.block_on(async {
 /// let client = quorlock::Client::connect(["memory://elect-doc"])?;
 /// let election = client.elect("scheduler", ())?;
-/// let tenure = election.wait_until_leader().await?;
+/// let term = election.wait_until_leader().await?;
 /// assert!(election.is_leader());
-/// // … lead, with tenure.check() before each step, until tenure.lost() …
-/// assert_eq!(election.leader().await?.is_some(), true);
+/// // Do the leader's work here. Call term.check() before each step, or wait for term.lost().
+/// assert!(election.leader().await?.is_some());
 /// election.resign().await?;
-/// assert!(!election.is_leader() && !tenure.is_held());
+/// assert!(!election.is_leader() && !term.is_held());
 /// # Ok::<(), quorlock::Error>(())
 /// # }).unwrap();
 /// ```
 ///
-/// *Threads*: all methods may be called from any thread. *Fork*: in a forked child it is inert: it does
-/// not lead there, and neither campaigns nor resigns for the parent.
+/// All methods can be called from any thread. In a forked child, an inherited `Election` is never the leader and does
+/// not affect the parent.
 pub struct Election {
     client: Client,
     candidate: Arc<Candidate>,
 }
 
 impl Election {
-    /// Begins to campaign.
+    /// Validates the options and starts the campaign task.
     pub(crate) fn begin(client: &Client, name: &str, options: &AcquireOptions) -> Result<Self> {
         let ready = || {
             let settings = client.settings();
@@ -67,67 +71,69 @@ impl Election {
         })
     }
 
-    /// The name that is led.
+    /// Returns the election's name.
     pub fn name(&self) -> &str {
         self.candidate.keys.name()
     }
 
-    /// True where this candidate leads at this moment. Local, no I/O, well under a microsecond; it tells
-    /// the truth also after the process was paused.
+    /// Returns true if this candidate is the leader now. Reads the local clock, with no I/O. If the term expired while
+    /// the process was paused, this is false immediately.
     pub fn is_leader(&self) -> bool {
         self.live_candidate()
             .is_some_and(|candidate| candidate.is_leader())
     }
 
-    /// The fencing token of the present tenure, larger than that of every earlier one: hand it to every
-    /// store you write to. `None` where this candidate does not lead, or tokens are not to be had.
+    /// Returns the current term's fencing token, which is larger than that of every earlier term. Pass it with every
+    /// write.
+    ///
+    /// Returns `None` if this candidate is not the leader, or if there are no tokens (see [`Guard::fencing_token`]).
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.live_candidate()?.fencing_token()
     }
 
-    /// Waits until this candidate leads, for as long as that takes, and gives a guard of the tenure.
+    /// Waits without a time limit until this candidate is the leader, and returns a guard for the term.
     ///
-    /// The guard tells whether the tenure lasts, hears of its end ([`Guard::lost`]), and has its fencing
-    /// token. Releasing or dropping it does not end the tenure, and it cannot be handed over. Called
-    /// again in the same tenure, it gives one more guard of it.
+    /// Use the guard to check the term ([`Guard::check`]), to wait for its end ([`Guard::lost`]) and to get its fencing
+    /// token. Releasing or dropping the guard does not end the term, and the guard cannot be detached. Each call
+    /// returns a new guard.
     ///
     /// # Errors
-    /// `NotHeld` once resigned, `Closed`, `Forked`. Servers out of reach are no error here: the candidate
-    /// goes on, and [`Election::trouble`] tells.
+    /// `NotHeld` after [`Election::resign`], `Closed` or `Forked`. Unreachable nodes cause no error: the candidate
+    /// keeps retrying, and [`Election::trouble`] returns the last failure.
     pub async fn wait_until_leader(&self) -> Result<Guard> {
         self.start_wait_until_leader(None).await
     }
 
-    /// Like [`Election::wait_until_leader`], for `limit` at most.
+    /// Waits like [`Election::wait_until_leader`], for at most `limit`.
     ///
     /// # Errors
-    /// Those of [`Election::wait_until_leader`], and `Timeout`.
+    /// `Timeout` if `limit` passes first, and the errors of [`Election::wait_until_leader`].
     pub async fn wait_until_leader_within(&self, limit: Duration) -> Result<Guard> {
         self.start_wait_until_leader(Some(limit)).await
     }
 
-    /// The older name of [`Election::wait_until_leader`].
+    /// Deprecated alias of [`Election::wait_until_leader`].
     ///
     /// # Errors
-    /// Those of [`Election::wait_until_leader`].
+    /// Same as [`Election::wait_until_leader`].
     pub async fn won(&self) -> Result<Guard> {
         self.start_wait_until_leader(None).await
     }
 
-    /// The older name of [`Election::wait_until_leader_within`].
+    /// Deprecated alias of [`Election::wait_until_leader_within`].
     ///
     /// # Errors
-    /// Those of [`Election::wait_until_leader_within`].
+    /// Same as [`Election::wait_until_leader_within`].
     pub async fn won_within(&self, limit: Duration) -> Result<Guard> {
         self.start_wait_until_leader(Some(limit)).await
     }
 
-    /// The older name of [`Election::start_wait_until_leader`].
+    /// Deprecated alias of [`Election::start_wait_until_leader`].
     pub fn start_won(&self, limit: Option<Duration>) -> Pending<Guard> {
         self.start_wait_until_leader(limit)
     }
 
-    /// Begins [`Election::wait_until_leader`], or [`Election::wait_until_leader_within`] where a limit is given.
+    /// Starts [`Election::wait_until_leader`] with an optional time limit, and returns its [`Pending`] result.
     pub fn start_wait_until_leader(&self, limit: Option<Duration>) -> Pending<Guard> {
         let Some(candidate) = self.live_candidate().cloned() else {
             return Pending::ready(Err(forked_error()));
@@ -146,16 +152,17 @@ impl Election {
         })
     }
 
-    /// Who leads, as it labelled itself: `host/pid/language/text`; `None` where nobody does. Asks the
-    /// nodes, and is an answer about the past.
+    /// Queries the nodes for the leader's label, `host/pid/language/text`. Returns `None` if there is no leader.
+    ///
+    /// The leader may have changed by the time this returns.
     ///
     /// # Errors
-    /// `QuorumUnavailable` where too few nodes answered, `Closed`.
+    /// `QuorumUnavailable` if too few nodes responded, `Closed` or `Forked`.
     pub async fn leader(&self) -> Result<Option<String>> {
         self.start_leader().await
     }
 
-    /// Begins [`Election::leader`].
+    /// Starts [`Election::leader`] and returns its [`Pending`] result.
     pub fn start_leader(&self) -> Pending<Option<String>> {
         let Some(candidate) = self.live_candidate().cloned() else {
             return Pending::ready(Err(forked_error()));
@@ -173,22 +180,27 @@ impl Election {
         })
     }
 
-    /// Why the last attempt to be elected failed, if it did: servers out of reach, say. The candidate goes
-    /// on by itself. `None` once it leads. Local.
+    /// Returns the error of the last attempt to become leader, for example that too few nodes responded. Returns `None`
+    /// while this candidate is the leader or is waiting normally.
+    ///
+    /// Does no I/O. The candidate retries automatically.
     pub fn trouble(&self) -> Option<Error> {
         self.live_candidate()?.last_error()
     }
 
-    /// Stops being a candidate, and hands over at once where this one leads; the tenure's guards hear
-    /// `Loss::Resigned`. It may be called again. Cancelled, it goes on.
+    /// Leaves the election permanently, and releases the leadership if this candidate has it. The term's guards report
+    /// [`Loss::Resigned`](crate::Loss::Resigned).
+    ///
+    /// Returns [`Released::AlreadyExpired`] if this candidate was not the leader. Safe to call repeatedly. Once
+    /// started, it continues even if the future is dropped.
     ///
     /// # Errors
-    /// `Forked`. Where there was nothing to give back the result is `AlreadyExpired`.
+    /// `Forked` in a forked child.
     pub async fn resign(&self) -> Result<Released> {
         self.start_resign().await
     }
 
-    /// Begins [`Election::resign`].
+    /// Starts [`Election::resign`] and returns its [`Pending`] result.
     pub fn start_resign(&self) -> Pending<Released> {
         self.live_candidate().map_or_else(
             || Pending::ready(Err(forked_error())),
@@ -196,7 +208,7 @@ impl Election {
         )
     }
 
-    /// The candidate in its own process: a forked child has none.
+    /// Returns the candidate, or `None` in a forked child, which must not lock its state.
     fn live_candidate(&self) -> Option<&Arc<Candidate>> {
         let is_elsewhere = self.candidate.engine.calls.is_stale();
         (!is_elsewhere).then_some(&self.candidate)
@@ -207,7 +219,7 @@ impl Drop for Election {
     fn drop(&mut self) {
         match self.live_candidate() {
             Some(candidate) => candidate.resign_in_background(),
-            // The parent's: its locks may be held by threads that do not exist here.
+            // The candidate was inherited through a fork. Leak it, because its mutexes may be locked forever.
             None => std::mem::forget(Arc::clone(&self.candidate)),
         }
     }
@@ -222,13 +234,13 @@ impl fmt::Debug for Election {
     }
 }
 
-/// How long a candidate rests at most after a campaign that failed.
+/// The maximum pause after a failed attempt to become leader.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How often a loop that did not answer is asked whether it does.
+/// How often a candidate checks whether an unresponsive event loop has recovered.
 const WATCHDOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What an election and its campaign share.
+/// The state that an [`Election`] shares with its campaign task.
 pub(super) struct Candidate {
     pub(super) engine: Arc<Engine>,
     pub(super) keys: Keys,
@@ -239,21 +251,22 @@ pub(super) struct Candidate {
 
 #[derive(Default)]
 struct State {
-    /// The present tenure.
+    /// The guard of the current leadership term. Users get re-entered copies of it.
     term: Option<Guard>,
-    /// The campaign, for as long as it may go on.
+    /// The campaign task. Dropping this cancels it.
     campaign: Option<Pending<()>>,
-    /// Why there will be no tenure any more.
+    /// Why the candidate has stopped permanently, if it has.
     stopped: Option<Error>,
     last_error: Option<Error>,
 }
 
-/// Campaigns, leads, and campaigns again, until the client is closed or the task is dropped.
+/// Acquires the election's mutex, holds it until it is lost, and repeats. Runs until the client is closed or the task
+/// is cancelled.
 pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
     let engine = &candidate.engine;
     let mut failed = 0;
     loop {
-        // A dead-locked process that just lost its lead for that must not win again.
+        // A deadlocked process that has just lost the leadership must not win it again.
         while engine
             .context
             .host_is_silent(BootTime::default(), engine.env.now())
@@ -282,7 +295,7 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
                 candidate.mark_stopped(error);
                 return Ok(());
             }
-            // Somebody else leads.
+            // Another candidate is the leader, which is not an error.
             Err(error) if error.kind() == ErrorKind::Timeout => candidate.set_last_error(None),
             Err(error) => {
                 candidate.set_last_error(Some(error));
@@ -295,7 +308,7 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
     }
 }
 
-/// Rests, and no longer than the client is open.
+/// Sleeps for `duration`, or until the client is closed.
 async fn sleep_unless_closed(engine: &Engine, span: Duration) {
     tokio::select! {
         () = sleep(span) => {}
@@ -314,12 +327,12 @@ impl Candidate {
         })
     }
 
-    /// Its campaign has begun.
+    /// Stores the campaign task, so that resigning can cancel it.
     pub(super) fn set_campaign(&self, campaign: Pending<()>) {
         locked(&self.state).campaign = Some(campaign);
     }
 
-    /// The fencing token of the present tenure.
+    /// Returns the current term's fencing token, or `None` if this candidate is not the leader.
     pub(super) fn fencing_token(&self) -> Option<FencingToken> {
         let state = locked(&self.state);
         let tenure = state.term.as_ref().filter(|tenure| tenure.is_held());
@@ -337,7 +350,7 @@ impl Candidate {
         locked(&self.state).last_error.clone()
     }
 
-    /// A guard of the next tenure, or of the present one.
+    /// Waits until this candidate is the leader, and returns a new guard for the term.
     pub(super) async fn wait_until_leader(&self) -> Result<Guard> {
         loop {
             let changed = self.changed.notified();
@@ -354,17 +367,17 @@ impl Candidate {
         }
     }
 
-    /// Stops the campaign and gives back what it won.
+    /// Stops the campaign and releases the leadership, if this candidate has it.
     pub(super) fn resign(&self) -> Pending<Released> {
         let Some(tenure) = self.stop() else {
             return Pending::ready(Ok(Released::AlreadyExpired));
         };
         tenure.resign();
-        // Dropped before it is released, the guard gives the lock back as well.
+        // If this call is cancelled, dropping the guard still releases the lock.
         self.engine.calls.run(async move { tenure.release().await })
     }
 
-    /// The same without waiting for what becomes of it.
+    /// Resigns without waiting for the release.
     pub(super) fn resign_in_background(&self) {
         if let Some(tenure) = self.stop() {
             tenure.resign();
@@ -377,7 +390,7 @@ impl Candidate {
             .with_resource(self.keys.name())
     }
 
-    /// Ends the campaign; gives what it won.
+    /// Cancels the campaign, and returns the current term's guard.
     fn stop(&self) -> Option<Guard> {
         let mut state = locked(&self.state);
         let resigned = || Error::new(ErrorKind::NotHeld, "it was resigned");
@@ -389,7 +402,7 @@ impl Candidate {
         tenure
     }
 
-    /// A tenure begins, unless the campaign was stopped meanwhile; then its guard is dropped.
+    /// Starts a term. If the candidate has stopped meanwhile, drops `guard` and returns false.
     fn begin_term(&self, guard: Guard) -> bool {
         let mut state = locked(&self.state);
         if state.stopped.is_some() {
@@ -403,13 +416,13 @@ impl Candidate {
         true
     }
 
-    /// The tenure is over: what is left of its lease on the nodes is given back.
+    /// Drops the guard of a term that has ended, which deletes any keys that remain on the nodes.
     fn end_term(&self) {
         let tenure = locked(&self.state).term.take();
         drop(tenure);
     }
 
-    /// Why the last campaign failed, if it did.
+    /// Records why the last attempt failed, or clears the error.
     fn set_last_error(&self, trouble: Option<Error>) {
         locked(&self.state).last_error = trouble;
     }

@@ -1,5 +1,7 @@
-//! The lock: one type for whatever can be locked, and one way to take it. A description without state; the
-//! guard has the state.
+//! [`Lock`], the one type behind mutexes, multi-resource locks, semaphores and the modes of a read/write lock.
+//!
+//! A `Lock` only describes what to lock. Its methods validate the name and options, and start an acquisition on the
+//! engine. All state of a held lock is in its [`Guard`].
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,13 +17,13 @@ use crate::guard::Guard;
 use crate::runtime::{CallStyle, Pending};
 use crate::types::{Keys, Mode, RwState};
 
-/// A lock that is to be taken, over all processes that use the same nodes and key prefix.
+/// A named lock, shared by all processes that use the same nodes and key prefix.
 ///
-/// [`Mutex`], [`Multi`], [`Semaphore`](crate::Semaphore) and [`ModeLock`](crate::ModeLock) are this type with
-/// a [`kind`], so all of them are taken alike. `Lock` without a kind is any of them; [`Lock::into_any`] gives it.
+/// [`Mutex`], [`Multi`], [`Semaphore`](crate::Semaphore) and [`ModeLock`](crate::ModeLock) are aliases of this type
+/// with different [`kind`]s, so they are all acquired in the same way. [`Lock::into_any`] erases the kind.
 ///
-/// Making one does no I/O and keeps nothing: make it where you need it, or keep it. What is out of bounds, such
-/// as an empty name or one over 1 KiB, is reported by the first call.
+/// Creating a `Lock` is cheap and does no I/O. An invalid name, such as an empty one or one longer than 1 KiB, is
+/// reported when you first use the lock.
 #[derive(Clone)]
 pub struct Lock<K = ()> {
     pub(super) client: Client,
@@ -30,7 +32,7 @@ pub struct Lock<K = ()> {
     kind: PhantomData<fn() -> K>,
 }
 
-/// A lock that one holder has at a time.
+/// A lock with one holder at a time. Create it with [`Client::mutex`].
 ///
 /// ```
 /// # use quorlock::blocking::Client;
@@ -42,16 +44,15 @@ pub struct Lock<K = ()> {
 /// ```
 pub type Mutex = Lock<kind::Mutex>;
 
-/// A lock on several resources that are taken and given back together.
+/// A lock on several resources that are acquired and released together. Create it with [`Client::multi`].
 ///
-/// Each is the very lock that the [`Mutex`] of its name is, and excludes it. All of them are asked for in one
-/// round, and have one guard, one renewal and one fencing token, which is larger than every earlier one of each
-/// resource. A caller that has to wait stands in the queue of the one that another holds, and of the next where
-/// that is another's by then. It holds nothing meanwhile, so that callers which name the same resources in
-/// different orders never block each other.
+/// Each resource is the same lock as the [`Mutex`] of that name. They share one guard and one fencing token, which is
+/// larger than every earlier token of each resource.
 ///
-/// No name, more than 64, one twice, or one out of bounds is reported by the first call, as `InvalidArgument`
-/// of the field `names`.
+/// A waiting caller holds none of the resources. It queues for one that is held, and moves to another queue if
+/// necessary. Callers that list the same resources in different orders therefore cannot deadlock.
+///
+/// It takes 1 to 64 distinct names. Otherwise its first use returns `InvalidArgument` for the field `names`.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -68,33 +69,33 @@ pub type Mutex = Lock<kind::Mutex>;
 /// ```
 pub type Multi = Lock<kind::Multi>;
 
-/// What a [`Lock`] is of, as its type says it: names for the compiler, without values.
+/// Marker types for the type parameter of [`Lock`].
 pub mod kind {
-    /// Of a [`Mutex`](crate::Mutex).
+    /// The marker for [`Mutex`](crate::Mutex).
     #[derive(Debug, Clone, Copy)]
     pub enum Mutex {}
 
-    /// Of a [`Multi`](crate::Multi).
+    /// The marker for [`Multi`](crate::Multi).
     #[derive(Debug, Clone, Copy)]
     pub enum Multi {}
 
-    /// Of a [`Semaphore`](crate::Semaphore).
+    /// The marker for [`Semaphore`](crate::Semaphore).
     #[derive(Debug, Clone, Copy)]
     pub enum Semaphore {}
 
-    /// Of a [`ModeLock`](crate::ModeLock).
+    /// The marker for [`ModeLock`](crate::ModeLock).
     #[derive(Debug, Clone, Copy)]
     pub enum ReadWrite {}
 }
 
-/// What is to be locked beside a name.
+/// The lock type and its parameters.
 #[derive(Clone)]
 pub(crate) enum Target {
-    /// The name alone.
+    /// A mutex.
     One,
-    /// All of these names.
+    /// A multi-resource lock on these names.
     Multi(Vec<String>),
-    /// Permits of a semaphore that has so many.
+    /// A semaphore with this limit.
     Permits(u32),
     /// A read/write lock in this mode.
     Shared(Mode),
@@ -110,12 +111,12 @@ impl<K> Lock<K> {
         }
     }
 
-    /// The resource's name; of several, all of them.
+    /// Returns the lock's name. For a [`Multi`], returns all names separated by commas.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The resources' names as they were given: one, but for a [`Multi`].
+    /// Returns the resource names in the order given. Only a [`Multi`] can have more than one.
     pub fn names(&self) -> &[String] {
         match &self.target {
             Target::Multi(names) => names,
@@ -123,35 +124,60 @@ impl<K> Lock<K> {
         }
     }
 
-    /// The same lock without its kind in its type, for code that takes locks of every kind.
+    /// Erases the lock's kind, for code that handles locks of any kind.
     pub fn into_any(self) -> Lock {
         Lock::new(self.client, self.name, self.target)
     }
 
-    /// Takes the lock, waiting for it: first in, first out over all processes.
+    /// Acquires the lock, and waits for it if necessary. Waiters from all processes are served in order.
     ///
-    /// Takes [`AcquireOptions`], or `()` for the client's own settings. Cancelled (dropped) at any
-    /// point, it leaves nothing behind.
+    /// Pass [`AcquireOptions`], or `()` for the client's settings. By default the call waits up to 30 s, and the lock
+    /// has a TTL of 10 s and is renewed in the background. Dropping the future cancels the call and leaves no lock
+    /// behind.
+    ///
+    /// ```
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    /// # runtime.block_on(async {
+    /// # let client = quorlock::Client::connect(["memory://acquire-doc"])?;
+    /// use quorlock::{AcquireOptions, ErrorKind};
+    /// use std::time::Duration;
+    ///
+    /// let options = AcquireOptions::new().wait(Duration::from_secs(2));
+    /// match client.mutex("invoice:42").acquire(options).await {
+    ///     Ok(guard) => {
+    ///         // Do the work here.
+    ///         guard.release().await?;
+    ///     }
+    ///     Err(error) if error.kind() == ErrorKind::Timeout => println!("the invoice is busy"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok::<(), quorlock::Error>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
-    /// `Timeout` where somebody else has it for all the wait (`Contended` where the wait is zero),
-    /// `QuorumUnavailable` where too few nodes answered, `InvalidArgument`, `Config`, `Closed`.
+    /// * `Timeout` if the lock was not free within the wait.
+    /// * `Contended` if the lock is not free and the wait is zero, or if the client has `waiters_max` waiting callers.
+    /// * `QuorumUnavailable` if too few nodes responded.
+    /// * `InvalidArgument` if the name or an option is invalid.
+    /// * `Config` if the nodes are misconfigured, for example if two URLs reach the same server.
+    /// * `Closed` if the client is closed.
     pub async fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
         self.begin_acquire(options.into(), CallStyle::Await).await
     }
 
-    /// Takes the lock if it can be had at once; `None` where somebody else has it, or waits for it and
-    /// goes first.
+    /// Acquires the lock without waiting. Returns `None` if the lock is held or other callers are waiting for it.
     ///
     /// # Errors
-    /// Those of [`Lock::acquire`] but `Timeout` and `Contended`.
+    /// Same as [`Lock::acquire`], except for `Timeout` and `Contended`.
     pub async fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         self.begin_try_acquire(options.into(), CallStyle::Await)
             .await
     }
 
-    /// Runs `work` under the lock and releases it whatever comes of it. If the lock is lost
-    /// meanwhile, `work` is dropped and the result is `LeaseLost`.
+    /// Acquires the lock, runs `work`, releases the lock and returns the result of `work`.
+    ///
+    /// If the lock is lost meanwhile, `work` is cancelled (its future is dropped).
     ///
     /// ```
     /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -167,7 +193,7 @@ impl<K> Lock<K> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`Lock::acquire`], and `LeaseLost`.
+    /// `LeaseLost` if the lock was lost before `work` finished, and the errors of [`Lock::acquire`].
     pub async fn using<T>(
         &self,
         options: impl Into<AcquireOptions>,
@@ -175,12 +201,12 @@ impl<K> Lock<K> {
     ) -> Result<T> {
         let guard = self.acquire(options).await?;
         let done = while_held(&guard, "using", work).await;
-        // Whatever becomes of the release, the engine sees it through.
+        // The engine keeps retrying an unconfirmed release, so the caller has nothing to handle.
         let _ = guard.release().await;
         done
     }
 
-    /// Begins [`Lock::acquire`]: the same, to be waited for, awaited or delivered.
+    /// Starts [`Lock::acquire`] and returns its [`Pending`] result.
     pub fn start_acquire(&self, options: AcquireOptions) -> Pending<Guard> {
         self.begin_acquire(options, CallStyle::Start)
     }
@@ -197,7 +223,7 @@ impl<K> Lock<K> {
             })
     }
 
-    /// Begins [`Lock::try_acquire`].
+    /// Starts [`Lock::try_acquire`] and returns its [`Pending`] result.
     pub fn start_try_acquire(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         self.begin_try_acquire(options, CallStyle::Start)
     }
@@ -218,7 +244,7 @@ impl<K> Lock<K> {
             })
     }
 
-    /// What the engine is asked for, once it is checked.
+    /// Validates the name and `options`, and returns the request for the engine.
     pub(super) fn request(
         &self,
         mut options: AcquireOptions,
@@ -261,8 +287,7 @@ impl<K> fmt::Debug for Lock<K> {
     }
 }
 
-/// What `work` comes to under a lock that is held; `LeaseLost` where the lock is lost before, and `work` is
-/// dropped then.
+/// Runs `work` while `guard` is held. If the lock is lost first, drops `work` and returns `LeaseLost`.
 pub(super) async fn while_held<T>(
     guard: &Guard,
     operation: &'static str,

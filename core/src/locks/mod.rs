@@ -1,4 +1,7 @@
-//! What users ask for locks with. These describe a lock; only a guard has state.
+//! The public lock types, and the [`Client`] methods that create them.
+//!
+//! Except for [`Election`], these types only describe a lock: creating one does no I/O and registers nothing. Acquiring
+//! a lock returns a `Guard`, which has the state.
 
 mod election;
 mod lock;
@@ -20,19 +23,21 @@ use crate::error::Result;
 use crate::locks::lock::Target;
 
 impl Client {
-    /// The mutex of this name. No I/O.
+    /// Returns the [`Mutex`] with this name. Does no I/O.
     pub fn mutex(&self, name: impl Into<String>) -> Mutex {
         Lock::new(self.clone(), name.into(), Target::One)
     }
 
-    /// A job of this name that is to be done once within `retention` (1 s to 366 days). No I/O; what is
-    /// out of bounds is reported by the first call. Servers that keep nothing on disk forget it when they
-    /// restart: with those, let this time pass between two restarts.
+    /// Returns the run-once job with this name. See [`Once`]. Does no I/O.
+    ///
+    /// The nodes remember a completed job for `retention`, from 1 s to 366 days. An invalid value is reported on first
+    /// use. Servers without persistence forget completed jobs when they restart, so leave at least `retention` between
+    /// restarts of such servers.
     pub fn once(&self, name: impl Into<String>, retention: Duration) -> Once {
         Once::new(self.mutex(name), retention)
     }
 
-    /// The lock of several resources at once: all of them or none. No I/O.
+    /// Returns a [`Multi`] lock, which acquires all of `names` or none of them. Does no I/O.
     ///
     /// ```
     /// # use quorlock::blocking::Client;
@@ -46,7 +51,7 @@ impl Client {
         Lock::new(self.clone(), names.join(", "), Target::Multi(names))
     }
 
-    /// The semaphore of this name, which so many permits may be taken of at a time. No I/O.
+    /// Returns the [`Semaphore`] with this name and `limit` permits, from 1 to 1,000. Does no I/O.
     ///
     /// ```
     /// # use quorlock::{AcquireOptions, blocking::Client};
@@ -62,12 +67,14 @@ impl Client {
         Lock::new(self.clone(), name.into(), Target::Permits(limit))
     }
 
-    /// Campaigns for the leadership of `name` from now on, in the background: see [`Election`]. Takes the
-    /// ttl of a tenure's lease, and its `hold_max` where leaders are to take turns; a candidate waits for as
-    /// long as it takes and its lease is always renewed.
+    /// Joins the leader election `name` as a candidate, and campaigns in the background. See [`Election`].
+    ///
+    /// In `options`, `ttl` sets the TTL of the leader's lock, and `hold_max` limits each term. A candidate always waits
+    /// without a time limit, and a leader's lock is always renewed.
     ///
     /// # Errors
-    /// `InvalidArgument`, also where the options name a wait or no renewal; `Closed`.
+    /// `InvalidArgument` if the name or an option is invalid, `wait` is set or `renew` is false. `Closed` if the client
+    /// is closed.
     pub fn elect(
         &self,
         name: impl AsRef<str>,
@@ -76,7 +83,7 @@ impl Client {
         Election::begin(self, name.as_ref(), &options.into())
     }
 
-    /// The read/write lock of this name. No I/O.
+    /// Returns the [`RwLock`] with this name. Does no I/O.
     pub fn rwlock(&self, name: impl Into<String>) -> RwLock {
         RwLock::new(self.clone(), name.into())
     }

@@ -1,4 +1,7 @@
-//! A job that is done once: the lock, and a mark that a majority keeps.
+//! Run-once jobs: a mutex, plus a completion record that the release writes on the nodes.
+//!
+//! The record is checked twice. The first check needs no lock, because most callers find the job done. The second check
+//! runs under the lock, because the previous holder may have completed the job in between.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,13 +19,12 @@ use crate::quorum::{DoneCheckFailure, is_job_done, retry_on_slow_nodes};
 use crate::runtime::Pending;
 use crate::types::{InjectedBug, Keys};
 
-/// A job that is to be done once, whoever comes to do it: within the retention no other process that
-/// uses the same nodes and name begins it again.
+/// A job that runs once across all processes that use the same nodes and name. Create it with
+/// [`Client::once`](crate::Client::once).
 ///
-/// It is done under the mutex of its name. Releasing the guard says that it is done; abandoning or
-/// dropping it, losing it and dying do not, and the next one who comes begins it anew. The nodes
-/// remember for the retention, counted from the release; a majority of them decides, so a minority
-/// may forget.
+/// The job runs under the mutex of the same name. Releasing the guard records the job as done. If the guard is
+/// abandoned, dropped or lost, or the process crashes, the next caller runs the job again. The nodes keep the record
+/// for the retention, counted from the release. The record survives data loss on a minority of nodes.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -33,7 +35,7 @@ use crate::types::{InjectedBug, Keys};
 /// for _ in 0..2 {
 ///     match report.begin(()).await? {
 ///         Some(guard) => {
-///             // … the work, with guard.check() before each step …
+///             // Do the work here. Call guard.check() before each step.
 ///             guard.release().await?;
 ///         }
 ///         None => println!("already done"),
@@ -44,8 +46,7 @@ use crate::types::{InjectedBug, Keys};
 /// # }).unwrap();
 /// ```
 ///
-/// What a lock cannot promise a job cannot either: one that goes on after its lease is lost may be
-/// done twice. Hand the guard's fencing token to what the job writes to.
+/// A job that continues after losing its lock can run twice. Pass the guard's fencing token with every write.
 #[derive(Clone)]
 pub struct Once {
     mutex: Mutex,
@@ -57,37 +58,39 @@ impl Once {
         Once { mutex, retention }
     }
 
-    /// The job's name, which is its resource's.
+    /// Returns the job's name, which is also the name of its mutex.
     pub fn name(&self) -> &str {
         self.mutex.name()
     }
 
-    /// How long the nodes remember that it is done.
+    /// Returns how long the nodes remember that the job is done.
     pub fn retention(&self) -> Duration {
         self.retention
     }
 
-    /// Begins the job: a guard where it is to be done here, `None` where it is done already.
+    /// Returns a guard if the caller should run the job, or `None` if the job is already done. If another caller is
+    /// running the job, waits for that caller.
     ///
-    /// Somebody else who is at it is waited for. [`Guard::release`] says that the job is done, and
-    /// [`Guard::complete`] makes sure of it;
-    /// [`Guard::abandon`], or dropping the guard, gives it to somebody else. The guard cannot be
-    /// handed over. Cancelled at any point, it leaves nothing behind.
+    /// After the work, call [`Guard::release`] to record the job as done, or [`Guard::complete`] to also get an error
+    /// if that fails. Abandoning or dropping the guard lets another caller run the job. The guard cannot be detached.
+    /// Dropping the future cancels the call and leaves no lock behind.
     ///
     /// # Errors
-    /// `Timeout` where somebody else is at it for all the wait (`Contended` where the wait is zero),
-    /// `QuorumUnavailable` where too few nodes answered all that time, `InvalidArgument`, `Config`, `Closed`.
+    /// Same as [`Lock::acquire`](crate::Lock::acquire). `Timeout` and `Contended` mean that another caller is still
+    /// running the job.
     pub async fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         self.start_begin(options.into()).await
     }
 
-    /// Runs `work` unless the job is done already: then, `None`. Where `work` fails, or the lock is
-    /// lost, the job is not done and somebody else may begin it. If the lock is lost meanwhile,
-    /// `work` is dropped.
+    /// Runs `work` and records the job as done. Returns `None` without running `work` if the job is already done.
+    ///
+    /// If `work` fails or the lock is lost, another caller may run the job. Losing the lock also cancels `work` (its
+    /// future is dropped).
     ///
     /// # Errors
-    /// Those of `work` and of [`Once::begin`]; `LeaseLost` where the lock was lost, and where too few
-    /// nodes could be told that the job is done `QuorumUnavailable`: it may be done again.
+    /// Returns the errors of `work` and of [`Once::begin`], and:
+    /// * `LeaseLost` if the lock was lost.
+    /// * `QuorumUnavailable` if too few nodes confirmed the completion. The job may then run again.
     pub async fn run<T, E: From<Error>>(
         &self,
         options: impl Into<AcquireOptions>,
@@ -101,16 +104,18 @@ impl Once {
         Ok(Some(done))
     }
 
-    /// True where the job is done. It may be begun by somebody between the answer and what is done
-    /// with it: only [`Once::begin`] excludes that.
+    /// Returns true if the job is recorded as done.
+    ///
+    /// Another caller may start the job right after this returns false. Use [`Once::begin`] to decide whether to run
+    /// it.
     ///
     /// # Errors
-    /// `QuorumUnavailable`, `InvalidArgument`, `Config`, `Closed`.
+    /// `QuorumUnavailable` if too few nodes responded, `InvalidArgument`, `Config` or `Closed`.
     pub async fn is_done(&self) -> Result<bool> {
         self.start_is_done().await
     }
 
-    /// Begins [`Once::begin`]: the same, to be waited for, awaited or delivered.
+    /// Starts [`Once::begin`] and returns its [`Pending`] result.
     pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         let call = ("begin", Some(self.name()));
         let client = &self.mutex.client;
@@ -119,7 +124,7 @@ impl Once {
         })
     }
 
-    /// Begins [`Once::is_done`].
+    /// Starts [`Once::is_done`] and returns its [`Pending`] result.
     pub fn start_is_done(&self) -> Pending<bool> {
         let call = ("is_done", Some(self.name()));
         let ready = self.request(AcquireOptions::new());
@@ -133,7 +138,8 @@ impl Once {
             })
     }
 
-    /// What its mutex asks for, with the mark that its release leaves.
+    /// Returns the mutex's keys, and options that make the release write the completion record. Local handover is off,
+    /// because it would skip that release.
     fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
         let (request, terms) = self.mutex.request(options)?;
         let terms = LeaseOptions {
@@ -157,17 +163,17 @@ impl fmt::Debug for Once {
 async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Result<Option<Guard>> {
     let asking = ("begin", Instant::now() + terms.wait);
     connect(&engine).await;
-    // The usual answer, and without the lock: whoever comes late must not hold up the others.
+    // Check without the lock first, so that callers of a completed job do not queue behind each other.
     if is_done(&engine, &keys, None, asking).await? {
         return Ok(None);
     }
     terms.wait = asking.1.saturating_duration_since(Instant::now());
-    // From here on, whatever ends this early gives the lock back.
+    // From here on, an early return drops the guard, which releases the lock without recording the job.
     let guard = acquire(Arc::clone(&engine), keys.clone(), terms).await?;
     if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
         return Ok(Some(guard));
     }
-    // Only now does nobody else do it: who held the lock before may have.
+    // Check again now that we hold the lock: the previous holder may have completed the job.
     if is_done(&engine, &keys, Some(&guard), asking).await? {
         return Ok(None);
     }
@@ -186,15 +192,15 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Resu
     Ok(Some(guard))
 }
 
-/// Lets a first connection come about.
+/// Waits for the initial connections, for at most the connect timeout.
 async fn connect(engine: &Engine) {
     let nodes = engine.membership.current();
     let by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.wait_connected(by).await;
 }
 
-/// Whether the job is done; asked again until the limit while too few nodes can tell, as one waits for a
-/// lock that too few can grant. With a `guard`, only nodes that have its key can report that the job is not done.
+/// Returns whether the job is done. Retries until `deadline` while too few nodes respond. With a `guard`, only nodes
+/// that have its key can report that the job is not done.
 async fn is_done(
     engine: &Engine,
     keys: &Keys,

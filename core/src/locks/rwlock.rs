@@ -1,4 +1,6 @@
-//! The read/write lock: many readers or one writer.
+//! The public read/write lock.
+//!
+//! [`RwLock`] only selects a mode. Each mode is a [`Lock`], which is acquired like any other.
 
 use std::fmt;
 
@@ -6,12 +8,11 @@ use crate::client::Client;
 use crate::locks::lock::{Lock, Target, kind};
 use crate::types::Mode;
 
-/// A lock that many readers or one writer have at a time, over all processes that use the same nodes
-/// and key prefix.
+/// A lock for many readers or one writer, shared by all processes that use the same nodes and key prefix. Create it
+/// with [`Client::rwlock`].
 ///
-/// It is phase-fair: while a writer waits no new reader comes in, and the readers that it kept out go
-/// before the next writer. A read/write lock and a mutex of the same name are two locks, which do not
-/// exclude each other.
+/// It is phase-fair: a waiting writer blocks new readers, and those readers go before the next writer. A read/write
+/// lock is independent of a mutex with the same name.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -34,7 +35,7 @@ pub struct RwLock {
     name: String,
 }
 
-/// A read/write lock to be held in one mode, from [`RwLock`].
+/// An [`RwLock`] with a chosen mode, ready to be acquired.
 pub type ModeLock = Lock<kind::ReadWrite>;
 
 impl RwLock {
@@ -42,39 +43,40 @@ impl RwLock {
         RwLock { client, name }
     }
 
-    /// The resource's name.
+    /// Returns the lock's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// To read, beside other readers. No I/O.
+    /// Selects read mode, which is shared with other readers. Does no I/O.
     pub fn read(&self) -> ModeLock {
         self.in_mode(Mode::Read)
     }
 
-    /// To write, alone. No I/O.
+    /// Selects write mode, which is exclusive. Does no I/O.
     pub fn write(&self) -> ModeLock {
         self.in_mode(Mode::Write)
     }
 
-    /// To read beside readers, with the right to become a writer by
-    /// [`Guard::upgrade`](crate::Guard::upgrade): one holder at a time. No I/O.
+    /// Selects upgradeable mode: a read lock that can become a write lock through
+    /// [`Guard::upgrade`](crate::Guard::upgrade). It coexists with readers, but has only one holder at a time. Does no
+    /// I/O.
     pub fn upgradeable(&self) -> ModeLock {
         self.in_mode(Mode::Upgradeable)
     }
 
-    /// To hold it in `mode`. No I/O.
+    /// Selects `mode`. Does no I/O.
     pub fn in_mode(&self, mode: Mode) -> ModeLock {
         Lock::new(self.client.clone(), self.name.clone(), Target::Shared(mode))
     }
 }
 
 impl ModeLock {
-    /// How it will be held.
+    /// Returns the mode in which the lock will be acquired.
     pub fn mode(&self) -> Mode {
         match self.target {
             Target::Shared(mode) => mode,
-            // Whatever is no read/write lock is held alone.
+            // Unreachable for this kind. The other lock types are exclusive.
             _ => Mode::Write,
         }
     }

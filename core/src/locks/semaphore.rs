@@ -1,4 +1,6 @@
-//! The semaphore: so many holders at a time.
+//! The public semaphore: a [`Lock`] that several callers can hold concurrently, up to a limit.
+//!
+//! Acquiring is the same as for every `Lock`. This file adds only the methods that are specific to semaphores.
 
 use crate::error::Result;
 use crate::locks::lock::{Lock, Target, kind};
@@ -6,23 +8,21 @@ use crate::report::Inspection;
 use crate::runtime::Pending;
 use crate::types::Keys;
 
-/// A lock that so many permits may be taken of at a time, over all processes that use the same nodes
-/// and name.
+/// A lock with a limited number of permits, shared by all processes that use the same nodes and name. Create it with
+/// [`Client::semaphore`](crate::Client::semaphore).
 ///
-/// It consists of numbered slots, each a lock of its own on a majority of the nodes, so that there are
-/// never more holders than slots; a permit is a slot. [`AcquireOptions::permits`] takes several, all or
-/// none; [`Guard::slots`] tells which. Waiters are served first in, first out; one that wants more than
-/// is free may be passed by smaller ones sixteen times, and then nobody passes it.
+/// Each permit is a numbered slot that is locked on a majority of nodes, so there are never more holders than slots.
+/// [`AcquireOptions::permits`] acquires several permits, all or none, and [`Guard::slots`] returns their numbers.
+/// Waiters are served in order, but smaller requests may overtake a request that does not fit, up to 16 times.
 ///
-/// *Other limits*: a client uses the slots below its own limit. A larger limit counts at once, also
-/// beside clients with a smaller one, unless one of them waits first in the queue; a smaller one takes
-/// effect as the holders of the slots above leave. Clients that use different limits at a time together
-/// have at most the largest, and each at most its own.
+/// Clients may use different limits, for example during a deployment. Each client uses only the slots below its own
+/// limit, so the total never exceeds the largest limit. A larger limit takes effect immediately, unless a client with a
+/// smaller limit is first in the queue. A smaller limit takes effect as the higher slots are released.
 ///
-/// *Names*: the semaphore `a` and the mutex `a` have nothing to do with each other.
+/// A semaphore is independent of a mutex with the same name.
 ///
-/// A limit out of bounds (1 to 1000), and as many permits asked for, are reported by the first call, as
-/// `InvalidArgument` of the field `permits`.
+/// The limit must be from 1 to 1,000, and a request must not exceed it. Otherwise the first use returns
+/// `InvalidArgument` for the field `permits`.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -39,29 +39,29 @@ use crate::types::Keys;
 pub type Semaphore = Lock<kind::Semaphore>;
 
 impl Semaphore {
-    /// How many permits there are in all.
+    /// Returns the total number of permits.
     pub fn limit(&self) -> u32 {
         match self.target {
             Target::Permits(limit) => limit,
-            // Whatever is no semaphore has one holder.
+            // Unreachable for this kind. The other lock types have one holder.
             _ => 1,
         }
     }
 
-    /// The older name of [`Semaphore::limit`].
+    /// Deprecated alias of [`Semaphore::limit`].
     pub fn permits(&self) -> u32 {
         self.limit()
     }
 
-    /// Shows who holds which slot, and node by node how many wait: read-only.
+    /// Returns the holder of each slot, and the number of waiters on each node. Writes nothing.
     ///
     /// # Errors
-    /// `InvalidArgument`, `Closed`. A node that does not answer is part of the result.
+    /// `InvalidArgument` if the name or limit is invalid, or `Closed`. An unreachable node is reported in the result.
     pub async fn inspect(&self) -> Result<Inspection> {
         self.start_inspect().await
     }
 
-    /// Begins [`Semaphore::inspect`].
+    /// Starts [`Semaphore::inspect`] and returns its [`Pending`] result.
     pub fn start_inspect(&self) -> Pending<Inspection> {
         let prefix = &self.client.settings().key_prefix;
         let keys = Keys::semaphore(prefix, self.name(), self.limit(), 1);
