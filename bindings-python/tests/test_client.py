@@ -205,7 +205,7 @@ def test_asking_whether_it_is_locked(client: Client, memory: list[str]) -> None:
         assert asyncio.run(AsyncClient(memory).mutex("a").locked())
     assert not mutex.locked()
     gone = Client(["unix:///nowhere/a", "unix:///nowhere/b", *memory], node_timeout=0.01)
-    with pytest.raises(QuorumUnavailableError, match="it takes 2 of 3"):
+    with pytest.raises(QuorumUnavailableError, match=r"2 of 3 nodes must agree \(failed: 2,"):
         gone.mutex("a").locked()
 
 

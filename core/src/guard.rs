@@ -15,7 +15,7 @@ use crate::config::{AcquireOptions, retention_ms};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lease::{Lease, LeaveOutcome, Share, detach, extend};
-use crate::quorum::{Loss, Released, is_job_done, start_release};
+use crate::quorum::{Loss, Released, is_job_done, no_quorum_message, start_release};
 use crate::runtime::{CallStyle, Pending, forked_error};
 use crate::types::{FencingToken, InjectedBug, Keys, Mode, Ticket, Ttl};
 
@@ -310,7 +310,8 @@ impl Guard {
             if is_open && wait_until_recorded(&lease, limit).await {
                 return Ok(());
             }
-            check_completed(&released).map_err(|error| lease.annotate("complete", error))
+            check_completed(&released, lease.nodes().size())
+                .map_err(|error| lease.annotate("complete", error))
         })
     }
 
@@ -594,7 +595,7 @@ async fn wait_until_recorded(lease: &Lease, limit: Instant) -> bool {
 }
 
 /// Returns an error unless `released` shows that the job was recorded as done.
-fn check_completed(released: &Released) -> Result<()> {
+fn check_completed(released: &Released, node_count: usize) -> Result<()> {
     match released {
         // With `StillHeld`, the last guard records the completion later.
         Released::Released | Released::StillHeld => Ok(()),
@@ -604,7 +605,10 @@ fn check_completed(released: &Released) -> Result<()> {
         )),
         Released::Unknown(outcomes) => Err(Error::new(
             ErrorKind::QuorumUnavailable,
-            "too few nodes confirmed that the job is done; they are being told further",
+            format!(
+                "{}. The client keeps trying in the background, but the job may run again",
+                no_quorum_message("mark the job as done", node_count, outcomes)
+            ),
         )
         .with_outcomes(outcomes.clone())),
     }

@@ -149,7 +149,13 @@ class Inspection:
             QuorumUnavailableError: Too few nodes responded to decide.
         """
         if self.state == "unknown":
-            message = f"too few nodes answered: it takes {self.quorum} of {len(self.nodes)}"
+            failed = sum(node.fault is not None for node in self.nodes)
+            guarded = sum(node.fault is None and node.guarded is not None for node in self.nodes)
+            message = (
+                f"no quorum to determine whether the lock is held: {self.quorum} of {len(self.nodes)} "
+                f"nodes must agree (failed: {failed}, held back by the restart guard: {guarded}). "
+                "Call health() to see the state of each node"
+            )
             raise QuorumUnavailableError(
                 f'locked "{self.resource}": {message}',
                 message=message,

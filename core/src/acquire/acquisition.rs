@@ -27,8 +27,8 @@ use crate::guard::Guard;
 use crate::lease::{HandedLock, Lease, LocalWaiter, local_holders};
 use crate::protocol::SpentTicket;
 use crate::quorum::{
-    Acquired, ClaimFailure, ClaimTarget, FailReason, NodeSet, Refusals, Released, SlowNodeRetry,
-    Strategy, TaskToken, VoteFailure, claim, has_waiters,
+    Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
+    SlowNodeRetry, Strategy, TaskToken, VoteFailure, claim, has_waiters, no_quorum_message,
 };
 use crate::runtime::return_to_engine;
 use crate::types::{BootTime, InjectedBug, Keys, Mode, RwState, TicketId};
@@ -39,10 +39,6 @@ const SLOT_ATTEMPTS_MAX: usize = 4;
 
 /// How long a client expects a stale key on the queue node after it has acquired a lock without that node.
 const STALE_KEY_SUSPECTED: Duration = Duration::from_secs(2);
-
-/// The message for a majority of nodes that rejects requests until an operator fixes the configuration.
-pub(crate) const MAJORITY_REJECTED: &str =
-    "a majority of the nodes refuses for good: access rights, passwords or topology";
 
 /// The lock that a caller asks for, and how it wants to hold it.
 #[derive(Clone)]
@@ -266,7 +262,9 @@ impl Acquisition {
             Ok(Some(turn)) => Ok(turn),
             // The caller ahead is blocked by unreachable nodes, so report that instead of contention.
             _ if !self.engine.membership.current().can_vote() => {
-                Err(self.report_failure(self.no_quorum_error(), Vec::new()))
+                let error =
+                    Self::no_quorum_error(&self.engine.membership.current().connection_outcomes());
+                Err(self.report_failure(error, Vec::new()))
             }
             _ => {
                 let why = "other callers of this client were first";
@@ -590,10 +588,9 @@ impl Acquisition {
     pub(super) fn check_retryable(&self, not_won: ClaimFailure) -> Result<ClaimFailure> {
         match not_won.reason {
             FailReason::Misconfigured(error) => Err(self.report_failure(error, not_won.outcomes)),
-            FailReason::Vote(VoteFailure::Permanent) => Err(self.report_failure(
-                Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED),
-                not_won.outcomes,
-            )),
+            FailReason::Vote(VoteFailure::Permanent) => {
+                Err(self.report_failure(Self::no_quorum_error(&not_won.outcomes), not_won.outcomes))
+            }
             _ => Ok(not_won),
         }
     }
@@ -609,16 +606,15 @@ impl Acquisition {
                 self.contention_error(outcomes, "somebody else has it")
             }
             FailReason::ValidityExpired => {
-                let message = "a majority granted, but later than the ttl allows";
-                self.report_failure(Error::new(ErrorKind::QuorumUnavailable, message), outcomes)
+                let error = Error::new(ErrorKind::QuorumUnavailable, GRANTED_TOO_LATE);
+                self.report_failure(error, outcomes)
             }
-            _ => self.report_failure(self.no_quorum_error(), outcomes),
+            _ => self.report_failure(Self::no_quorum_error(&outcomes), outcomes),
         }
     }
 
-    fn no_quorum_error(&self) -> Error {
-        let (size, quorum) = (self.nodes.size(), self.nodes.quorum());
-        let message = format!("too few nodes answered: it takes {quorum} of {size}");
+    fn no_quorum_error(outcomes: &[NodeOutcome]) -> Error {
+        let message = no_quorum_message("acquire the lock", outcomes.len(), outcomes);
         Error::new(ErrorKind::QuorumUnavailable, message)
     }
 

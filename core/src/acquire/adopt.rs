@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::acquire::acquisition::{LockRequest, MAJORITY_REJECTED, acquire};
+use crate::acquire::acquisition::{LockRequest, acquire};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
 use crate::guard::Guard;
 use crate::lease::{Lease, extend};
 use crate::quorum::{
-    AdoptFailReason, AdoptFailure, FailReason, VoteFailure, adopt as try_once, register_worker,
-    retry_on_slow_nodes,
+    AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, adopt as try_once,
+    no_quorum_message, register_worker, retry_on_slow_nodes,
 };
 use crate::types::{InjectedBug, Keys, RwState, Ticket};
 
@@ -77,7 +77,10 @@ pub(crate) async fn adopt(
                 }
                 if !guard.is_held() {
                     return Err(sign(
-                        rejection_error(AdoptFailReason::NoQuorum(FailReason::ValidityExpired)),
+                        rejection_error(
+                            AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
+                            &[],
+                        ),
                         attempts,
                         Vec::new(),
                     ));
@@ -116,7 +119,7 @@ pub(crate) async fn adopt(
             _ => false,
         };
         if !again || Instant::now() >= limit {
-            return Err(sign(rejection_error(why), attempts, outcomes));
+            return Err(sign(rejection_error(why, &outcomes), attempts, outcomes));
         }
         // The rollback is queued ahead of the next attempt. Jitter lets one of the adopters win.
         let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
@@ -179,7 +182,7 @@ async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailur
     }
 }
 
-fn rejection_error(why: AdoptFailReason) -> Error {
+fn rejection_error(why: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
     let not_held = |state, message: &'static str| {
         Error::new(ErrorKind::NotHeld, message).with_ticket_state(state)
     };
@@ -210,17 +213,14 @@ fn rejection_error(why: AdoptFailReason) -> Error {
             "several adopters of this ticket split the votes",
         ),
         AdoptFailReason::NoQuorum(
-            FailReason::Vote(VoteFailure::Unavailable) | FailReason::QueueNodeFailed,
+            FailReason::Vote(VoteFailure::Unavailable | VoteFailure::Permanent)
+            | FailReason::QueueNodeFailed,
         ) => Error::new(
             ErrorKind::QuorumUnavailable,
-            "too few nodes answered to adopt the ticket",
+            no_quorum_message("adopt the ticket", outcomes.len(), outcomes),
         ),
-        AdoptFailReason::NoQuorum(FailReason::ValidityExpired) => Error::new(
-            ErrorKind::QuorumUnavailable,
-            "a majority agreed, but later than the ttl allows",
-        ),
-        AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Permanent)) => {
-            Error::new(ErrorKind::QuorumUnavailable, MAJORITY_REJECTED)
+        AdoptFailReason::NoQuorum(FailReason::ValidityExpired) => {
+            Error::new(ErrorKind::QuorumUnavailable, GRANTED_TOO_LATE)
         }
         AdoptFailReason::NoQuorum(FailReason::Misconfigured(error)) => error,
     }

@@ -9,6 +9,6 @@ mod recheck;
 mod upgrade;
 mod waiter;
 
-pub(crate) use acquisition::{LockRequest, MAJORITY_REJECTED, acquire, try_acquire};
+pub(crate) use acquisition::{LockRequest, acquire, try_acquire};
 pub(crate) use adopt::adopt;
 pub(crate) use upgrade::{downgrade, upgrade};

@@ -450,7 +450,8 @@ async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
         _ => {
             let error = Error::new(
                 ErrorKind::QuorumUnavailable,
-                "the node did not admit itself",
+                "the node did not confirm the request, so the restart guard may still hold it back. \
+                 Check that the node is reachable and accepts writes, then retry",
             );
             Err(error
                 .with_operation("admit")

@@ -12,9 +12,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::config::{NodeAddress, map_node_change};
 use crate::engine::Engine;
 use crate::engine::connector::is_server;
-use crate::error::{Error, ErrorKind, NodeStatus, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::node::{ConnectionState, Node};
-use crate::quorum::{Alias, Aliases, Identity, NodeSet, UnverifiedPair, compare_servers};
+use crate::quorum::{
+    Alias, Aliases, Identity, NodeSet, UnverifiedPair, compare_servers, no_quorum_message,
+};
 use crate::types::InjectedBug;
 
 impl Engine {
@@ -217,26 +219,16 @@ impl Drop for PendingList<'_> {
 
 /// The next list cannot be used yet, and the present one stays.
 fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
-    let outcome = |node: usize| {
-        let status = next
-            .voting_fault(node)
-            .map_or(NodeStatus::NotAsked, NodeStatus::Faulted);
-        next.outcome(node, status, Duration::ZERO)
-    };
-    let waits_for = added.iter().find(|node| !next.all[**node].votes());
-    let message = match waits_for {
+    let outcomes = next.connection_outcomes();
+    let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
-            "{} does not vote yet, so the list is as it was; call again, or with a longer wait",
+            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: the restart guard holds back an empty node for the longest TTL in use",
             next.all[*node].address()
         ),
-        None => format!(
-            "fewer than {} of the {} nodes of the new list can vote, so the list is as it was",
-            next.quorum(),
-            next.size()
-        ),
+        None => no_quorum_message("use the new node list", next.size(), &outcomes),
     };
-    Error::new(ErrorKind::QuorumUnavailable, message)
-        .with_outcomes((0..next.size()).map(outcome).collect())
+    let message = format!("{cause}. The node list is unchanged");
+    Error::new(ErrorKind::QuorumUnavailable, message).with_outcomes(outcomes)
 }
 
 /// A validated change of the node list.

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::lease::Lease;
 use crate::protocol::Renewal;
 use crate::quorum::{
-    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, release_worker_lock,
-    start_release,
+    HeldLock, LeaseStatus, RenewOutcome, RenewalRound, SlowNodeRetry, no_quorum_message,
+    release_worker_lock, start_release,
 };
 use crate::runtime::locked;
 use crate::types::{Ticket, TicketId, Ttl};
@@ -187,7 +187,7 @@ async fn renew_once(
     let (turn, mut extension) = loop {
         // A background renewal can take longer than the caller wants to wait.
         if timeout_at(by, lease.renewal_over()).await.is_err() {
-            return Err(lease.annotate(operation, unconfirmed_error()));
+            return Err(lease.annotate(operation, unconfirmed_error(lease.nodes().size(), &[])));
         }
         // The gate keeps the renewal from being sent after a release.
         let _gate = locked(&lease.context.renewal_gate);
@@ -227,14 +227,15 @@ async fn renew_once(
     let error = match renewed {
         RenewOutcome::Extended => return Ok(()),
         RenewOutcome::Lost(_) | RenewOutcome::Ended => lease.ended_error(),
-        RenewOutcome::Unknown => unconfirmed_error(),
+        RenewOutcome::Unknown => unconfirmed_error(nodes.size(), &extended.outcomes),
     };
     Err(lease
         .annotate(operation, error)
         .with_outcomes(extended.outcomes))
 }
 
-fn unconfirmed_error() -> Error {
-    let message = "too few nodes confirmed in time; the lock is still held until its old deadline";
+fn unconfirmed_error(node_count: usize, outcomes: &[NodeOutcome]) -> Error {
+    let cause = no_quorum_message("extend the lock", node_count, outcomes);
+    let message = format!("{cause}. The lock is still held until its current deadline");
     Error::new(ErrorKind::QuorumUnavailable, message)
 }

@@ -15,9 +15,10 @@ use crate::acquire::{LockRequest, acquire};
 use crate::client::Client;
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
 use crate::guard::Guard;
-use crate::quorum::Released;
+use crate::quorum::{Released, no_quorum_message};
+use crate::report::NodeView;
 use crate::runtime::{Pending, forked_error, locked};
 use crate::types::{BootTime, FencingToken, InjectedBug, Keys};
 
@@ -172,7 +173,15 @@ impl Election {
             let seen = inspecting.await?;
             let answered = seen.nodes.iter().filter(|node| node.fault.is_none());
             if answered.count() < seen.quorum {
-                let message = "too few nodes could tell who leads";
+                let outcome = |view: &NodeView| {
+                    Some(NodeOutcome {
+                        node: view.node.clone(),
+                        status: NodeStatus::Faulted(view.fault.clone()?),
+                        elapsed: Duration::ZERO,
+                    })
+                };
+                let faults: Vec<_> = seen.nodes.iter().filter_map(outcome).collect();
+                let message = no_quorum_message("determine the leader", seen.nodes.len(), &faults);
                 let error = Error::new(ErrorKind::QuorumUnavailable, message);
                 return Err(candidate.annotate(error, "leader"));
             }

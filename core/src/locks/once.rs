@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::acquire::{MAJORITY_REJECTED, acquire};
+use crate::acquire::acquire;
 use crate::config::{AcquireOptions, LeaseOptions, retention_ms};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::guard::{DONE_POLL_INTERVAL, Guard};
 use crate::locks::lock::{Mutex, while_held};
-use crate::quorum::{DoneCheckFailure, is_job_done, retry_on_slow_nodes};
+use crate::quorum::{
+    DoneCheckFailure, GRANTED_TOO_LATE, is_job_done, no_quorum_message, retry_on_slow_nodes,
+};
 use crate::runtime::Pending;
 use crate::types::{InjectedBug, Keys};
 
@@ -179,8 +181,7 @@ async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Resu
     }
     if !guard.is_held() {
         engine.calls.check_open()?;
-        let message =
-            "a majority granted, and told that the job is not done later than the ttl allows";
+        let message = GRANTED_TOO_LATE.to_owned();
         return Err(unavailable_error(
             &engine,
             &keys,
@@ -224,14 +225,13 @@ async fn is_done(
             Ok(is_done) => return Ok(is_done),
             Err(not_known) => not_known,
         };
-        let message = if permanent {
-            MAJORITY_REJECTED
-        } else if Instant::now() >= limit || guard.is_some_and(|guard| !guard.is_held()) {
-            "too few nodes could tell whether the job is done"
-        } else {
+        let must_stop =
+            permanent || Instant::now() >= limit || guard.is_some_and(|guard| !guard.is_held());
+        if !must_stop {
             sleep(DONE_POLL_INTERVAL).await;
             continue;
-        };
+        }
+        let message = no_quorum_message("check whether the job is done", list.size(), &outcomes);
         return Err(unavailable_error(
             engine, keys, operation, message, outcomes,
         ));
@@ -242,7 +242,7 @@ fn unavailable_error(
     engine: &Engine,
     keys: &Keys,
     operation: &'static str,
-    message: &'static str,
+    message: String,
     outcomes: Vec<NodeOutcome>,
 ) -> Error {
     let error = Error::new(ErrorKind::QuorumUnavailable, message)

@@ -28,7 +28,7 @@ pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
 pub use cleanup::Cleanup;
 pub use contention::ContentionCache;
 pub use environment::{CallerPolled, Environment, Spawn, Task, TaskToken, TaskTracker};
-pub use failure::{SlowNodeRetry, retry_on_slow_nodes};
+pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
 pub use membership::Membership;

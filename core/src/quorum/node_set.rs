@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::NodeAddress;
-use crate::error::{Fault, FaultClass, NodeOutcome};
+use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
 use crate::node::{CancelFlag, ConnectionState, Listener, Mailbox, Node, Responder, Submission};
 use crate::protocol::Request;
 use crate::quorum::aliases::Aliases;
@@ -215,12 +215,7 @@ impl NodeSet {
     }
 
     /// An outcome of the node at `index`.
-    pub fn outcome(
-        &self,
-        index: usize,
-        status: crate::error::NodeStatus,
-        elapsed: Duration,
-    ) -> NodeOutcome {
+    pub fn outcome(&self, index: usize, status: NodeStatus, elapsed: Duration) -> NodeOutcome {
         NodeOutcome {
             node: self.all[index].address().to_owned(),
             status,
@@ -264,6 +259,17 @@ impl NodeSet {
             }
             ConnectionState::Down(fault) => Some(fault.clone()),
         }
+    }
+
+    /// Returns one outcome per node without sending a request: its fault if it cannot vote, otherwise `NotAsked`.
+    pub fn connection_outcomes(&self) -> Vec<NodeOutcome> {
+        let outcome = |node: usize| {
+            let status = self
+                .voting_fault(node)
+                .map_or(NodeStatus::NotAsked, NodeStatus::Faulted);
+            self.outcome(node, status, Duration::ZERO)
+        };
+        (0..self.size()).map(outcome).collect()
     }
 
     /// Begins a clean-up on the node at `index`, which [`Nodes::cleaned`] ends.
