@@ -46,7 +46,7 @@ endif
 # what it needs, with features of its own. Tests share the engine of Rust's tests, which has test doors; `demo` does not.
 # (One test is among the first, since cargo adds the features of tests only where it builds one.) The libraries are put
 # aside at once, because other builds give theirs the same names. Node's types are written while its addon is built.
-BUILT := $(TESTED) --lib --bin quorlock --bin scenarios --bin quorlock-driver-rust --test layering
+BUILT := $(TESTED) --lib --bin quorlock --bin quorlock-generator --bin scenarios --bin quorlock-driver-rust --test layering
 BUILT_WITH_TESTS := $(TESTED) --lib --bins --tests --examples
 BUILT_AS_RELEASED := --locked -p quorlock-python -p quorlock-node -p quorlock-c -p quorlock-cli
 NODE_TYPES := target/node-types
@@ -69,7 +69,7 @@ check: ## Formatting, lints, types, documentation, house rules; changes nothing
 	@$(MAKE) --no-print-directory --jobs=3 --keep-going --output-sync=target checks
 
 .PHONY: checks
-checks: check-rust check-api check-house
+checks: check-rust check-api check-generated check-house
 
 .PHONY: check-house
 check-house:
@@ -89,9 +89,19 @@ check-api:
 	python3 tests/release/compare.py rust
 	python3 tests/release/planted.py
 
+# The bindings' declarations of options and reports against the engine's tables.
+.PHONY: check-generated
+check-generated: languages
+	target/debug/quorlock-generator
+
+# The bindings are built again after the generator has run, because their recorded interfaces come from the build.
 .PHONY: api
-api: ## Write core/api.txt anew, after a change of the public API that is meant
+api: languages ## Regenerate declarations and recorded interfaces after a change to an option, a report or the API
+	target/debug/quorlock-generator --write
+	$(MAKE) --no-print-directory header-c build-python build-node $(PYTHON_TOOLS)
 	$(CARGO) run -q --locked -p quorlock-api -- --write
+	$(IN_PYTHON) python3 tests/test_api.py
+	$(IN_NODE) node scripts/api.mjs
 
 .PHONY: fix
 fix: fix-rust ## Apply the lints that can be applied, then format
