@@ -50,8 +50,8 @@ impl Guard {
 
     /// Ends a leader's lease, so that all its guards report `Loss::Resigned`.
     pub(crate) fn resign(&self) {
-        let planted = &self.engine.env.bugs;
-        if planted.has(InjectedBug::ResignLeavesGuards) {
+        let bugs = &self.engine.env.bugs;
+        if bugs.has(InjectedBug::ResignLeavesGuards) {
             drop(start_release(&self.lease().nodes(), &self.lease().held));
             return;
         }
@@ -204,32 +204,30 @@ impl Guard {
     }
 
     /// Starts the release. With `confirm_first`, a job's lease is verified on the nodes before it is marked as done.
-    fn begin_release(&self, sure: bool, caller: CallStyle) -> Pending<Released> {
+    fn begin_release(&self, confirm_first: bool, style: CallStyle) -> Pending<Released> {
         if self.is_stale() {
             return Pending::ready(Err(forked_error()));
         }
         match self.share.leave() {
             (LeaveOutcome::Shared, _) => Pending::ready(Ok(Released::StillHeld)),
             (LeaveOutcome::PassedOn, _) => Pending::ready(Ok(Released::Released)),
-            (LeaveOutcome::Parked(kept), _) => {
-                let kept = Arc::clone(kept);
-                let ending = self
+            (LeaveOutcome::Parked(parked), _) => {
+                let parked = Arc::clone(parked);
+                let releasing = self
                     .engine
                     .calls
-                    .run_deferred(async move { kept.release().await });
+                    .run_deferred(async move { parked.release().await });
                 // The injected bug reports success before the next caller has the lock or the nodes have released it.
                 if self.engine.env.bugs.has(InjectedBug::ReleasedTooEarly) {
                     return Pending::ready(Ok(Released::Released));
                 }
-                ending
+                releasing
             }
             (LeaveOutcome::Last, is_new) => {
                 let lease = Arc::clone(self.lease());
                 let ttl = lease.options.ttl;
-                let releasing = async move { lease.release(sure && is_new).await };
-                self.engine
-                    .calls
-                    .run_to_completion((caller, ttl), releasing)
+                let releasing = async move { lease.release(confirm_first && is_new).await };
+                self.engine.calls.run_to_completion((style, ttl), releasing)
             }
         }
     }
@@ -295,19 +293,19 @@ impl Guard {
             && lost.kind() == ErrorKind::LeaseLost
         {
             // The caller will treat the job as failed, so it must not be recorded as done.
-            let giving_up = self.start_abandon();
+            let abandoning = self.start_abandon();
             return self
                 .engine
                 .calls
-                .run(async move { giving_up.await.and(Err(lost)) });
+                .run(async move { abandoning.await.and(Err(lost)) });
         }
-        let limit = Instant::now() + self.remaining();
+        let deadline = Instant::now() + self.remaining();
         let releasing = self.begin_release(true, CallStyle::Start);
         self.engine.calls.run(async move {
             let released = releasing.await?;
-            let is_open = matches!(released, Released::Unknown(_))
+            let is_unconfirmed = matches!(released, Released::Unknown(_))
                 && lease.options.once_retention_ms.is_some();
-            if is_open && wait_until_recorded(&lease, limit).await {
+            if is_unconfirmed && wait_until_recorded(&lease, deadline).await {
                 return Ok(());
             }
             check_completed(&released, lease.nodes().size())
@@ -336,10 +334,10 @@ impl Guard {
         let calls = &self.engine.calls;
         match self.share.leave() {
             (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => Pending::ready(Ok(())),
-            (LeaveOutcome::Parked(kept), _) => {
-                let kept = Arc::clone(kept);
+            (LeaveOutcome::Parked(parked), _) => {
+                let parked = Arc::clone(parked);
                 calls.run_deferred(async move {
-                    kept.abandon_and_wait().await;
+                    parked.abandon_and_wait().await;
                     Ok(())
                 })
             }
@@ -442,11 +440,12 @@ impl Guard {
     /// Starts [`Guard::upgrade`] and returns its [`Pending`] result.
     pub fn start_upgrade(&self, options: AcquireOptions) -> Pending<()> {
         let (engine, lease) = (Arc::clone(&self.engine), Arc::clone(self.lease()));
-        let terms = options.resolve_with_default_ttl(&engine.env.settings, lease.options.ttl);
-        let terms = terms.map_err(|error| lease.annotate("upgrade", error));
-        match self.check_for("upgrade").and(terms) {
+        let lease_options =
+            options.resolve_with_default_ttl(&engine.env.settings, lease.options.ttl);
+        let lease_options = lease_options.map_err(|error| lease.annotate("upgrade", error));
+        match self.check_for("upgrade").and(lease_options) {
             Err(error) => Pending::ready(Err(error)),
-            Ok(terms) => self.engine.calls.run(upgrade(engine, lease, terms)),
+            Ok(lease_options) => self.engine.calls.run(upgrade(engine, lease, lease_options)),
         }
     }
 
@@ -536,7 +535,7 @@ impl Guard {
             return Pending::ready(Err(forked_error()));
         }
         // Read the ID before the check. If the check passes, the ID was still this guard's.
-        let by = self.lease().holder_id();
+        let holder_id = self.lease().holder_id();
         let ttl = ttl.map_or_else(
             || Ok(self.lease().ttl()),
             |ttl| Ttl::from_duration("detach.ttl_ms", ttl),
@@ -547,7 +546,7 @@ impl Guard {
                 let lease = Arc::clone(self.lease());
                 self.engine
                     .calls
-                    .run(async move { detach(&lease, by, ttl, is_exact).await })
+                    .run(async move { detach(&lease, holder_id, ttl, is_exact).await })
             }
         }
     }
@@ -580,9 +579,9 @@ impl fmt::Debug for Guard {
 }
 
 /// Polls until a majority has the job's completion record. Returns false if `deadline` passes or the client closes.
-async fn wait_until_recorded(lease: &Lease, limit: Instant) -> bool {
+async fn wait_until_recorded(lease: &Lease, deadline: Instant) -> bool {
     let context = &lease.context;
-    while Instant::now() < limit && context.calls.check_open().is_ok() {
+    while Instant::now() < deadline && context.calls.check_open().is_ok() {
         if matches!(
             is_job_done(&lease.nodes(), &lease.held.keys, None).await,
             Ok(true)

@@ -65,9 +65,9 @@ impl From<Keys> for LockRequest {
 
 impl LockRequest {
     /// Creates a request for a read/write lock.
-    pub(crate) fn for_rwlock(keys: Keys, stance: Option<RwState>) -> Self {
+    pub(crate) fn for_rwlock(keys: Keys, rw_state: Option<RwState>) -> Self {
         LockRequest {
-            rw_state: stance,
+            rw_state,
             ..keys.into()
         }
     }
@@ -75,7 +75,7 @@ impl LockRequest {
     /// Returns true if this requests read mode.
     fn is_read(&self) -> bool {
         self.rw_state
-            .is_some_and(|stance| stance.mode == Mode::Read)
+            .is_some_and(|rw_state| rw_state.mode == Mode::Read)
     }
 }
 
@@ -98,9 +98,9 @@ pub(crate) struct Acquisition {
 pub(crate) async fn try_acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
-    terms: LeaseOptions,
+    options: LeaseOptions,
 ) -> Result<Option<Guard>> {
-    let mut acquisition = Acquisition::new(engine, request.into(), terms, "try_acquire");
+    let mut acquisition = Acquisition::new(engine, request.into(), options, "try_acquire");
     let Ok(local_waiter) = acquisition.join_queue() else {
         return Ok(acquisition.contended());
     };
@@ -114,12 +114,12 @@ pub(crate) async fn try_acquire(
     acquisition.connect().await?;
     let _voting = acquisition.refresh_nodes();
     match acquisition.try_once().await {
-        Ok(won) => acquisition.create_guard(won, local_waiter).map(Some),
-        Err(not_won) => match acquisition.check_retryable(not_won) {
-            Ok(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
+        Ok(acquired) => acquisition.create_guard(acquired, local_waiter).map(Some),
+        Err(failure) => match acquisition.check_retryable(failure) {
+            Ok(failure) if matches!(failure.reason, FailReason::Vote(VoteFailure::Contended)) => {
                 Ok(acquisition.contended())
             }
-            Ok(not_won) => Err(acquisition.final_error(&not_won)),
+            Ok(failure) => Err(acquisition.final_error(&failure)),
             Err(error) => Err(error),
         },
     }
@@ -129,14 +129,14 @@ pub(crate) async fn try_acquire(
 pub(crate) async fn acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
-    terms: LeaseOptions,
+    options: LeaseOptions,
 ) -> Result<Guard> {
     let request = request.into();
     let operation = match request.consumes_ticket {
         Some(_) => "adopt",
         None => "acquire",
     };
-    let mut acquisition = Acquisition::new(engine, request, terms, operation);
+    let mut acquisition = Acquisition::new(engine, request, options, operation);
     let full = |error| acquisition.report_failure(error, Vec::new());
     let mut local_waiter = acquisition.join_queue().map_err(full)?;
     if acquisition.accepts_handover() {
@@ -151,45 +151,45 @@ pub(crate) async fn acquire(
     };
     acquisition.connect().await?;
     if local_waiter.is_held_locally() && acquisition.accepts_handover() {
-        let soon = Box::pin(
+        let handover = Box::pin(
             acquisition.unless_closed(acquisition.wait_briefly_for_handover(&local_waiter)),
         );
-        if let Some(handed) = soon.await? {
+        if let Some(handed) = handover.await? {
             // Free the turn now, so that the next local caller can register before this one releases.
             drop(turn);
             return Ok(acquisition.take_over(handed, local_waiter));
         }
     }
     let mut last = None;
-    let wanted = acquisition
+    let is_contended = acquisition
         .engine
         .env
         .contention
         .contains(&acquisition.request.keys.queue_key());
-    let many = acquisition.request.keys.is_slot_choice_pending();
+    let needs_slots = acquisition.request.keys.is_slot_choice_pending();
     // An uncontended semaphore has other slots, so the next local caller may proceed concurrently.
-    let turn = turn.filter(|_| !many || wanted);
-    let in_vain = wanted || !many && local_waiter.is_held_locally();
-    if reads || !in_vain {
+    let turn = turn.filter(|_| !needs_slots || is_contended);
+    let would_fail = is_contended || !needs_slots && local_waiter.is_held_locally();
+    if reads || !would_fail {
         let _voting = acquisition.refresh_nodes();
-        let first = match many && acquisition.options.wait.is_zero() {
+        let first = match needs_slots && acquisition.options.wait.is_zero() {
             true => Box::pin(acquisition.try_once()).await,
             false => acquisition.attempt(Strategy::Newcomer).await,
         };
         match first {
-            Ok(won) => return acquisition.create_guard(won, local_waiter),
-            Err(not_won) => last = Some(acquisition.check_retryable(not_won)?),
+            Ok(acquired) => return acquisition.create_guard(acquired, local_waiter),
+            Err(failure) => last = Some(acquisition.check_retryable(failure)?),
         }
     }
     let turn = match turn {
         None if !reads => Some(acquisition.turn(&local_waiter).await?),
         turn => turn,
     };
-    let got = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
+    let source = Box::pin(acquisition.wait_with_handover(&local_waiter, last)).await;
     // The next local caller can join the queue on the nodes while this one holds the lock.
     drop(turn);
-    match got? {
-        LockSource::Nodes(won) => acquisition.create_guard(won, local_waiter),
+    match source? {
+        LockSource::Nodes(acquired) => acquisition.create_guard(acquired, local_waiter),
         LockSource::LocalHolder(handed) => Ok(acquisition.take_over(handed, local_waiter)),
     }
 }
@@ -198,26 +198,26 @@ impl Acquisition {
     fn new(
         engine: Arc<Engine>,
         request: LockRequest,
-        terms: LeaseOptions,
+        options: LeaseOptions,
         operation: &'static str,
     ) -> Self {
         let started = engine.env.clock.now();
-        let limit = Instant::now() + terms.wait;
+        let deadline = Instant::now() + options.wait;
         Acquisition {
             nodes: engine.membership.current(),
             engine,
             request,
             upgraded_lease: None,
-            options: terms,
+            options,
             operation,
             started,
-            deadline: limit,
+            deadline,
             attempts: 0,
         }
     }
 
     /// Creates the acquisition that upgrades `lease` to write mode.
-    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, terms: LeaseOptions) -> Self {
+    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, options: LeaseOptions) -> Self {
         let request = LockRequest {
             keys: lease.held.keys.clone(),
             // An operation number above 1 marks the waiter as an upgrade.
@@ -228,7 +228,7 @@ impl Acquisition {
             consumes_ticket: None,
             is_campaign: false,
         };
-        let acquisition = Acquisition::new(engine, request, terms, "upgrade");
+        let acquisition = Acquisition::new(engine, request, options, "upgrade");
         Acquisition {
             upgraded_lease: Some(lease),
             ..acquisition
@@ -248,10 +248,10 @@ impl Acquisition {
     }
 
     pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
-        let most = self.engine.env.settings.waiters_max;
+        let limit = self.engine.env.settings.waiters_max;
         // A semaphore has one local queue for each request size. Only the queue node decides whether a small request
         // may overtake a large one.
-        self.engine.local_queues.join(&self.request.keys, most)
+        self.engine.local_queues.join(&self.request.keys, limit)
     }
 
     /// Waits for this caller's turn to contact the nodes.
@@ -267,8 +267,8 @@ impl Acquisition {
                 Err(self.report_failure(error, Vec::new()))
             }
             _ => {
-                let why = "other callers of this client were first";
-                Err(self.contention_error(Vec::new(), why))
+                let reason = "other callers of this client were first";
+                Err(self.contention_error(Vec::new(), reason))
             }
         }
     }
@@ -280,8 +280,8 @@ impl Acquisition {
         if nodes.is_connected() {
             return Ok(());
         }
-        let by = Instant::now() + nodes.env.settings.connect_timeout;
-        Box::pin(self.unless_closed(nodes.wait_connected(by))).await
+        let until = Instant::now() + nodes.env.settings.connect_timeout;
+        Box::pin(self.unless_closed(nodes.wait_connected(until))).await
     }
 
     /// Switches to the client's current node list, or for an upgrade to the lease's list. Keep the returned token until
@@ -303,45 +303,45 @@ impl Acquisition {
         return_to_engine();
         tokio::select! {
             biased;
-            done = waiting => Ok(done),
+            result = waiting => Ok(result),
             closed = self.engine.calls.closed() => Err(self.report_failure(closed, Vec::new())),
         }
     }
 
     /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
-    pub(super) async fn attempt(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
+    pub(super) async fn attempt(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
         let retry = SlowNodeRetry::start(&self.nodes.env.settings, self.options.ttl);
-        match self.attempt_once(approach.clone()).await {
-            Err(not_won) if self.lacked_responses(&approach, &not_won) => {
-                Box::pin(self.retry_for_slow_nodes(approach, not_won, retry)).await
+        match self.attempt_once(strategy.clone()).await {
+            Err(failure) if self.lacked_responses(&strategy, &failure) => {
+                Box::pin(self.retry_for_slow_nodes(strategy, failure, retry)).await
             }
             result => result,
         }
     }
 
     /// Returns true if an attempt failed because nodes that the majority needs did not respond.
-    fn lacked_responses(&self, approach: &Strategy, not_won: &ClaimFailure) -> bool {
-        match not_won.reason {
+    fn lacked_responses(&self, strategy: &Strategy, failure: &ClaimFailure) -> bool {
+        match failure.reason {
             FailReason::Vote(VoteFailure::Unavailable) => true,
-            FailReason::QueueNodeFailed => approach
+            FailReason::QueueNodeFailed => strategy
                 .queue_node()
-                .is_some_and(|home| self.nodes.is_needed(home)),
+                .is_some_and(|queue_node| self.nodes.is_needed(queue_node)),
             _ => false,
         }
     }
 
     /// Returns true if only `queue_node` has failed, so that a call must try the other nodes before it gives up. An
     /// explicit node timeout allows no further attempt.
-    fn can_do_without_queue_node(&self, home: Option<usize>, not_won: &ClaimFailure) -> bool {
+    fn can_do_without_queue_node(&self, queue_node: Option<usize>, failure: &ClaimFailure) -> bool {
         let has_failed =
-            matches!(not_won.reason, FailReason::QueueNodeFailed) && !not_won.refusals.foreign;
-        let is_spare = home.is_some_and(|home| !self.nodes.is_needed(home));
+            matches!(failure.reason, FailReason::QueueNodeFailed) && !failure.refusals.foreign;
+        let is_spare = queue_node.is_some_and(|queue_node| !self.nodes.is_needed(queue_node));
         has_failed && is_spare && self.nodes.env.settings.node_timeout.is_none()
     }
 
     async fn retry_for_slow_nodes(
         &mut self,
-        approach: Strategy,
+        strategy: Strategy,
         mut last: ClaimFailure,
         mut retry: SlowNodeRetry,
     ) -> Result<Acquired, ClaimFailure> {
@@ -351,8 +351,8 @@ impl Acquisition {
             if self.engine.calls.check_open().is_err() {
                 break;
             }
-            match timeout_at(retry.deadline(), self.attempt_once(approach.clone())).await {
-                Ok(Err(not_won)) if self.lacked_responses(&approach, &not_won) => last = not_won,
+            match timeout_at(retry.deadline(), self.attempt_once(strategy.clone())).await {
+                Ok(Err(failure)) if self.lacked_responses(&strategy, &failure) => last = failure,
                 Ok(result) => return result,
                 Err(_) => break,
             }
@@ -360,20 +360,20 @@ impl Acquisition {
         Err(last)
     }
 
-    async fn attempt_once(&mut self, approach: Strategy) -> Result<Acquired, ClaimFailure> {
+    async fn attempt_once(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
         self.attempts += 1;
         if let Some(lease) = &self.upgraded_lease {
-            return Box::pin(try_upgrade(lease, &self.nodes, &self.options, approach)).await;
+            return Box::pin(try_upgrade(lease, &self.nodes, &self.options, strategy)).await;
         }
         let keys = &self.request.keys;
-        let picked = (keys.is_slot_choice_pending() && matches!(approach, Strategy::Newcomer))
+        let picked = (keys.is_slot_choice_pending() && matches!(strategy, Strategy::Newcomer))
             .then(|| keys.with_slots(&self.engine.context.slot_hints.take(keys)));
-        let bid = ClaimTarget {
+        let target = ClaimTarget {
             keys: picked.as_ref().unwrap_or(keys),
             rw_state: self.request.rw_state,
             upgrade: None,
         };
-        Box::pin(claim(&self.nodes, bid, &self.options, approach)).await
+        Box::pin(claim(&self.nodes, target, &self.options, strategy)).await
     }
 
     fn waiter(&self) -> Waiter {
@@ -386,21 +386,21 @@ impl Acquisition {
         let request = &self.request;
         let writes = request
             .rw_state
-            .is_some_and(|stance| stance.mode == Mode::Write);
+            .is_some_and(|rw_state| rw_state.mode == Mode::Write);
         writes.then(|| WriteIntents::new(&self.nodes, &request.keys, self.upgraded_lease.is_some()))
     }
 
     /// Returns true if a lock that was contended a moment ago still has waiters. An attempt would fail then, and would
     /// hold keys that the first waiter needs, so a loop of attempts could starve that waiter.
     async fn yields_to_waiters(&self) -> bool {
-        let (crowd, keys) = (&self.engine.env.contention, &self.request.keys);
+        let (contention, keys) = (&self.engine.env.contention, &self.request.keys);
         // This check would hide the two injected bugs from most newcomers.
         let bugs = [
             InjectedBug::WaitingFlagIgnored,
             InjectedBug::PositionLeftEarly,
         ];
         let is_injected = bugs.into_iter().any(|bug| self.nodes.env.bugs.has(bug));
-        if is_injected || self.request.is_read() || !crowd.contains(&keys.queue_key()) {
+        if is_injected || self.request.is_read() || !contention.contains(&keys.queue_key()) {
             return false;
         }
         // A semaphore may have slots to spare, which its queue node decides in the next step.
@@ -422,21 +422,24 @@ impl Acquisition {
             return first;
         }
         match first {
-            Err(not_won) if matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended)) => {
+            Err(failure) if matches!(failure.reason, FailReason::Vote(VoteFailure::Contended)) => {
                 let mut waiter = self.waiter();
-                let (mut last, mut all_taken_at) = (not_won, None);
+                let (mut last, mut full_on) = (failure, None);
                 for _ in 0..SLOT_ATTEMPTS_MAX {
-                    let home = match all_taken_at {
-                        Some(home) => Some(waiter.alternative_to(home)),
+                    let queue_node = match full_on {
+                        Some(queue_node) => Some(waiter.alternative_to(queue_node)),
                         None => waiter.queue_node(),
                     };
-                    let Some(home) = home else { break };
-                    let place = waiter.position_on(home);
-                    last = match self.attempt(Strategy::QueueFirst(home, place)).await {
-                        Ok(won) => return Ok(won),
-                        Err(not_won) => not_won,
+                    let Some(queue_node) = queue_node else { break };
+                    let position = waiter.position_on(queue_node);
+                    last = match self
+                        .attempt(Strategy::QueueFirst(queue_node, position))
+                        .await
+                    {
+                        Ok(acquired) => return Ok(acquired),
+                        Err(failure) => failure,
                     };
-                    if self.can_do_without_queue_node(Some(home), &last) {
+                    if self.can_do_without_queue_node(Some(queue_node), &last) {
                         waiter.leave_queues();
                         return self.attempt(Strategy::Newcomer).await;
                     }
@@ -448,15 +451,15 @@ impl Acquisition {
                     // Either the chosen slot was free only on the queue node, and another slot may work. Or the queue
                     // node has no free slot, possibly because of stale keys, and one other node is asked.
                     let nodes = &self.nodes;
-                    let is_last = all_taken_at.is_some() || nodes.size() == nodes.quorum();
-                    if let Some(place) = last.refusals.waiters_ahead {
+                    let is_last = full_on.is_some() || nodes.size() == nodes.quorum();
+                    if let Some(ahead) = last.refusals.waiters_ahead {
                         // With waiters ahead, a slot that is free on the other nodes is theirs.
-                        if is_last || place > 0 {
+                        if is_last || ahead > 0 {
                             break;
                         }
-                        all_taken_at = Some(home);
+                        full_on = Some(queue_node);
                     }
-                    waiter.record_failure(Some(home), &last);
+                    waiter.record_failure(Some(queue_node), &last);
                 }
                 Err(last)
             }
@@ -464,15 +467,20 @@ impl Acquisition {
         }
     }
 
-    fn create_guard(&self, mut won: Acquired, local_waiter: LocalWaiter) -> Result<Guard> {
+    fn create_guard(&self, mut acquired: Acquired, local_waiter: LocalWaiter) -> Result<Guard> {
         if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
-            won.held.ticket = Some(SpentTicket {
+            acquired.held.ticket = Some(SpentTicket {
                 ticket: ticket.clone(),
-                from: won.held.token.clone(),
+                from: acquired.held.token.clone(),
                 retention_ms: *retention_ms,
             });
         }
-        let lease = Lease::begin(&self.engine.context, won, self.options, Some(local_waiter));
+        let lease = Lease::begin(
+            &self.engine.context,
+            acquired,
+            self.options,
+            Some(local_waiter),
+        );
         let share = lease.map_err(|closed| self.report_failure(closed, Vec::new()))?;
         let waited = self.engine.env.clock.now().since(self.started);
         self.engine
@@ -492,117 +500,126 @@ impl Acquisition {
         let mut intents = self.intents();
         let (mut tries, mut seen) = (0, local_waiter.releases());
         loop {
-            let mut called = false;
-            if let Some(not_won) = &last {
+            let mut notified = false;
+            if let Some(failure) = &last {
                 if Instant::now() >= self.deadline {
-                    return Err(self.final_error(not_won));
+                    return Err(self.final_error(failure));
                 }
                 tries += 1;
-                let pause = waiter.pause(not_won, tries);
+                let pause = waiter.pause(failure, tries);
                 if !pause.is_zero() {
                     let until = waiter.poll_by(Instant::now() + pause).min(self.deadline);
-                    called = self
+                    notified = self
                         .unless_closed(waiter.sleep(until, local_waiter, seen))
                         .await?;
-                    if !called && Instant::now() >= self.deadline {
-                        return Err(self.final_error(not_won));
+                    if !notified && Instant::now() >= self.deadline {
+                        return Err(self.final_error(failure));
                     }
                 }
                 let open = self.engine.calls.check_open();
-                open.map_err(|closed| self.report_failure(closed, not_won.outcomes.clone()))?;
+                open.map_err(|closed| self.report_failure(closed, failure.outcomes.clone()))?;
             }
             let _voting = self.refresh_nodes();
             if waiter.switch_nodes(&self.nodes) {
                 // The notification came from a queue on the old node list.
-                called = false;
+                notified = false;
                 intents = self.intents();
             }
-            called &= waiter.may_skip_poll();
-            let (home, doubts) = (waiter.queue_node(), !called && waiter.is_recheck_due());
-            if let Some(home) = home {
-                waiter.announce(home, called);
+            notified &= waiter.may_skip_poll();
+            let (queue_node, is_recheck) =
+                (waiter.queue_node(), !notified && waiter.is_recheck_due());
+            if let Some(queue_node) = queue_node {
+                waiter.announce(queue_node, notified);
             }
-            let picks = self.request.keys.is_slot_choice_pending();
+            let needs_slots = self.request.keys.is_slot_choice_pending();
             // A semaphore cannot recheck on all nodes, because one node must choose the slots. Ask another node.
-            let home = home.map(|home| match doubts && picks {
-                true => waiter.alternative_to(home),
-                false => home,
+            let queue_node = queue_node.map(|queue_node| match is_recheck && needs_slots {
+                true => waiter.alternative_to(queue_node),
+                false => queue_node,
             });
-            let place = home.map(|home| (home, waiter.position_on(home)));
-            if let (Some(intents), Some((home, place))) = (&mut intents, &place) {
-                intents.renew(*home, place);
+            let position =
+                queue_node.map(|queue_node| (queue_node, waiter.position_on(queue_node)));
+            if let (Some(intents), Some((queue_node, position))) = (&mut intents, &position) {
+                intents.renew(*queue_node, position);
             }
-            let approach = match place {
-                Some((home, place)) if called => Strategy::Notified(home, place),
-                Some((home, place)) if doubts => Strategy::BypassQueueNode(home, place),
-                Some((home, place)) => Strategy::QueueFirst(home, place),
+            let strategy = match position {
+                Some((queue_node, position)) if notified => {
+                    Strategy::Notified(queue_node, position)
+                }
+                Some((queue_node, position)) if is_recheck => {
+                    Strategy::BypassQueueNode(queue_node, position)
+                }
+                Some((queue_node, position)) => Strategy::QueueFirst(queue_node, position),
                 None => {
                     waiter.leave_queues();
                     Strategy::Newcomer
                 }
             };
             seen = local_waiter.releases();
-            match self.attempt(approach).await {
-                Ok(mut won) => {
-                    won.queued = home.is_some() && last.is_some();
-                    won.held.position = home.and_then(|home| waiter.depart(home));
-                    if won.bypassed_queue_node || doubts && picks {
-                        let subject = self.request.keys.queue_key();
+            match self.attempt(strategy).await {
+                Ok(mut acquired) => {
+                    acquired.queued = queue_node.is_some() && last.is_some();
+                    acquired.held.position =
+                        queue_node.and_then(|queue_node| waiter.depart(queue_node));
+                    if acquired.bypassed_queue_node || is_recheck && needs_slots {
+                        let queue_key = self.request.keys.queue_key();
                         self.engine
                             .bypassed_queue_nodes
-                            .insert_for(&subject, STALE_KEY_SUSPECTED);
+                            .insert_for(&queue_key, STALE_KEY_SUSPECTED);
                     }
-                    return Ok(won);
+                    return Ok(acquired);
                 }
-                Err(not_won) => {
-                    let mut not_won = self.check_retryable(not_won)?;
+                Err(failure) => {
+                    let mut failure = self.check_retryable(failure)?;
                     if Instant::now() >= self.deadline
-                        && self.can_do_without_queue_node(home, &not_won)
+                        && self.can_do_without_queue_node(queue_node, &failure)
                     {
                         waiter.leave_queues();
                         drop(intents);
                         return match self.attempt(Strategy::Newcomer).await {
-                            Ok(won) => Ok(won),
-                            Err(not_won) => Err(self.final_error(&self.check_retryable(not_won)?)),
+                            Ok(acquired) => Ok(acquired),
+                            Err(failure) => Err(self.final_error(&self.check_retryable(failure)?)),
                         };
                     }
-                    waiter.record_failure(home, &not_won);
+                    waiter.record_failure(queue_node, &failure);
                     // The waiter may have moved to the front.
-                    if let Some(home) = home.filter(|_| not_won.refusals.waiters_ahead.is_some()) {
-                        waiter.announce(home, false);
+                    if let Some(queue_node) =
+                        queue_node.filter(|_| failure.refusals.waiters_ahead.is_some())
+                    {
+                        waiter.announce(queue_node, false);
                     }
-                    waiter.doubt(home, &not_won, (called, doubts));
-                    if doubts && picks {
+                    waiter.update_recheck(queue_node, &failure, (notified, is_recheck));
+                    if is_recheck && needs_slots {
                         waiter.require_poll();
                     }
                     if let Some(earlier) = &last {
-                        not_won.inherit_outcomes(earlier);
+                        failure.inherit_outcomes(earlier);
                     }
-                    last = Some(not_won);
+                    last = Some(failure);
                 }
             }
         }
     }
 
     /// Converts a permanent failure into the call's error, and returns any other failure unchanged.
-    pub(super) fn check_retryable(&self, not_won: ClaimFailure) -> Result<ClaimFailure> {
-        match not_won.reason {
-            FailReason::Misconfigured(error) => Err(self.report_failure(error, not_won.outcomes)),
+    pub(super) fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
+        match failure.reason {
+            FailReason::Misconfigured(error) => Err(self.report_failure(error, failure.outcomes)),
             FailReason::Vote(VoteFailure::Permanent) => {
-                Err(self.report_failure(Self::no_quorum_error(&not_won.outcomes), not_won.outcomes))
+                Err(self.report_failure(Self::no_quorum_error(&failure.outcomes), failure.outcomes))
             }
-            _ => Ok(not_won),
+            _ => Ok(failure),
         }
     }
 
-    pub(super) fn final_error(&self, not_won: &ClaimFailure) -> Error {
-        let outcomes = not_won.outcomes.clone();
-        match &not_won.reason {
+    pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
+        let outcomes = failure.outcomes.clone();
+        match &failure.reason {
             FailReason::Vote(VoteFailure::Contended) => {
                 self.contention_error(outcomes, "somebody else has it")
             }
             // The queue node has a key of another type under this name, so another program holds the lock.
-            FailReason::QueueNodeFailed if not_won.refusals.foreign => {
+            FailReason::QueueNodeFailed if failure.refusals.foreign => {
                 self.contention_error(outcomes, "somebody else has it")
             }
             FailReason::ValidityExpired => {
@@ -618,16 +635,16 @@ impl Acquisition {
         Error::new(ErrorKind::QuorumUnavailable, message)
     }
 
-    fn contention_error(&self, outcomes: Vec<NodeOutcome>, why: &'static str) -> Error {
-        let own = self.upgraded_lease.as_ref().map(|had| had.id);
-        let why =
+    fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
+        let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
+        let reason =
             local_holders::describe_local_holder(&self.engine.context, &self.request.keys, own)
-                .unwrap_or(why);
+                .unwrap_or(reason);
         if self.options.wait.is_zero() {
-            return self.report_failure(Error::new(ErrorKind::Contended, why), outcomes);
+            return self.report_failure(Error::new(ErrorKind::Contended, reason), outcomes);
         }
         let message = format!(
-            "not acquired within {} ms: {why}",
+            "not acquired within {} ms: {reason}",
             self.options.wait.as_millis()
         );
         self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)
@@ -663,32 +680,32 @@ pub(super) enum LockSource {
 /// with the result of `other`.
 async fn race_with_handover<T, E>(
     local_waiter: &LocalWaiter,
-    terms: LeaseOptions,
+    options: LeaseOptions,
     other: impl Future<Output = Result<T, E>>,
 ) -> Result<HandedLock, Result<T, E>> {
     let mut other = pin!(other);
     let mut failed = None;
     loop {
-        let mut coming = local_waiter.register_as_next(terms);
-        let came = tokio::select! {
+        let mut receiver = local_waiter.register_as_next(options);
+        let received = tokio::select! {
             biased;
-            came = &mut coming => match came {
+            received = &mut receiver => match received {
                 Ok(handed) => Some(handed),
                 // Another caller has replaced this one as the next receiver.
                 Err(_) => return Err(other.await),
             },
-            done = &mut other => {
-                let Err(error) = done else {
-                    return Err(done);
+            result = &mut other => {
+                let Err(error) = result else {
+                    return Err(result);
                 };
                 failed = Some(error);
                 // Accept a handover that arrived at the last moment, instead of dropping it. Its sender has already
                 // reported the lock as released.
-                coming.close();
-                coming.try_recv().ok()
+                receiver.close();
+                receiver.try_recv().ok()
             }
         };
-        if let Some(handed) = came
+        if let Some(handed) = received
             && let Some(handed) = accept_handover(handed).await
         {
             return Ok(handed);
@@ -704,14 +721,11 @@ async fn race_with_handover<T, E>(
 async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
     let HandedLock {
         mut share,
-        held_for: held,
+        held_for,
     } = handed;
     if let (Ok(fence), true) = (share.lease.next_token().await, share.lease.is_held()) {
         share.fence = fence;
-        return Some(HandedLock {
-            share,
-            held_for: held,
-        });
+        return Some(HandedLock { share, held_for });
     }
     // Otherwise dropping the share would hand the lock straight back to this caller, in a loop.
     share.lease.disable_handover();
@@ -725,19 +739,19 @@ impl Acquisition {
         local_waiter: &LocalWaiter,
     ) -> Option<HandedLock> {
         let seen = local_waiter.releases();
-        let by = self.deadline.min(Instant::now() + LOCAL_WAIT_MAX);
-        if !local_waiter.is_held_locally() || by == self.deadline {
+        let until = self.deadline.min(Instant::now() + LOCAL_WAIT_MAX);
+        if !local_waiter.is_held_locally() || until == self.deadline {
             return None;
         }
-        let alone = async {
+        let local_wait = async {
             tokio::select! {
                 biased;
                 () = local_waiter.released_since(seen) => {}
-                () = sleep_until(by) => {}
+                () = sleep_until(until) => {}
             }
             Err::<Infallible, _>(())
         };
-        race_with_handover(local_waiter, self.options, alone)
+        race_with_handover(local_waiter, self.options, local_wait)
             .await
             .ok()
     }
@@ -751,23 +765,20 @@ impl Acquisition {
         if !self.accepts_handover() {
             return self.wait(local_waiter, last).await.map(LockSource::Nodes);
         }
-        let terms = self.options;
-        match race_with_handover(local_waiter, terms, self.wait(local_waiter, last)).await {
+        let options = self.options;
+        match race_with_handover(local_waiter, options, self.wait(local_waiter, last)).await {
             Ok(handed) => Ok(LockSource::LocalHolder(handed)),
-            Err(won) => won.map(LockSource::Nodes),
+            Err(acquired) => acquired.map(LockSource::Nodes),
         }
     }
 
     /// Creates the guard for a handed-over lock, and reports the release and the acquisition as events.
     pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Guard {
-        let HandedLock {
-            share,
-            held_for: held,
-        } = handed;
+        let HandedLock { share, held_for } = handed;
         share.lease.set_local_waiter(local_waiter);
         share.lease.check_remote_waiters();
         let (events, keys) = (&self.engine.events, &self.request.keys);
-        events.released(keys, &Released::Released, Duration::ZERO, held);
+        events.released(keys, &Released::Released, Duration::ZERO, held_for);
         let waited = self.engine.env.clock.now().since(self.started);
         events.acquired(keys, waited, self.attempts);
         Guard::new(&self.engine, share)

@@ -29,19 +29,19 @@ const ADOPT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Takes over the lock of `ticket`. With `relock`, acquires the lock again if the ticket has expired.
 pub(crate) async fn adopt(
     engine: Arc<Engine>,
-    (keys, terms): (Keys, LeaseOptions),
+    (keys, options): (Keys, LeaseOptions),
     ticket: Ticket,
     relock: bool,
 ) -> Result<Guard> {
     let nodes = &engine.membership;
     let started = nodes.env.clock.now();
-    let limit = match relock {
-        true => Instant::now() + terms.wait,
-        false => Instant::now() + terms.wait.min(ADOPT_WAIT_MAX),
+    let deadline = match relock {
+        true => Instant::now() + options.wait,
+        false => Instant::now() + options.wait.min(ADOPT_WAIT_MAX),
     };
     let connected_by = Instant::now() + nodes.env.settings.connect_timeout;
     nodes.current().wait_connected(connected_by).await;
-    let sign = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
+    let report_failure = |error: Error, attempts, outcomes: Vec<NodeOutcome>| {
         let error = error
             .with_operation("adopt")
             .with_resource(keys.name())
@@ -60,23 +60,23 @@ pub(crate) async fn adopt(
             let token = first_token
                 .take()
                 .unwrap_or_else(|| nodes.env.fresh_token());
-            try_once(&list, &keys, &ticket, &terms, token)
+            try_once(&list, &keys, &ticket, &options, token)
         };
-        let tried = retry_on_slow_nodes(&list, terms.ttl, round, unanswered).await;
+        let result = retry_on_slow_nodes(&list, options.ttl, round, unanswered).await;
         drop(voting);
-        let mut refused = match tried {
-            Ok(won) => {
-                let share = Lease::begin(&engine.context, won, terms, None)
-                    .map_err(|closed| sign(closed, attempts, Vec::new()))?;
+        let mut failure = match result {
+            Ok(acquired) => {
+                let share = Lease::begin(&engine.context, acquired, options, None)
+                    .map_err(|closed| report_failure(closed, attempts, Vec::new()))?;
                 let guard = Guard::new(&engine, share);
                 let lease = guard.lease();
-                if lease.held.ttl > terms.ttl {
+                if lease.held.ttl > options.ttl {
                     // The keys still have the ticket's TTL, which would block the lock for too long if this process
                     // crashed. If shortening it fails, the next renewal tries again.
                     drop(extend(lease, None).await);
                 }
                 if !guard.is_held() {
-                    return Err(sign(
+                    return Err(report_failure(
                         rejection_error(
                             AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
                             &[],
@@ -89,41 +89,42 @@ pub(crate) async fn adopt(
                 engine.events.adopted(&keys, waited, attempts);
                 return Ok(guard);
             }
-            Err(not_adopted) => not_adopted,
+            Err(failure) => failure,
         };
         if let Err(closed) = engine.calls.check_open() {
-            return Err(sign(closed, attempts, refused.outcomes));
+            return Err(report_failure(closed, attempts, failure.outcomes));
         }
         if relock
             && matches!(
-                refused.reason,
+                failure.reason,
                 AdoptFailReason::Expired | AdoptFailReason::Overtaken
             )
         {
-            let guard = Box::pin(reacquire(&engine, &keys, &ticket, terms, limit)).await?;
+            let guard = Box::pin(reacquire(&engine, &keys, &ticket, options, deadline)).await?;
             match Box::pin(become_worker(&engine, &guard)).await {
                 Ok(()) => return Ok(guard),
                 // Dropping the guard releases the lock without marking the ticket as spent.
-                Err(not_worker) => refused = not_worker,
+                Err(rejected) => failure = rejected,
             }
         }
-        let AdoptFailure {
-            reason: why,
-            outcomes,
-        } = refused;
-        let again = match &why {
+        let AdoptFailure { reason, outcomes } = failure;
+        let is_retryable = match &reason {
             AdoptFailReason::NoQuorum(
                 FailReason::Misconfigured(_) | FailReason::Vote(VoteFailure::Permanent),
             ) => false,
             AdoptFailReason::NoQuorum(_) => true,
             _ => false,
         };
-        if !again || Instant::now() >= limit {
-            return Err(sign(rejection_error(why, &outcomes), attempts, outcomes));
+        if !is_retryable || Instant::now() >= deadline {
+            return Err(report_failure(
+                rejection_error(reason, &outcomes),
+                attempts,
+                outcomes,
+            ));
         }
         // The rollback is queued ahead of the next attempt. Jitter lets one of the adopters win.
-        let most = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
-        sleep_until(limit.min(Instant::now() + most / 4 + nodes.env.jitter(most))).await;
+        let backoff = Duration::from_millis(2) * 2u32.saturating_pow(attempts.min(6));
+        sleep_until(deadline.min(Instant::now() + backoff / 4 + nodes.env.jitter(backoff))).await;
         if !nodes.env.bugs.has(InjectedBug::AdoptWithOneToken) {
             token = nodes.env.fresh_token();
         }
@@ -139,13 +140,13 @@ fn unanswered(error: &AdoptFailure) -> Option<&[NodeOutcome]> {
     is_unanswered.then_some(&error.outcomes)
 }
 
-/// Acquires the lock of an expired ticket, waiting until `limit`. Releasing the guard marks the ticket as spent.
+/// Acquires the lock of an expired ticket, waiting until `deadline`. Releasing the guard marks the ticket as spent.
 async fn reacquire(
     engine: &Arc<Engine>,
     keys: &Keys,
     ticket: &Ticket,
-    mut terms: LeaseOptions,
-    limit: Instant,
+    mut options: LeaseOptions,
+    deadline: Instant,
 ) -> Result<Guard> {
     // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
     engine.context.slot_hints.record_release(keys);
@@ -155,13 +156,13 @@ async fn reacquire(
             false => keys.clone(),
         },
         rw_state: ticket.mode().map(RwState::initial),
-        consumes_ticket: Some((ticket.id.clone(), terms.ticket_retention_ms)),
+        consumes_ticket: Some((ticket.id.clone(), options.ticket_retention_ms)),
         is_campaign: false,
     };
     // Keep a non-zero wait non-zero, so that the error is still a timeout.
-    let left = limit.saturating_duration_since(Instant::now());
-    terms.wait = terms.wait.min(left + Duration::from_millis(1));
-    acquire(Arc::clone(engine), request, terms).await
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    options.wait = options.wait.min(remaining + Duration::from_millis(1));
+    acquire(Arc::clone(engine), request, options).await
 }
 
 /// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
@@ -182,11 +183,11 @@ async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailur
     }
 }
 
-fn rejection_error(why: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
+fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
     let not_held = |state, message: &'static str| {
         Error::new(ErrorKind::NotHeld, message).with_ticket_state(state)
     };
-    match why {
+    match reason {
         AdoptFailReason::Spent => not_held(
             TicketState::Spent,
             "the ticket was used and its work is done: a duplicate can stop",

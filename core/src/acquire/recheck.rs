@@ -29,7 +29,7 @@ pub(super) struct StaleKeyCheck {
     /// When the next check is due.
     next: Option<Instant>,
     /// The number of checks that found the lock held, which determines the backoff.
-    vain: u32,
+    failed_checks: u32,
     /// The queue node's index and connection epoch at the last poll.
     queue_node: Option<(usize, Option<u64>)>,
     /// When the key on the queue node expires. A change shows a renewal or a new holder, so the key is not stale.
@@ -65,64 +65,66 @@ impl StaleKeyCheck {
     }
 
     /// Returns the number of checks that found the lock held.
-    pub(super) fn vain(&self) -> u32 {
-        self.vain
+    pub(super) fn failed_checks(&self) -> u32 {
+        self.failed_checks
     }
 
     /// Records that a check found the lock held on the other nodes too.
     pub(super) fn record_failed_check(&mut self) {
-        self.vain += 1;
+        self.failed_checks += 1;
         self.next = None;
     }
 
     /// Records that a node reports the lock as held. Only the first waiter checks that on the other nodes, because any
     /// other waiter would overtake by winning there.
-    pub(super) fn record_held(&mut self, nodes: &NodeSet, word: &HeldReply) {
+    pub(super) fn record_held(&mut self, nodes: &NodeSet, reply: &HeldReply) {
         if nodes.size() <= nodes.quorum() {
             // A majority needs every node, so the others cannot outvote the queue node.
             return;
         }
-        if let Some(home) = word.queue_node {
-            self.reset_if_changed(nodes, home, word.key_ttl);
+        if let Some(queue_node) = reply.queue_node {
+            self.reset_if_changed(nodes, queue_node, reply.key_ttl);
         }
-        if word.waiters_ahead > 0 {
+        if reply.waiters_ahead > 0 {
             self.next = None;
         }
-        if word.waiters_ahead > 0 || self.next.is_some() {
+        if reply.waiters_ahead > 0 || self.next.is_some() {
             return;
         }
-        let first = match word.writes && !word.is_suspect {
+        let first = match reply.writes && !reply.is_suspect {
             true => FIRST_CHECK_DELAY_WRITER,
             false => FIRST_CHECK_DELAY,
         };
-        let span = match word.is_suspect {
+        let delay = match reply.is_suspect {
             true => first,
-            false => (first * 2u32.saturating_pow(self.vain.min(6))).min(CHECK_INTERVAL_MAX),
+            false => {
+                (first * 2u32.saturating_pow(self.failed_checks.min(6))).min(CHECK_INTERVAL_MAX)
+            }
         };
-        self.next = Some(Instant::now() + span / 2 + nodes.env.jitter(span));
+        self.next = Some(Instant::now() + delay / 2 + nodes.env.jitter(delay));
     }
 
     /// Cancels the scheduled check if the queue node, its connection or the key's expiry time has changed.
-    fn reset_if_changed(&mut self, nodes: &NodeSet, home: usize, left: Option<Duration>) {
-        let here = Some((home, nodes.epoch(home)));
-        let expiry = left.and_then(|left| Instant::now().checked_add(left));
-        let apart = self.expiry.zip(expiry).map(|(last, now)| {
+    fn reset_if_changed(&mut self, nodes: &NodeSet, queue_node: usize, key_ttl: Option<Duration>) {
+        let current = Some((queue_node, nodes.epoch(queue_node)));
+        let expiry = key_ttl.and_then(|key_ttl| Instant::now().checked_add(key_ttl));
+        let shift = self.expiry.zip(expiry).map(|(last, now)| {
             let later = now.saturating_duration_since(last);
             later.max(last.saturating_duration_since(now))
         });
-        if self.queue_node.is_some() && self.queue_node != here {
+        if self.queue_node.is_some() && self.queue_node != current {
             // The node may have restarted, which is when releases get lost. Reset the backoff.
-            (self.next, self.vain) = (None, 0);
-        } else if apart.is_some_and(|apart| apart > EXPIRY_TOLERANCE) {
+            (self.next, self.failed_checks) = (None, 0);
+        } else if shift.is_some_and(|shift| shift > EXPIRY_TOLERANCE) {
             self.next = None;
         }
-        (self.queue_node, self.expiry) = (here, expiry);
+        (self.queue_node, self.expiry) = (current, expiry);
     }
 
     /// Schedules an early check, because the queue node reports the lock as held right after notifying this waiter.
     pub(super) fn record_held_after_wakeup(&mut self, nodes: &NodeSet) {
         if nodes.size() > nodes.quorum() {
-            self.vain = 0;
+            self.failed_checks = 0;
             self.next = Some(Instant::now() + nodes.env.jitter(CHECK_DELAY_AFTER_WAKEUP));
         }
     }

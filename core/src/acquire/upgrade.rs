@@ -32,27 +32,29 @@ const MODE_CHANGE_ACTION: &str = "its mode changes";
 pub(crate) async fn upgrade(
     engine: Arc<Engine>,
     lease: Arc<Lease>,
-    mut terms: LeaseOptions,
+    mut options: LeaseOptions,
 ) -> Result<()> {
-    let sign = |error| lease.annotate("upgrade", error);
-    lease.check().map_err(sign)?;
+    let annotate = |error| lease.annotate("upgrade", error);
+    lease.check().map_err(annotate)?;
     match lease.mode() {
-        None => return Err(sign(not_rwlock_error())),
+        None => return Err(annotate(not_rwlock_error())),
         Some(Mode::Write) => return Ok(()),
-        Some(Mode::Read) => terms.wait = Duration::ZERO,
+        Some(Mode::Read) => options.wait = Duration::ZERO,
         Some(Mode::Upgradeable) => {}
     }
     lease
         .check_not_reentered(MODE_CHANGE_ACTION)
-        .map_err(sign)?;
-    Acquisition::upgrading(engine, lease, terms).upgrade().await
+        .map_err(annotate)?;
+    Acquisition::upgrading(engine, lease, options)
+        .upgrade()
+        .await
 }
 
 /// Downgrades `lease` to read mode. Waits only for an upgrade attempt that is in progress.
 pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
-    let sign = |error| lease.annotate("downgrade", error);
+    let annotate = |error| lease.annotate("downgrade", error);
     if lease.held.rw_state.is_none() {
-        return Err(sign(not_rwlock_error()));
+        return Err(annotate(not_rwlock_error()));
     }
     loop {
         {
@@ -61,15 +63,15 @@ pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
             let _gate = locked(&lease.context.renewal_gate);
             lease
                 .check_not_reentered(MODE_CHANGE_ACTION)
-                .map_err(sign)?;
-            lease.check().map_err(sign)?;
+                .map_err(annotate)?;
+            lease.check().map_err(annotate)?;
             if lease.mode() == Some(Mode::Read) {
                 return Ok(());
             }
-            let (nodes, was) = lease.snapshot();
-            let was = was.into_owned();
-            if let Some(to) = lease.downgrade() {
-                start_downgrade(&nodes, &was, to, false);
+            let (nodes, held) = lease.snapshot();
+            let held = held.into_owned();
+            if let Some(requested) = lease.downgrade() {
+                start_downgrade(&nodes, &held, requested, false);
                 return Ok(());
             }
         }
@@ -84,8 +86,8 @@ pub(crate) async fn downgrade(lease: &Arc<Lease>) -> Result<()> {
 pub(crate) async fn try_upgrade(
     lease: &Arc<Lease>,
     nodes: &Arc<NodeSet>,
-    terms: &LeaseOptions,
-    approach: Strategy,
+    options: &LeaseOptions,
+    strategy: Strategy,
 ) -> Result<Acquired, ClaimFailure> {
     if matches!(
         lease.due(lease.context.nodes.env.now(), Duration::ZERO),
@@ -94,54 +96,54 @@ pub(crate) async fn try_upgrade(
         // Renew here, because back-to-back attempts can keep the background renewal from getting its turn.
         let _ = extend(lease, None).await;
     }
-    let (nodes, (turn, to, back)) = loop {
+    let (nodes, (turn, requested, rollback)) = loop {
         lease.renewal_over().await;
         let _gate = locked(&lease.context.renewal_gate);
         lease.check().map_err(fatal_failure)?;
-        let here = lease.nodes();
-        if !matches!(approach, Strategy::Newcomer) && !Arc::ptr_eq(&here, nodes) {
-            return Err(not_won(FailReason::QueueNodeFailed));
+        let lease_nodes = lease.nodes();
+        if !matches!(strategy, Strategy::Newcomer) && !Arc::ptr_eq(&lease_nodes, nodes) {
+            return Err(early_failure(FailReason::QueueNodeFailed));
         }
-        if let Some(begun) = lease.begin_upgrade(&here) {
-            break (here, begun);
+        if let Some(begun) = lease.begin_upgrade(&lease_nodes) {
+            break (lease_nodes, begun);
         }
     };
-    if back.mode == Mode::Read && !terms.wait.is_zero() {
+    if rollback.mode == Mode::Read && !options.wait.is_zero() {
         let message = "it was downgraded while it waited to be upgraded";
         return Err(fatal_failure(Error::new(ErrorKind::NotHeld, message)));
     }
-    let bid = ClaimTarget {
+    let target = ClaimTarget {
         keys: &lease.held.keys,
-        rw_state: Some(to),
-        upgrade: Some((&lease.held.token, back)),
+        rw_state: Some(requested),
+        upgrade: Some((&lease.held.token, rollback)),
     };
-    let terms = LeaseOptions {
+    let options = LeaseOptions {
         ttl: lease.ttl(),
-        ..*terms
+        ..*options
     };
-    let won = match claim(&nodes, bid, &terms, approach).await {
-        Ok(won) => won,
-        Err(not_won) => {
+    let acquired = match claim(&nodes, target, &options, strategy).await {
+        Ok(acquired) => acquired,
+        Err(failure) => {
             // A node upgrades only a holder that it knows. Restore the missing keys for the next attempt.
-            let said = not_won.outcomes.iter().enumerate();
-            let unknown = said.filter(|(_, said)| said.status == NodeStatus::Missing);
+            let outcome = failure.outcomes.iter().enumerate();
+            let unknown = outcome.filter(|(_, outcome)| outcome.status == NodeStatus::Missing);
             lease.refill(
                 &nodes,
                 unknown.map(|(node, _)| (node, RenewStatus::Missing)),
             );
-            return Err(not_won);
+            return Err(failure);
         }
     };
     // Under the gate, a concurrent release sees the lease either before or after the upgrade.
     let gate = locked(&lease.context.renewal_gate);
-    if !lease.upgrade(&won, to) {
+    if !lease.upgrade(&acquired, requested) {
         drop(gate);
-        start_downgrade(&nodes, &won.held, back, true);
+        start_downgrade(&nodes, &acquired.held, rollback, true);
         return Err(fatal_failure(lease.ended_error()));
     }
     drop(gate);
     drop(turn);
-    Ok(won)
+    Ok(acquired)
 }
 
 fn not_rwlock_error() -> Error {
@@ -150,13 +152,13 @@ fn not_rwlock_error() -> Error {
 }
 
 fn fatal_failure(error: Error) -> ClaimFailure {
-    not_won(FailReason::Misconfigured(error))
+    early_failure(FailReason::Misconfigured(error))
 }
 
 /// Returns the failure of an attempt that contacted no node.
-fn not_won(why: FailReason) -> ClaimFailure {
+fn early_failure(reason: FailReason) -> ClaimFailure {
     ClaimFailure {
-        reason: why,
+        reason,
         refusals: Refusals::default(),
         outcomes: Vec::new(),
     }
@@ -168,13 +170,13 @@ impl Acquisition {
         let local_waiter = self
             .join_queue()
             .map_err(|full| self.report_failure(full, Vec::new()))?;
-        let not_won = match self.attempt(Strategy::Newcomer).await {
+        let failure = match self.attempt(Strategy::Newcomer).await {
             Ok(_) => return Ok(()),
-            Err(not_won) => self.check_retryable(not_won)?,
+            Err(failure) => self.check_retryable(failure)?,
         };
         if self.deadline <= Instant::now() {
-            return Err(self.final_error(&not_won));
+            return Err(self.final_error(&failure));
         }
-        self.wait(&local_waiter, Some(not_won)).await.map(|_| ())
+        self.wait(&local_waiter, Some(failure)).await.map(|_| ())
     }
 }

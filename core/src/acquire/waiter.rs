@@ -74,7 +74,7 @@ pub(crate) struct Waiter {
     /// When it last sent a request to the queue node.
     polled_at: Instant,
     /// The schedule for checking whether the queue node has a stale key.
-    doubt: StaleKeyCheck,
+    recheck: StaleKeyCheck,
     /// For a multi-resource lock, the index of the resource it waits for. For a semaphore, its preferred slot.
     key_index: usize,
 }
@@ -84,11 +84,11 @@ impl Waiter {
         engine: &Arc<Engine>,
         nodes: &Arc<NodeSet>,
         keys: &Keys,
-        stance: Option<RwState>,
+        rw_state: Option<RwState>,
     ) -> Self {
         // An upgrade goes before every other writer, so it gets the lowest score.
-        let upgrades = stance.is_some_and(|stance| stance.op > 1);
-        let doubt = match engine.bypassed_queue_nodes.contains(&keys.queue_key()) {
+        let upgrades = rw_state.is_some_and(|rw_state| rw_state.op > 1);
+        let recheck = match engine.bypassed_queue_nodes.contains(&keys.queue_key()) {
             true => StaleKeyCheck::immediate(),
             false => StaleKeyCheck::default(),
         };
@@ -96,7 +96,7 @@ impl Waiter {
             engine: Arc::clone(engine),
             nodes: Arc::clone(nodes),
             keys: keys.clone(),
-            rw_state: stance,
+            rw_state,
             listener: engine.wakeups.listen(),
             score: upgrades.then_some(0),
             queued_on: BTreeSet::new(),
@@ -107,7 +107,7 @@ impl Waiter {
             last_progress: (None, Instant::now()),
             confirmed_at: Instant::now(),
             polled_at: Instant::now(),
-            doubt,
+            recheck,
             key_index: engine.context.slot_hints.first(keys),
         }
     }
@@ -127,7 +127,7 @@ impl Waiter {
         self.leave_queues();
         self.nodes = Arc::clone(nodes);
         self.avoided_until = vec![None; nodes.size()];
-        self.doubt = StaleKeyCheck::default();
+        self.recheck = StaleKeyCheck::default();
         true
     }
 
@@ -135,7 +135,11 @@ impl Waiter {
     pub(crate) fn is_recheck_due(&self) -> bool {
         // A semaphore's waiter then asks another node instead of the queue node, so it must know that it is first.
         let may_ask = self.is_first || !self.keys.is_semaphore();
-        may_ask && self.doubt.next().is_some_and(|next| next <= Instant::now())
+        may_ask
+            && self
+                .recheck
+                .next()
+                .is_some_and(|next| next <= Instant::now())
     }
 
     /// Makes the next request go to the queue node. Asking another node does not refresh the position.
@@ -151,93 +155,96 @@ impl Waiter {
 
     /// Sets the lock's waiting flag on some other nodes, which makes newcomers yield to the queue on `queue_node`. A
     /// waiter that knows of two others ahead of it leaves that to them.
-    pub(crate) fn announce(&self, home: usize, called: bool) {
-        if !called && self.last_progress.0 > Some(1) {
+    pub(crate) fn announce(&self, queue_node: usize, notified: bool) {
+        if !notified && self.last_progress.0 > Some(1) {
             return;
         }
         let keys = self.keys.queue_at(self.key_index);
-        let (announced, subject) = (&self.engine.announced, keys.queue_key());
-        if !announced.contains(&subject) {
-            announced.insert_for(&subject, ANNOUNCE_INTERVAL);
-            announce_waiter(&self.nodes, keys, home, FLAG_LIFETIME);
+        let (announced, queue_key) = (&self.engine.announced, keys.queue_key());
+        if !announced.contains(&queue_key) {
+            announced.insert_for(&queue_key, ANNOUNCE_INTERVAL);
+            announce_waiter(&self.nodes, keys, queue_node, FLAG_LIFETIME);
         }
     }
 
     /// Returns the node to ask when `queue_node` reports all slots as held. Rotates with each failed check.
-    pub(crate) fn alternative_to(&self, home: usize) -> usize {
+    pub(crate) fn alternative_to(&self, queue_node: usize) -> usize {
         let nodes = &self.nodes;
         let others = nodes.size().saturating_sub(1).max(1);
-        let mut passed = vec![home];
-        for _ in 0..=self.doubt.vain() as usize % others {
+        let mut skipped = vec![queue_node];
+        for _ in 0..=self.recheck.failed_checks() as usize % others {
             match nodes.queue_node(self.keys.queue_at(self.key_index), |node| {
-                passed.contains(&node)
+                skipped.contains(&node)
             }) {
-                Some(node) => passed.push(node),
+                Some(node) => skipped.push(node),
                 None => break,
             }
         }
-        passed.last().copied().unwrap_or(home)
+        skipped.last().copied().unwrap_or(queue_node)
     }
 
     /// Updates the stale-key schedule after a failed attempt. `was_notified` means that a notification triggered the
     /// attempt, and `was_recheck` that the attempt was itself a check of the other nodes.
-    pub(crate) fn doubt(
+    pub(crate) fn update_recheck(
         &mut self,
-        home: Option<usize>,
-        not_won: &ClaimFailure,
-        (called, was_in_vain): (bool, bool),
+        queue_node: Option<usize>,
+        failure: &ClaimFailure,
+        (was_notified, was_recheck): (bool, bool),
     ) {
-        if was_in_vain {
-            self.doubt.record_failed_check();
+        if was_recheck {
+            self.recheck.record_failed_check();
         }
-        let said = home.and_then(|home| not_won.outcomes.get(home));
-        let taken = match said.map(|said| &said.status) {
+        let reply = queue_node.and_then(|queue_node| failure.outcomes.get(queue_node));
+        let held_ttl = match reply.map(|reply| &reply.status) {
             Some(NodeStatus::HeldByAnother { ttl, .. } | NodeStatus::HeldByNewer { ttl }) => {
                 Some(*ttl)
             }
             _ => None,
         };
         let nodes = &self.nodes;
-        if taken.is_none() && !was_in_vain {
-            self.doubt.cancel();
-        } else if taken.is_some() && called && self.rw_state.is_none() {
-            self.doubt.record_held_after_wakeup(nodes);
+        if held_ttl.is_none() && !was_recheck {
+            self.recheck.cancel();
+        } else if held_ttl.is_some() && was_notified && self.rw_state.is_none() {
+            self.recheck.record_held_after_wakeup(nodes);
         } else {
-            let word = HeldReply {
-                queue_node: home.filter(|_| !was_in_vain),
-                waiters_ahead: not_won.refusals.waiters_ahead.unwrap_or(0),
-                key_ttl: taken.flatten(),
+            let held_reply = HeldReply {
+                queue_node: queue_node.filter(|_| !was_recheck),
+                waiters_ahead: failure.refusals.waiters_ahead.unwrap_or(0),
+                key_ttl: held_ttl.flatten(),
                 writes: self
                     .rw_state
-                    .is_some_and(|stance| stance.mode != Mode::Read),
+                    .is_some_and(|rw_state| rw_state.mode != Mode::Read),
                 is_suspect: self
                     .engine
                     .bypassed_queue_nodes
                     .contains(&self.keys.queue_key()),
             };
-            self.doubt.record_held(nodes, &word);
+            self.recheck.record_held(nodes, &held_reply);
         }
     }
 
     /// Returns the polling interval for a waiter with `waiters_ahead` others before it on `queue_node`.
-    fn poll_interval(&self, home: usize, before: u64) -> Duration {
-        let abilities = self.nodes.all[home].capabilities();
+    fn poll_interval(&self, queue_node: usize, waiters_ahead: u64) -> Duration {
+        let capabilities = self.nodes.all[queue_node].capabilities();
         // A stale key on the queue node can suppress notifications.
         let is_stale = self
             .engine
             .bypassed_queue_nodes
             .contains(&self.keys.queue_key());
-        if abilities.is_some_and(|can| can.wake) && !is_stale {
+        if capabilities.is_some_and(|server| server.wake) && !is_stale {
             return POLL_INTERVAL;
         }
         // A waiter further back can poll less often.
-        let least = FAST_POLL_INTERVAL * u32::try_from(before.max(1)).unwrap_or(u32::MAX).min(10);
-        (self.last_progress.1.elapsed() / IDLE_BACKOFF_DIVISOR).clamp(least, POLL_INTERVAL)
+        let base = FAST_POLL_INTERVAL
+            * u32::try_from(waiters_ahead.max(1))
+                .unwrap_or(u32::MAX)
+                .min(10);
+        (self.last_progress.1.elapsed() / IDLE_BACKOFF_DIVISOR).clamp(base, POLL_INTERVAL)
     }
 
     /// Returns the position to send with the next request to `queue_node`, and remembers to leave that queue later.
-    pub(crate) fn position_on(&mut self, home: usize) -> QueuePosition {
-        self.queued_on.insert(home);
+    pub(crate) fn position_on(&mut self, queue_node: usize) -> QueuePosition {
+        self.queued_on.insert(queue_node);
         self.polled_at = Instant::now();
         QueuePosition {
             waiter: self.id(),
@@ -247,14 +254,14 @@ impl Waiter {
         }
     }
 
-    /// Leaves the queue of `home` after acquiring the lock. Returns the position if the release has to remove it.
-    pub(crate) fn depart(&mut self, home: usize) -> Option<Arc<HolderPosition>> {
+    /// Leaves the queue on `queue_node` after acquiring the lock. Returns the position if the release has to remove it.
+    pub(crate) fn depart(&mut self, queue_node: usize) -> Option<Arc<HolderPosition>> {
         if self.rw_state.is_some() || self.keys.has_multiple_queues() {
             // Dropping the waiter leaves the queue.
             return None;
         }
-        self.queued_on.remove(&home);
-        let position = HolderPosition::new(&self.nodes, home, &self.keys, self.id());
+        self.queued_on.remove(&queue_node);
+        let position = HolderPosition::new(&self.nodes, queue_node, &self.keys, self.id());
         self.engine.departures.depart(&self.nodes, position)
     }
 
@@ -265,44 +272,48 @@ impl Waiter {
         }
     }
 
-    pub(crate) fn record_failure(&mut self, home: Option<usize>, not_won: &ClaimFailure) {
-        self.score = not_won.refusals.score.or(self.score);
+    pub(crate) fn record_failure(&mut self, queue_node: Option<usize>, failure: &ClaimFailure) {
+        self.score = failure.refusals.score.or(self.score);
         // For a read/write lock, only the queue node knows who goes next after a release.
-        self.is_first = match not_won.refusals.waiters_ahead {
+        self.is_first = match failure.refusals.waiters_ahead {
             Some(0) => self.rw_state.is_none(),
             // The only position ahead belongs to this client's holder of the mutex.
             Some(1) => !self.keys.is_semaphore() && self.engine.departures.is_pending(&self.keys),
             _ => false,
         };
-        if not_won.refusals.waiters_ahead.is_some() {
+        if failure.refusals.waiters_ahead.is_some() {
             self.confirmed_at = Instant::now();
         }
-        if self.last_progress.0 != not_won.refusals.waiters_ahead {
-            self.last_progress = (not_won.refusals.waiters_ahead, Instant::now());
+        if self.last_progress.0 != failure.refusals.waiters_ahead {
+            self.last_progress = (failure.refusals.waiters_ahead, Instant::now());
         }
-        let said = home.and_then(|home| not_won.outcomes.get(home));
+        let reply = queue_node.and_then(|queue_node| failure.outcomes.get(queue_node));
         // A node that does not know the read lock cannot upgrade it.
-        let unknown = said.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
-        if let Some(home) =
-            home.filter(|_| unknown || matches!(not_won.reason, FailReason::QueueNodeFailed))
+        let unknown = reply.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
+        if let Some(queue_node) =
+            queue_node.filter(|_| unknown || matches!(failure.reason, FailReason::QueueNodeFailed))
         {
-            self.avoided_until[home] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
+            self.avoided_until[queue_node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
         }
-        let contended = matches!(not_won.reason, FailReason::Vote(VoteFailure::Contended));
-        let is_home = home.is_some_and(|home| self.queued_on.contains(&home));
-        let alone = is_home && contended && not_won.refusals.waiters_ahead.is_none();
-        self.minority_grants = if alone { self.minority_grants + 1 } else { 0 };
+        let contended = matches!(failure.reason, FailReason::Vote(VoteFailure::Contended));
+        let is_queued = queue_node.is_some_and(|queue_node| self.queued_on.contains(&queue_node));
+        let is_minority_grant = is_queued && contended && failure.refusals.waiters_ahead.is_none();
+        self.minority_grants = if is_minority_grant {
+            self.minority_grants + 1
+        } else {
+            0
+        };
         if self.keys.is_semaphore() {
             // The slot that the queue node chose is held on other nodes. Try the next slot.
-            if alone {
-                self.key_index = not_won.refusals.blocked_index.unwrap_or(self.key_index) + 1;
+            if is_minority_grant {
+                self.key_index = failure.refusals.blocked_index.unwrap_or(self.key_index) + 1;
             }
-        } else if let Some(at) = not_won
+        } else if let Some(key_index) = failure
             .refusals
             .blocked_index
-            .filter(|&at| contended && at != self.key_index)
+            .filter(|&key_index| contended && key_index != self.key_index)
         {
-            self.move_to(at);
+            self.move_to(key_index);
         } else {
             self.moves = 0;
         }
@@ -316,10 +327,10 @@ impl Waiter {
     }
 
     /// Moves to the queue of the resource at `key_index`, which blocked the last attempt. The waiter keeps its score.
-    fn move_to(&mut self, at: usize) {
+    fn move_to(&mut self, key_index: usize) {
         self.leave_queues();
         self.avoided_until.fill(None);
-        (self.key_index, self.minority_grants) = (at, 0);
+        (self.key_index, self.minority_grants) = (key_index, 0);
         self.moves += 1;
     }
 
@@ -333,22 +344,22 @@ impl Waiter {
     }
 
     /// Returns how long to sleep before the next attempt, unless a notification arrives.
-    pub(crate) fn pause(&self, not_won: &ClaimFailure, tries: u32) -> Duration {
+    pub(crate) fn pause(&self, failure: &ClaimFailure, tries: u32) -> Duration {
         let nodes = &self.nodes;
-        let slowest = not_won
+        let slowest = failure
             .outcomes
             .iter()
             .map(|outcome| outcome.elapsed)
             .max()
             .unwrap_or_default();
-        let least = RETRY_MIN.max(slowest.min(RETRY_MAX / 4));
-        let jittered = |most: Duration| least / 2 + nodes.env.jitter(most.min(RETRY_MAX));
-        let backed_off = least * 2u32.saturating_pow(tries.min(6));
-        match &not_won.reason {
+        let base = RETRY_MIN.max(slowest.min(RETRY_MAX / 4));
+        let jittered = |limit: Duration| base / 2 + nodes.env.jitter(limit.min(RETRY_MAX));
+        let backed_off = base * 2u32.saturating_pow(tries.min(6));
+        match &failure.reason {
             // Retry immediately with another queue node.
             FailReason::QueueNodeFailed => Duration::ZERO,
-            FailReason::Vote(VoteFailure::Contended) if not_won.refusals.foreign => jittered(
-                not_won
+            FailReason::Vote(VoteFailure::Contended) if failure.refusals.foreign => jittered(
+                failure
                     .refusals
                     .holder_ttl
                     .unwrap_or(RETRY_MAX)
@@ -357,27 +368,27 @@ impl Waiter {
             FailReason::Vote(VoteFailure::Contended) => match self.queue_node() {
                 // The resources' queue nodes keep sending the waiter to each other. Back off.
                 Some(_) if self.moves > IMMEDIATE_MOVES_MAX => {
-                    jittered(least * 2u32.saturating_pow(self.moves.min(6)))
+                    jittered(base * 2u32.saturating_pow(self.moves.min(6)))
                 }
                 // Join the queue immediately.
                 Some(_) if self.queued_on.is_empty() => Duration::ZERO,
                 // The queue node granted the lock, but the majority did not. Retry soon as the first waiter. If the
                 // holder acquired the lock without the queue node, its release still notifies us.
-                Some(_) if not_won.refusals.waiters_ahead.is_none() => {
-                    jittered(least * 2u32.saturating_pow(self.minority_grants.clamp(1, 6)))
+                Some(_) if failure.refusals.waiters_ahead.is_none() => {
+                    jittered(base * 2u32.saturating_pow(self.minority_grants.clamp(1, 6)))
                 }
-                Some(home) => {
-                    let beat =
-                        self.poll_interval(home, not_won.refusals.waiters_ahead.unwrap_or(0));
+                Some(queue_node) => {
+                    let interval =
+                        self.poll_interval(queue_node, failure.refusals.waiters_ahead.unwrap_or(0));
                     // The first waiter retries as soon as the holder's key expires.
-                    let expiry = not_won
+                    let expiry = failure
                         .refusals
                         .holder_ttl
-                        .map(|left| left + Duration::from_millis(1));
-                    if not_won.refusals.waiters_ahead == Some(0) {
-                        expiry.unwrap_or(beat).min(beat)
+                        .map(|ttl| ttl + Duration::from_millis(1));
+                    if failure.refusals.waiters_ahead == Some(0) {
+                        expiry.unwrap_or(interval).min(interval)
                     } else {
-                        beat
+                        interval
                     }
                 }
                 None => jittered(backed_off),
@@ -396,7 +407,7 @@ impl Waiter {
         local_waiter: &LocalWaiter,
         seen: u64,
     ) -> bool {
-        let until = self.doubt.next().map_or(until, |next| next.min(until));
+        let until = self.recheck.next().map_or(until, |next| next.min(until));
         tokio::select! {
             biased;
             // Outside a queue, any notification is a side effect of the waiter's own requests.
@@ -405,9 +416,7 @@ impl Waiter {
             () = sleep_until(until) => false,
         }
     }
-}
 
-impl Waiter {
     /// Sends a request to leave to every node on which the waiter may have a position.
     fn send_leave(&self) {
         for &node in &self.queued_on {
@@ -417,7 +426,7 @@ impl Waiter {
             };
             let command = Arc::<Request>::from(match self.rw_state {
                 None => leave,
-                Some(stance) => Command::RwLock(stance, Box::new(leave)),
+                Some(rw_state) => Command::RwLock(rw_state, Box::new(leave)),
             });
             self.nodes.send_and_forget(node, &command);
         }
@@ -453,12 +462,12 @@ impl WriteIntents {
     }
 
     /// Renews the intent on every node except `queue_node`, where the poll itself does that.
-    pub(crate) fn renew(&mut self, home: usize, place: &QueuePosition) {
-        self.waiter = Some(place.waiter.clone());
-        let others = (0..self.nodes.size()).filter(|node| *node != home);
+    pub(crate) fn renew(&mut self, queue_node: usize, position: &QueuePosition) {
+        self.waiter = Some(position.waiter.clone());
+        let others = (0..self.nodes.size()).filter(|node| *node != queue_node);
         let others: Vec<usize> = others.collect();
         self.announced_on.extend(&others);
-        self.send(&others, place.heartbeat_ms);
+        self.send(&others, position.heartbeat_ms);
     }
 
     fn send(&self, nodes: &[usize], beat_ms: u64) {
@@ -479,7 +488,7 @@ impl WriteIntents {
 
 impl Drop for WriteIntents {
     fn drop(&mut self) {
-        let stood: Vec<usize> = self.announced_on.iter().copied().collect();
-        self.send(&stood, 0);
+        let nodes: Vec<usize> = self.announced_on.iter().copied().collect();
+        self.send(&nodes, 0);
     }
 }

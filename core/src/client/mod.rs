@@ -150,8 +150,8 @@ impl Client {
     pub fn start_adopt(&self, ticket: &Ticket, options: &AcquireOptions) -> Pending<Guard> {
         let ready = || {
             let keys = ticket.keys(&self.settings().key_prefix)?;
-            let (terms, relock) = options.clone().resolve_for_adopt(self.settings())?;
-            Ok(((keys, terms), ticket.clone(), relock))
+            let (lease_options, relock) = options.clone().resolve_for_adopt(self.settings())?;
+            Ok(((keys, lease_options), ticket.clone(), relock))
         };
         let call = ("adopt", Some(ticket.resource()));
         self.start_call(call, ready(), |engine, (wanted, ticket, relock)| {
@@ -215,8 +215,8 @@ impl Client {
     pub(crate) fn start_inspect_keys(&self, name: &str, keys: Result<Keys>) -> Pending<Inspection> {
         self.start_call(("inspect", Some(name)), keys, |engine, keys| {
             let nodes = engine.membership.current();
-            let looking = async move { Ok(crate::report::inspect(&nodes, &keys).await) };
-            engine.calls.run(looking)
+            let inspecting = async move { Ok(crate::report::inspect(&nodes, &keys).await) };
+            engine.calls.run(inspecting)
         })
     }
 
@@ -233,8 +233,9 @@ impl Client {
     /// Starts [`Client::health`] and returns its [`Pending`] result.
     pub fn start_health(&self) -> Pending<Health> {
         self.start_call(("health", None), Ok(()), |engine, ()| {
-            let (nodes, known) = (engine.membership.current(), Arc::clone(&engine.info_cache));
-            let checking = async move { Ok(crate::report::check_health(&nodes, &known).await) };
+            let (nodes, info_cache) = (engine.membership.current(), Arc::clone(&engine.info_cache));
+            let checking =
+                async move { Ok(crate::report::check_health(&nodes, &info_cache).await) };
             engine.calls.run(checking)
         })
     }
@@ -384,11 +385,11 @@ impl Client {
     pub(crate) fn start_call<R, T>(
         &self,
         (operation, resource): (&'static str, Option<&str>),
-        ready: Result<R>,
+        validated: Result<R>,
         run: impl FnOnce(Arc<Engine>, R) -> Pending<T>,
     ) -> Pending<T> {
-        match ready.and_then(|ready| Ok((self.engine()?, ready))) {
-            Ok((engine, ready)) => run(engine, ready),
+        match validated.and_then(|validated| Ok((self.engine()?, validated))) {
+            Ok((engine, validated)) => run(engine, validated),
             Err(error) => {
                 let error = error.with_operation(operation);
                 Pending::ready(Err(match resource {
@@ -406,7 +407,7 @@ impl Client {
     /// Returns this process's engine, and starts it on first use.
     pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         let shared = &self.shared;
-        crate::runtime::usable(&shared.closed)?;
+        crate::runtime::check_open(&shared.closed)?;
         crate::runtime::check_descriptors();
         shared.engine.get_or_try_init(|| {
             crate::engine::start_engine(
@@ -423,8 +424,11 @@ impl Client {
 impl Shared {
     /// Returns the application's runtime. Returns `None` in a forked child, which uses the engine thread instead.
     fn external_runtime(&self) -> Option<&tokio::runtime::Handle> {
-        let here = |(pid, _): &&(ProcessEpoch, _)| *pid == current_epoch();
-        self.runtime.as_ref().filter(here).map(|(_, handle)| handle)
+        let is_current = |(epoch, _): &&(ProcessEpoch, _)| *epoch == current_epoch();
+        self.runtime
+            .as_ref()
+            .filter(is_current)
+            .map(|(_, handle)| handle)
     }
 }
 
@@ -439,11 +443,11 @@ impl fmt::Debug for Client {
 async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
     let timeout = nodes.env.settings.connect_timeout;
     nodes.wait_connected(Instant::now() + timeout).await;
-    let Some(terms) = &nodes.env.markers else {
+    let Some(lease_options) = &nodes.env.markers else {
         return Ok(());
     };
     let mut round = Round::new(nodes, timeout);
-    let mark = terms.mark(MarkerOp::Admit, &*nodes.env.entropy);
+    let mark = lease_options.mark(MarkerOp::Admit, &*nodes.env.entropy);
     round.send(index, &Command::Marker(mark).into());
     match round.next().await.map(|answered| answered.result) {
         Some(Ok(Reply::Marker(_))) => Ok(()),

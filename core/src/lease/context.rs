@@ -84,8 +84,8 @@ impl LeaseContext {
     /// Returns true if the event loop has been unresponsive for too long. Only time after `held_since` counts: a loop
     /// may acquire a lock right after a long pause, before it has answered the old ping.
     pub(crate) fn host_is_silent(&self, held_since: BootTime, now: BootTime) -> bool {
-        let silent = |(watchdog, most): &(Pulse, Duration)| {
-            watchdog.silence(now).min(now.since(held_since)) > *most
+        let silent = |(watchdog, limit): &(Pulse, Duration)| {
+            watchdog.silence(now).min(now.since(held_since)) > *limit
         };
         self.watchdog.as_ref().is_some_and(silent)
     }
@@ -125,38 +125,38 @@ impl Leases {
     }
 
     /// Adds `lease`. Returns true if the caller must wake the renewal task, which would otherwise sleep past `due`.
-    pub(crate) fn add(&self, number: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
-        let mut book = locked(&self.table);
-        book.held.insert(number, Arc::downgrade(lease));
-        let is_seen_in_time = book.next_wakeup.is_some_and(|look| look <= due);
-        if is_seen_in_time {
-            book.unscheduled.push(number);
+    pub(crate) fn add(&self, id: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
+        let mut table = locked(&self.table);
+        table.held.insert(id, Arc::downgrade(lease));
+        let wakes_in_time = table.next_wakeup.is_some_and(|wakeup| wakeup <= due);
+        if wakes_in_time {
+            table.unscheduled.push(id);
         }
-        !is_seen_in_time
+        !wakes_in_time
     }
 
     /// Returns the held leases that are not scheduled yet, and records when the renewal task will call this again.
-    pub(crate) fn take_unscheduled(&self, next_look: Option<BootTime>) -> Vec<u64> {
-        let mut book = locked(&self.table);
-        book.next_wakeup = next_look;
-        let mut unseen = std::mem::take(&mut book.unscheduled);
-        unseen.retain(|number| book.held.contains_key(number));
-        unseen
+    pub(crate) fn take_unscheduled(&self, next_wakeup: Option<BootTime>) -> Vec<u64> {
+        let mut table = locked(&self.table);
+        table.next_wakeup = next_wakeup;
+        let mut unscheduled = std::mem::take(&mut table.unscheduled);
+        unscheduled.retain(|id| table.held.contains_key(id));
+        unscheduled
     }
 
     /// Returns the lease with this ID, unless it has ended.
-    pub(crate) fn get(&self, number: u64) -> Option<Arc<Lease>> {
-        locked(&self.table).held.get(&number)?.upgrade()
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Lease>> {
+        locked(&self.table).held.get(&id)?.upgrade()
     }
 
     /// Returns true if the table contains this ID.
-    pub(crate) fn contains(&self, number: u64) -> bool {
-        locked(&self.table).held.contains_key(&number)
+    pub(crate) fn contains(&self, id: u64) -> bool {
+        locked(&self.table).held.contains_key(&id)
     }
 
     /// Removes a lease that has ended.
-    pub(crate) fn remove(&self, number: u64) {
-        locked(&self.table).held.remove(&number);
+    pub(crate) fn remove(&self, id: u64) {
+        locked(&self.table).held.remove(&id);
     }
 
     /// Returns all leases in the table.

@@ -40,49 +40,49 @@ pub(super) async fn confirm(lease: &Arc<Lease>) -> Result<()> {
 /// `ttl` below the lease's TTL is raised to that TTL, unless `is_exact` is set.
 pub(crate) async fn detach(
     lease: &Arc<Lease>,
-    by: u32,
+    holder_id: u32,
     ttl: Ttl,
     is_exact: bool,
 ) -> Result<Ticket> {
-    let asked = ttl;
+    let requested = ttl;
     // If the detach fails, a shorter TTL would make the keys expire before the guard's deadline.
     let ttl = ttl.max(lease.ttl());
-    let sign = |error| lease.annotate("detach", error);
-    lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
+    let annotate = |error| lease.annotate("detach", error);
+    lease.check_not_reentered(DETACH_ACTION).map_err(annotate)?;
     if lease.options.once_retention_ms.is_some() {
         let error = Error::invalid("guard", "a job that runs once cannot be handed over");
-        return Err(sign(error));
+        return Err(annotate(error));
     }
     let nodes = &lease.context.nodes;
     let id = TicketId::random(&*nodes.env.entropy);
-    let offer = PendingDetach::new(lease, ttl);
+    let pending = PendingDetach::new(lease, ttl);
     renew(lease, Some(ttl), Some(id.clone()), "detach").await?;
-    if !lease.end_as_detached(by) {
-        lease.check_not_reentered(DETACH_ACTION).map_err(sign)?;
-        return Err(sign(lease.ended_error()));
+    if !lease.end_as_detached(holder_id) {
+        lease.check_not_reentered(DETACH_ACTION).map_err(annotate)?;
+        return Err(annotate(lease.ended_error()));
     }
-    offer.commit();
+    pending.commit();
     lease.held.cancel.set();
     if lease.held.ticket.is_some() {
         // This lease came from an earlier ticket, and no release will mark that ticket as spent. So send a release with
         // an unused owner token: it deletes no key of this lease, but writes the record.
         let (reached, held) = lease.snapshot();
-        let mut nobody = HeldLock {
+        let mut placeholder = HeldLock {
             token: nodes.env.fresh_token(),
             ..held.clone().into_owned()
         };
         // A release also deletes the publisher's key. After a relock that is this lease's own key, which now belongs to
         // the new ticket.
-        let before = nobody.ticket.as_mut();
-        if let Some(spent) = before.filter(|spent| spent.from == lease.held.token) {
-            spent.from = nobody.token.clone();
+        let previous_ticket = placeholder.ticket.as_mut();
+        if let Some(spent) = previous_ticket.filter(|spent| spent.from == lease.held.token) {
+            spent.from = placeholder.token.clone();
         }
-        drop(start_release(&reached, &nobody));
+        drop(start_release(&reached, &placeholder));
         release_worker_lock(&reached, &held);
     }
     lease.context.events.detached(&lease.held.keys, id.as_str());
     let fence = lease.snapshot().1.fence;
-    let ttl = if is_exact { asked } else { ttl };
+    let ttl = if is_exact { requested } else { ttl };
     if ttl < lease.ttl() {
         // Shortening is safe now that the guard has ended. It has no effect if it arrives after an adoption.
         let renewal = Renewal {
@@ -160,9 +160,9 @@ async fn renew(
 ) -> Result<()> {
     let settings = &lease.context.nodes.env.settings;
     let mut retry = SlowNodeRetry::start(settings, lease.ttl());
-    let mut by = Instant::now() + settings.node_timeout(lease.ttl());
+    let mut deadline = Instant::now() + settings.node_timeout(lease.ttl());
     loop {
-        let error = match renew_once(lease, ttl, fill_in.clone(), by, operation).await {
+        let error = match renew_once(lease, ttl, fill_in.clone(), deadline, operation).await {
             Err(error) if error.kind() == ErrorKind::QuorumUnavailable => error,
             result => return result,
         };
@@ -170,23 +170,23 @@ async fn renew(
             Some(pause) => sleep(pause).await,
             None => return Err(error),
         }
-        by = retry.deadline();
+        deadline = retry.deadline();
     }
 }
 
-/// Runs one round of [`renew`]. Waits until `by` for a background renewal that is in progress.
+/// Runs one round of [`renew`]. Waits until `deadline` for a background renewal that is in progress.
 async fn renew_once(
     lease: &Arc<Lease>,
     ttl: Option<Ttl>,
     fill_in: Option<TicketId>,
-    by: Instant,
+    deadline: Instant,
     operation: &'static str,
 ) -> Result<()> {
     let mut nodes;
-    let sets_again = fill_in.is_some();
-    let (turn, mut extension) = loop {
+    let is_detach = fill_in.is_some();
+    let (turn, mut round) = loop {
         // A background renewal can take longer than the caller wants to wait.
-        if timeout_at(by, lease.renewal_over()).await.is_err() {
+        if timeout_at(deadline, lease.renewal_over()).await.is_err() {
             return Err(lease.annotate(operation, unconfirmed_error(lease.nodes().size(), &[])));
         }
         // The gate keeps the renewal from being sent after a release.
@@ -194,44 +194,43 @@ async fn renew_once(
         lease
             .check()
             .map_err(|error| lease.annotate(operation, error))?;
-        let asked = ttl.unwrap_or_else(|| lease.ttl());
+        let requested = ttl.unwrap_or_else(|| lease.ttl());
         nodes = lease.nodes();
-        if let Some((turn, renewal)) = lease.begin_renewal(&nodes, asked) {
-            if ttl.is_some() && !sets_again {
-                lease.set_ttl(asked);
+        if let Some((turn, renewal)) = lease.begin_renewal(&nodes, requested) {
+            if ttl.is_some() && !is_detach {
+                lease.set_ttl(requested);
             }
             let timeout = match nodes.env.settings.node_timeout {
                 Some(_) => nodes.env.settings.node_timeout(lease.ttl()),
-                None => by.saturating_duration_since(Instant::now()),
+                None => deadline.saturating_duration_since(Instant::now()),
             };
             let (leases, unsure) = (vec![renewal], turn.unsure);
-            let mut extension =
-                RenewalRound::start(&nodes, leases, unsure, fill_in.clone(), timeout);
-            extension.set_backings(vec![turn.backing]);
-            break (turn.into_manual(), extension);
+            let mut round = RenewalRound::start(&nodes, leases, unsure, fill_in.clone(), timeout);
+            round.set_backings(vec![turn.backing]);
+            break (turn.into_manual(), round);
         }
     };
-    let extended = extension.finish().await;
-    let Some(votes) = extended.votes.first() else {
+    let replies = round.finish().await;
+    let Some(votes) = replies.votes.first() else {
         return Ok(());
     };
-    let renewed = turn.end(extended.sent_at, *votes, &extended.outcomes);
-    if !sets_again {
+    let renewed = turn.end(replies.sent_at, *votes, &replies.outcomes);
+    if !is_detach {
         // Restore missing keys here too. If the holder extends often, the background renewal never runs.
-        let missing = extension.collect_remaining(Duration::ZERO).await.missing;
+        let missing = round.collect_remaining(Duration::ZERO).await.missing;
         lease.refill(
             &nodes,
-            missing.into_iter().map(|(_, node, word)| (node, word)),
+            missing.into_iter().map(|(_, node, status)| (node, status)),
         );
     }
     let error = match renewed {
         RenewOutcome::Extended => return Ok(()),
         RenewOutcome::Lost(_) | RenewOutcome::Ended => lease.ended_error(),
-        RenewOutcome::Unknown => unconfirmed_error(nodes.size(), &extended.outcomes),
+        RenewOutcome::Unknown => unconfirmed_error(nodes.size(), &replies.outcomes),
     };
     Err(lease
         .annotate(operation, error)
-        .with_outcomes(extended.outcomes))
+        .with_outcomes(replies.outcomes))
 }
 
 fn unconfirmed_error(node_count: usize, outcomes: &[NodeOutcome]) -> Error {

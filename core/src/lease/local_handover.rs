@@ -79,10 +79,10 @@ impl LocalHandover {
     }
 
     fn may_pass(&self, now: BootTime) -> bool {
-        let few = !self.others_wait || self.passes < PASSES_MAX;
-        let soon = now < self.window_start + HANDOVER_WINDOW
+        let below_limit = !self.others_wait || self.passes < PASSES_MAX;
+        let in_window = now < self.window_start + HANDOVER_WINDOW
             && now < self.acquired_at + HANDOVER_WINDOW_MAX;
-        !self.is_disabled && few && soon
+        !self.is_disabled && below_limit && in_window
     }
 }
 
@@ -92,8 +92,8 @@ impl Lease {
     pub(super) fn hand_to_next_caller(self: &Arc<Self>, state: &mut State) -> LeaveOutcome {
         // Only waiters for a single mutex accept a handover.
         let is_mutex = self.held.rw_state.is_none() && !self.held.keys.is_semaphore();
-        let may_stay = self.options.local_handover && is_mutex && !self.held.keys.is_multi();
-        if !may_stay || self.held.ticket.is_some() || state.end.is_some() {
+        let is_eligible = self.options.local_handover && is_mutex && !self.held.keys.is_multi();
+        if !is_eligible || self.held.ticket.is_some() || state.end.is_some() {
             return LeaveOutcome::Last;
         }
         // After `extend_for`, the TTL is no longer the one that the next caller requested.
@@ -103,20 +103,23 @@ impl Lease {
         let Some(local_waiter) = state
             .local_waiter
             .as_ref()
-            .filter(|own| own.has_other_members())
+            .filter(|entry| entry.has_other_members())
         else {
             return LeaveOutcome::Last;
         };
         let now = self.context.nodes.env.now();
         let ttl = self.options.ttl.as_duration();
         // A holder that renews needs enough time for a renewal. A holder that does not renew expects a full TTL.
-        let least = if self.options.renew {
+        let min_remaining = if self.options.renew {
             ttl / 2
         } else {
             ttl - ttl / 10
         };
         let held = state.lease.status() == LeaseStatus::Held;
-        if !held || state.lease.deadline().since(now) < least || !state.handover.may_pass(now) {
+        if !held
+            || state.lease.deadline().since(now) < min_remaining
+            || !state.handover.may_pass(now)
+        {
             return LeaveOutcome::Last;
         }
         let next_caller = local_waiter.next_caller(&self.options);
@@ -135,13 +138,13 @@ impl Lease {
             held_for: held,
         };
         // The receiver cannot use the lease yet, because its state is locked here.
-        let kept = match next_caller {
+        let parked = match next_caller {
             // The send fails if that caller was just cancelled.
             Some(next_caller) => next_caller.send(handed).err(),
             None => Some(handed),
         };
-        state.handover.is_parked = kept.is_some();
-        if let Some(HandedLock { share, .. }) = kept {
+        state.handover.is_parked = parked.is_some();
+        if let Some(HandedLock { share, .. }) = parked {
             return LeaveOutcome::Parked(Arc::new(share));
         }
         state.handover.passes += 1;
@@ -155,7 +158,7 @@ impl Lease {
     pub(crate) async fn next_token(&self) -> Result<Option<FencingToken>, ()> {
         let nodes = &self.context.nodes;
         loop {
-            let to = {
+            let block_end = {
                 let mut state = locked(&self.state);
                 let Some(last) = state.fence else {
                     return Ok(None);
@@ -169,19 +172,19 @@ impl Lease {
                 }
                 FencingToken::new(last.get() + state.handover.block).ok_or(())?
             };
-            let is_planted = nodes.env.bugs.has(InjectedBug::TokensNotReserved);
-            let asked = self.nodes();
-            if !is_planted && !reserve_tokens(&asked, &self.held, to).await {
+            let is_injected = nodes.env.bugs.has(InjectedBug::TokensNotReserved);
+            let asked_nodes = self.nodes();
+            if !is_injected && !reserve_tokens(&asked_nodes, &self.held, block_end).await {
                 return Err(());
             }
             let mut state = locked(&self.state);
-            if !state.nodes.is_on(&asked) {
+            if !state.nodes.is_on(&asked_nodes) {
                 // The lease migrated meanwhile. Nothing is reserved on the new node list, so try again.
                 continue;
             }
-            let cohort = &mut state.handover;
-            cohort.reserved = to.get();
-            cohort.block = (cohort.block * 4).min(TOKENS_MAX);
+            let handover = &mut state.handover;
+            handover.reserved = block_end.get();
+            handover.block = (handover.block * 4).min(TOKENS_MAX);
         }
     }
 
@@ -193,17 +196,21 @@ impl Lease {
     /// Starts a background check for waiters from other clients, if one is due. Finding none restarts the window.
     pub(crate) fn check_remote_waiters(self: &Arc<Self>) {
         let now = self.context.nodes.env.now();
-        let position = self.held.position.as_ref().filter(|own| own.is_pending());
+        let position = self
+            .held
+            .position
+            .as_ref()
+            .filter(|entry| entry.is_pending());
         {
             let mut state = locked(&self.state);
-            let cohort = &mut state.handover;
+            let handover = &mut state.handover;
             // With a pending position the lock is changing hands quickly, so other clients very likely still wait.
-            let may_be_alone = cohort.others_wait && cohort.passes == 1 && position.is_none();
-            let is_time = may_be_alone || now >= cohort.window_start + CHECK_WAITERS_AFTER;
-            if cohort.is_checking || !is_time {
+            let may_be_alone = handover.others_wait && handover.passes == 1 && position.is_none();
+            let is_due = may_be_alone || now >= handover.window_start + CHECK_WAITERS_AFTER;
+            if handover.is_checking || !is_due {
                 return;
             }
-            cohort.is_checking = true;
+            handover.is_checking = true;
         }
         if let Some(position) = position {
             // The holder's own position would count as a waiter.

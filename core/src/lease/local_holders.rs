@@ -28,9 +28,9 @@ pub(crate) fn register_client(client: &Arc<LeaseContext>) {
 pub(crate) fn describe_local_holder(
     client: &Arc<LeaseContext>,
     keys: &Keys,
-    own: Option<u64>,
+    own_lease: Option<u64>,
 ) -> Option<&'static str> {
-    if holds(client, keys, own) {
+    if holds(client, keys, own_lease) {
         return Some(
             "this very client has it, in another call: work that has it already gets it again by its guard's reenter(); \
              work with several locks takes them in the same order everywhere",
@@ -41,23 +41,23 @@ pub(crate) fn describe_local_holder(
         let clients = locked(&clients);
         clients.iter().filter_map(Weak::upgrade).collect()
     };
-    let is_in_the_way =
+    let conflicts =
         |other: &Arc<LeaseContext>| shares_nodes(client, other) && holds(other, keys, None);
     others
         .iter()
-        .any(is_in_the_way)
+        .any(conflicts)
         .then_some("another client of this very process has it")
 }
 
-fn holds(client: &LeaseContext, keys: &Keys, but: Option<u64>) -> bool {
-    let meets = |held: &Keys| {
+fn holds(client: &LeaseContext, keys: &Keys, except: Option<u64>) -> bool {
+    let overlaps = |held: &Keys| {
         held.queue_key() == keys.queue_key()
             || held.parts().iter().any(|part| keys.parts().contains(part))
     };
     let leases = client.leases.all();
     leases
         .iter()
-        .any(|lease| Some(lease.id) != but && lease.is_held() && meets(&lease.held.keys))
+        .any(|lease| Some(lease.id) != except && lease.is_held() && overlaps(&lease.held.keys))
 }
 
 fn shares_nodes(one: &LeaseContext, other: &LeaseContext) -> bool {

@@ -52,12 +52,12 @@ pub(crate) struct LocalWaiter {
 impl LocalQueues {
     /// Joins the queue for `keys`. Returns `Contended` if `limit` callers of this client are already waiting, counted
     /// over all locks.
-    pub(crate) fn join(self: &Arc<Self>, keys: &Keys, most: usize) -> Result<LocalWaiter> {
-        if self.waiting.fetch_add(1, Ordering::Relaxed) >= most {
+    pub(crate) fn join(self: &Arc<Self>, keys: &Keys, limit: usize) -> Result<LocalWaiter> {
+        if self.waiting.fetch_add(1, Ordering::Relaxed) >= limit {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err(Error::new(
                 ErrorKind::Contended,
-                format!("{most} callers of this client wait already"),
+                format!("{limit} callers of this client wait already"),
             ));
         }
         let mut queues = locked(&self.queues);
@@ -110,18 +110,22 @@ impl LocalWaiter {
     }
 
     /// Registers this caller as the next to receive a handover, and returns the channel on which the lock arrives.
-    pub(crate) fn register_as_next(&self, terms: LeaseOptions) -> oneshot::Receiver<HandedLock> {
-        let (to, handed) = oneshot::channel();
-        *locked(&self.queue.next_caller) = Some((terms, to));
-        handed
+    pub(crate) fn register_as_next(&self, options: LeaseOptions) -> oneshot::Receiver<HandedLock> {
+        let (sender, receiver) = oneshot::channel();
+        *locked(&self.queue.next_caller) = Some((options, sender));
+        receiver
     }
 
     /// Takes the channel to the next caller, if that caller is still waiting and requested equivalent `options`.
-    pub(super) fn next_caller(&self, terms: &LeaseOptions) -> Option<oneshot::Sender<HandedLock>> {
+    pub(super) fn next_caller(
+        &self,
+        options: &LeaseOptions,
+    ) -> Option<oneshot::Sender<HandedLock>> {
         let mut next_caller = locked(&self.queue.next_caller);
-        let next =
-            next_caller.take_if(|(asked, to)| !to.is_closed() && asked.equals_ignoring_wait(terms));
-        next.map(|(_, to)| to)
+        let next = next_caller.take_if(|(requested, sender)| {
+            !sender.is_closed() && requested.equals_ignoring_wait(options)
+        });
+        next.map(|(_, sender)| sender)
     }
 
     /// Returns true if any waiter would accept a handover. Current and former holders do not count.
@@ -198,11 +202,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_turn_in_order_and_nothing_left() {
+    async fn one_caller_has_the_turn_and_an_empty_queue_is_removed() {
         let queues = Arc::new(LocalQueues::default());
         let keys = Keys::new("", "a").expect("valid");
-        let first = queues.join(&keys, 2).expect("room");
-        let second = queues.join(&keys, 2).expect("room");
+        let first = queues.join(&keys, 2).expect("below the limit");
+        let second = queues.join(&keys, 2).expect("below the limit");
         assert!(queues.join(&keys, 2).is_err());
         let turn = first.turn().await;
         assert!(second.try_turn().is_none());
@@ -214,10 +218,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_waits_counts_as_waiting() {
+    async fn only_waiters_count_as_handover_candidates() {
         let queues = Arc::new(LocalQueues::default());
         let keys = Keys::new("", "a").expect("valid");
-        let join = || queues.join(&keys, 9).expect("room");
+        let join = || queues.join(&keys, 9).expect("below the limit");
         let mut lost = join();
         lost.expect_hand_over();
         assert!(lost.has_handover_candidates());
@@ -228,12 +232,12 @@ mod tests {
         holder.start_holding();
         assert!(
             !holder.has_handover_candidates(),
-            "who only tries is not waiting"
+            "try_acquire is not a candidate"
         );
         let mut waits = join();
         waits.expect_hand_over();
         assert!(holder.has_handover_candidates());
         drop((waits, tries));
-        assert!(!holder.has_handover_candidates(), "it gave up");
+        assert!(!holder.has_handover_candidates(), "the waiter has left");
     }
 }

@@ -57,10 +57,10 @@ impl LeaseNodes {
     }
 
     /// Returns the list for the next renewal. `current` is the client's list.
-    pub(super) fn next<'a>(&'a self, present: &'a Arc<NodeSet>) -> &'a Arc<NodeSet> {
+    pub(super) fn next<'a>(&'a self, current: &'a Arc<NodeSet>) -> &'a Arc<NodeSet> {
         match self.last_migration_failed {
             true => &self.nodes,
-            false => present,
+            false => current,
         }
     }
 
@@ -106,32 +106,32 @@ impl LeaseNodes {
         claimed: &[Sent],
         nodes: &Arc<NodeSet>,
     ) -> (Arc<NodeSet>, Vec<Sent>) {
-        let before = Arc::clone(&self.reached);
-        let mut left = self.reindex(claimed, nodes);
+        let previous = Arc::clone(&self.reached);
+        let mut removed = self.reindex(claimed, nodes);
         if nodes.aliases.keeps_removed_keys {
-            left.clear();
+            removed.clear();
         }
         self.nodes = Arc::clone(nodes);
-        (before, left)
+        (previous, removed)
     }
 
     /// Converts the recorded node indices to indices of `nodes`. Returns the entries for nodes that are not in it.
     fn reindex(&mut self, claimed: &[Sent], nodes: &Arc<NodeSet>) -> Vec<Sent> {
         let sent = self.sent(claimed).unwrap_or_else(|| claimed.to_vec());
-        let (mut carried, mut left) = (Vec::with_capacity(sent.len()), Vec::new());
+        let (mut kept, mut removed) = (Vec::with_capacity(sent.len()), Vec::new());
         for sent in sent {
             match sent.reindexed(&self.reached, nodes) {
-                Some(sent) => carried.push(sent),
-                None => left.push(sent),
+                Some(sent) => kept.push(sent),
+                None => removed.push(sent),
             }
         }
-        let is_new = |added: &usize| carried.iter().all(|sent| sent.node != *added);
+        let is_new = |added: &usize| kept.iter().all(|sent| sent.node != *added);
         let inherited = nodes.aliases.added.filter(is_new).map(Sent::inherited);
-        carried.extend(inherited);
+        kept.extend(inherited);
         self.reached = Arc::clone(nodes);
-        self.sent = Some(carried);
+        self.sent = Some(kept);
         self.refilled.clear();
-        left
+        removed
     }
 }
 
@@ -142,8 +142,8 @@ impl Lease {
     }
 
     /// Returns the node list for the next renewal. `current` is the client's list.
-    pub(super) fn next_nodes(&self, present: &Arc<NodeSet>) -> Arc<NodeSet> {
-        Arc::clone(locked(&self.state).nodes.next(present))
+    pub(super) fn next_nodes(&self, current: &Arc<NodeSet>) -> Arc<NodeSet> {
+        Arc::clone(locked(&self.state).nodes.next(current))
     }
 
     /// Returns true if background renewal is on and has not reached `renewals_max`.
@@ -158,8 +158,8 @@ impl Lease {
         if self.auto_renews(&state) {
             return state.ttl;
         }
-        let left = state.lease.deadline().since(self.context.nodes.env.now());
-        ttl_covering(left).min(state.ttl)
+        let remaining = state.lease.deadline().since(self.context.nodes.env.now());
+        ttl_covering(remaining).min(state.ttl)
     }
 
     /// Switches to `nodes`, a majority of which has confirmed the lease. Returns the previous list, and the entries for
@@ -174,15 +174,15 @@ impl Lease {
     }
 
     /// Deletes the keys on the `removed` nodes, and wakes the tasks that wait in [`Lease::migrated`].
-    pub(super) fn finish_migration(&self, before: &Arc<NodeSet>, mut left: Vec<Sent>) {
+    pub(super) fn finish_migration(&self, previous: &Arc<NodeSet>, mut removed: Vec<Sent>) {
         // Skip disconnected nodes. A removed server is usually gone, and its keys expire anyway.
-        left.retain(|sent| before.epoch(sent.node).is_some());
-        if !left.is_empty() {
+        removed.retain(|sent| previous.epoch(sent.node).is_some());
+        if !removed.is_empty() {
             let held = HeldLock {
-                sent: left,
+                sent: removed,
                 ..self.snapshot().1.into_owned()
             };
-            undo_claim(before, &held, None, None);
+            undo_claim(previous, &held, None, None);
         }
         self.changed.notify_waiters();
     }

@@ -110,9 +110,9 @@ impl State {
     fn loss_causes(&self, loss: Loss) -> Vec<NodeOutcome> {
         match loss {
             Loss::Expired | Loss::Majority => {
-                let refusals = self.renewal_failures.iter();
-                let refusals = refusals.filter(|one| one.status != NodeStatus::Granted);
-                refusals.cloned().collect()
+                let failures = self.renewal_failures.iter();
+                let failures = failures.filter(|outcome| outcome.status != NodeStatus::Granted);
+                failures.cloned().collect()
             }
             _ => Vec::new(),
         }
@@ -126,11 +126,11 @@ impl Lease {
     /// registered, so either this function or `close` releases it.
     pub(crate) fn begin(
         context: &Arc<LeaseContext>,
-        won: Acquired,
-        terms: LeaseOptions,
+        acquired: Acquired,
+        options: LeaseOptions,
         local_waiter: Option<LocalWaiter>,
     ) -> Result<Share> {
-        let lease = Lease::new(context, won, terms, local_waiter);
+        let lease = Lease::new(context, acquired, options, local_waiter);
         if let Err(closed) = context.calls.check_open() {
             lease.abandon_in_background();
             return Err(closed);
@@ -140,49 +140,52 @@ impl Lease {
 
     fn new(
         context: &Arc<LeaseContext>,
-        won: Acquired,
-        terms: LeaseOptions,
+        acquired: Acquired,
+        options: LeaseOptions,
         mut local_waiter: Option<LocalWaiter>,
     ) -> Arc<Self> {
         if let Some(local_waiter) = &mut local_waiter {
             local_waiter.start_holding();
         }
         let now = context.nodes.env.now();
-        let next_renewal = match context.nodes.is_current(&won.nodes) {
-            true => now + terms.ttl.as_duration() / 3,
+        let next_renewal = match context.nodes.is_current(&acquired.nodes) {
+            true => now + options.ttl.as_duration() / 3,
             // The node list changed during the acquisition, so migrate immediately.
             false => now,
         };
-        let due = next_renewal.min(won.deadline).min(now + terms.hold_max);
-        let number = context.leases.next_id();
+        let due = next_renewal
+            .min(acquired.deadline)
+            .min(now + options.hold_max);
+        let id = context.leases.next_id();
         // After a relock, another majority than the one that granted the lock may have registered the worker lock.
-        let registers_later = won.held.adopted().is_none() && won.held.worker_lock().is_some();
-        let backed_by = match registers_later && won.nodes.quorum() < won.nodes.size() {
+        let registers_later =
+            acquired.held.adopted().is_none() && acquired.held.worker_lock().is_some();
+        let backed_by = match registers_later && acquired.nodes.quorum() < acquired.nodes.size() {
             true => 0,
-            false => won.granted_by,
+            false => acquired.granted_by,
         };
         let lease = Arc::new(Lease {
-            id: number,
+            id,
             context: Arc::clone(context),
-            options: terms,
-            deadline_nanos: AtomicU64::new(won.deadline.as_nanos()),
+            options,
+            deadline_nanos: AtomicU64::new(acquired.deadline.as_nanos()),
             state: Mutex::new(State {
-                lease: LeaseState::held_until(won.deadline),
-                mode: won.held.rw_state.map(HeldMode::new),
-                fence: won.held.fence,
+                lease: LeaseState::held_until(acquired.deadline),
+                mode: acquired.held.rw_state.map(HeldMode::new),
+                fence: acquired.held.fence,
                 confirmed: LastRenewal::default(),
                 backed_by,
                 renewal_sequence: 0,
-                handover: LocalHandover::new(now, won.queued),
+                handover: LocalHandover::new(now, acquired.queued),
                 held_since: now,
                 renewals: 0,
                 renewal_failures: Vec::new(),
-                ttl: terms.ttl,
-                ttl_longest: terms.ttl,
+                ttl: options.ttl,
+                ttl_longest: options.ttl,
                 renews_exactly: false,
                 renewing: None,
                 next_renewal,
-                nodes: LeaseNodes::new(won.nodes),
+                nodes: LeaseNodes::new(acquired.nodes),
                 offered_ttl: None,
                 local_waiter,
                 end: None,
@@ -194,11 +197,11 @@ impl Lease {
             }),
             changed: Notify::new(),
             renewal_over: Notify::new(),
-            held: won.held,
+            held: acquired.held,
         });
         context.register(&lease, due);
         // A node list change waits for this token. It can proceed now, because it will find the registered lease.
-        drop(won.voting);
+        drop(acquired.voting);
         lease
     }
 
@@ -217,8 +220,8 @@ impl Lease {
         if self.is_stale() {
             return Duration::ZERO;
         }
-        let until = BootTime::from_nanos(self.deadline_nanos.load(Ordering::Acquire));
-        until.since(self.context.nodes.env.now())
+        let deadline = BootTime::from_nanos(self.deadline_nanos.load(Ordering::Acquire));
+        deadline.since(self.context.nodes.env.now())
     }
 
     /// Returns true after a fork, or after the engine thread was lost. `state` must not be locked then, because a
@@ -260,11 +263,11 @@ impl Lease {
     }
 
     /// Returns an error if the lease has several guards, because `action` would affect the other guards.
-    pub(crate) fn check_not_reentered(&self, change: &str) -> Result<()> {
+    pub(crate) fn check_not_reentered(&self, action: &str) -> Result<()> {
         if locked(&self.state).guards <= 1 {
             return Ok(());
         }
-        let message = format!("the lock was re-entered: release the other guards before {change}");
+        let message = format!("the lock was re-entered: release the other guards before {action}");
         Err(Error::invalid("guard", message))
     }
 
@@ -307,7 +310,7 @@ impl Lease {
             held.sent.iter_mut().for_each(Sent::record_failed_detach);
         }
         if let Some(mode) = &state.mode {
-            held.to_mut().rw_state = Some(mode.stance());
+            held.to_mut().rw_state = Some(mode.rw_state());
         }
         if state.fence != self.held.fence {
             // After an upgrade or a local handover, no node is known to have stored the current token.
@@ -321,12 +324,12 @@ impl Lease {
     /// Returns the current mode, or `None` if this is not a read/write lock. A forked child cannot lock the state, so
     /// it gets the mode in which the lock was acquired.
     pub(crate) fn mode(&self) -> Option<Mode> {
-        let first = self.held.rw_state?;
+        let initial = self.held.rw_state?;
         if self.is_stale() {
-            return Some(first.mode);
+            return Some(initial.mode);
         }
         let mode = &locked(&self.state).mode;
-        mode.as_ref().map(|mode| mode.stance().mode)
+        mode.as_ref().map(|mode| mode.rw_state().mode)
     }
 
     /// Returns the first holder's fencing token, or the newer token from an upgrade.
@@ -381,8 +384,11 @@ impl Lease {
 
     fn expire(&self, state: &mut State) -> bool {
         let now = self.context.nodes.env.now();
-        let worn_out = self.options.renew && state.renewals >= self.options.renewals_max;
-        if worn_out && state.lease.status() == LeaseStatus::Held && now >= state.lease.deadline() {
+        let reached_limit = self.options.renew && state.renewals >= self.options.renewals_max;
+        if reached_limit
+            && state.lease.status() == LeaseStatus::Held
+            && now >= state.lease.deadline()
+        {
             self.lose(state, Loss::RenewalLimit);
             return true;
         }
@@ -444,7 +450,7 @@ impl Lease {
 /// Every mode change has an operation number, and nodes ignore a request with an older number than they have seen. A
 /// delayed request therefore cannot undo a later change.
 pub(super) struct HeldMode {
-    stance: RwState,
+    rw_state: RwState,
     /// The highest operation number that may have been sent to a node.
     last_op: u64,
     /// Whether an upgrade attempt is in progress.
@@ -453,17 +459,17 @@ pub(super) struct HeldMode {
 
 impl HeldMode {
     /// Creates the state for a lease that was just acquired.
-    pub(super) fn new(stance: RwState) -> Self {
+    pub(super) fn new(rw_state: RwState) -> Self {
         HeldMode {
-            stance,
-            last_op: stance.op,
+            rw_state,
+            last_op: rw_state.op,
             is_upgrading: false,
         }
     }
 
     /// Returns the current mode and the number of the operation that set it.
-    pub(super) fn stance(&self) -> RwState {
-        self.stance
+    pub(super) fn rw_state(&self) -> RwState {
+        self.rw_state
     }
 
     fn next(&mut self, mode: Mode) -> RwState {
@@ -475,15 +481,15 @@ impl HeldMode {
     /// Starts an upgrade attempt. Returns the state to request and the state to roll back to. The rollback state has
     /// the higher number, and is the current state until the attempt succeeds.
     pub(super) fn begin_upgrade(&mut self) -> (RwState, RwState) {
-        let to = self.next(Mode::Write);
-        self.stance = self.next(self.stance.mode);
+        let target = self.next(Mode::Write);
+        self.rw_state = self.next(self.rw_state.mode);
         self.is_upgrading = true;
-        (to, self.stance)
+        (target, self.rw_state)
     }
 
     /// Records that the upgrade succeeded.
-    pub(super) fn commit_upgrade(&mut self, to: RwState) {
-        self.stance = to;
+    pub(super) fn commit_upgrade(&mut self, target: RwState) {
+        self.rw_state = target;
     }
 
     /// Records that the upgrade attempt has finished, successfully or not.
@@ -496,8 +502,8 @@ impl HeldMode {
         if self.is_upgrading {
             return None;
         }
-        self.stance = self.next(Mode::Read);
-        Some(self.stance)
+        self.rw_state = self.next(Mode::Read);
+        Some(self.rw_state)
     }
 }
 
@@ -506,21 +512,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_step_is_newer_than_what_any_node_heard() {
+    fn every_mode_change_has_a_higher_operation_number() {
         let mut held_mode = HeldMode::new(RwState::initial(Mode::Upgradeable));
-        let (to, back) = held_mode.begin_upgrade();
-        assert_eq!((to.mode, to.op), (Mode::Write, 2));
-        assert_eq!((back.mode, back.op), (Mode::Upgradeable, 3));
+        let (target, rollback) = held_mode.begin_upgrade();
+        assert_eq!((target.mode, target.op), (Mode::Write, 2));
+        assert_eq!((rollback.mode, rollback.op), (Mode::Upgradeable, 3));
         assert_eq!(
-            held_mode.stance(),
-            back,
-            "it counts as failed until it has won"
+            held_mode.rw_state(),
+            rollback,
+            "the mode changes only on success"
         );
         assert!(held_mode.downgrade().is_none());
         held_mode.end_upgrade();
         assert_eq!(held_mode.begin_upgrade().0.op, 4);
         held_mode.end_upgrade();
-        let downgraded = held_mode.downgrade().expect("no try is under way");
+        let downgraded = held_mode.downgrade().expect("no upgrade is in progress");
         assert_eq!((downgraded.mode, downgraded.op), (Mode::Read, 6));
     }
 }

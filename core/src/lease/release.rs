@@ -48,10 +48,10 @@ pub(crate) enum LeaveOutcome {
 
 impl Share {
     /// Creates a share. The caller updates the lease's guard count.
-    pub(super) fn new(lease: &Arc<Lease>, number: u32, fence: Option<FencingToken>) -> Self {
+    pub(super) fn new(lease: &Arc<Lease>, id: u32, fence: Option<FencingToken>) -> Self {
         Share {
             lease: Arc::clone(lease),
-            id: number,
+            id,
             fence,
             outcome: OnceLock::new(),
         }
@@ -72,7 +72,7 @@ impl Share {
     pub(crate) fn has_left(&self) -> bool {
         self.outcome
             .get()
-            .is_some_and(|left| !matches!(left, LeaveOutcome::Last))
+            .is_some_and(|outcome| !matches!(outcome, LeaveOutcome::Last))
     }
 
     /// Gives up this share, without I/O. Returns the effect on the lease, and true on the first call only.
@@ -80,24 +80,24 @@ impl Share {
     /// Removes the share's loss callbacks, unless the lease ends with this share.
     pub(crate) fn leave(&self) -> (&LeaveOutcome, bool) {
         let mut state = locked(&self.lease.state);
-        if let Some(left) = self.outcome.get() {
-            return (left, false);
+        if let Some(outcome) = self.outcome.get() {
+            return (outcome, false);
         }
         state.guards -= 1;
-        let left = match state.guards {
+        let outcome = match state.guards {
             0 => self.lease.hand_to_next_caller(&mut state),
             _ if state.lease.status() == LeaseStatus::Held => LeaveOutcome::Shared,
             _ => LeaveOutcome::Last,
         };
-        let left = self.outcome.get_or_init(|| left);
-        if !matches!(left, LeaveOutcome::Last) {
-            let ours = |(number, _): &mut (u32, _)| *number == self.id;
-            let callbacks: Vec<_> = state.on_lost.extract_if(.., ours).collect();
+        let outcome = self.outcome.get_or_init(|| outcome);
+        if !matches!(outcome, LeaveOutcome::Last) {
+            let is_own = |(id, _): &mut (u32, _)| *id == self.id;
+            let callbacks: Vec<_> = state.on_lost.extract_if(.., is_own).collect();
             drop(state);
             // Dropping a callback can run user code, so the state must be unlocked.
             drop(callbacks);
         }
-        (left, true)
+        (outcome, true)
     }
 
     /// Gives up this share, and releases the lock if this was the last share.
@@ -105,7 +105,7 @@ impl Share {
         match self.leave().0 {
             LeaveOutcome::Shared => Ok(Released::StillHeld),
             LeaveOutcome::PassedOn => Ok(Released::Released),
-            LeaveOutcome::Parked(kept) => Box::pin(kept.release()).await,
+            LeaveOutcome::Parked(parked) => Box::pin(parked.release()).await,
             LeaveOutcome::Last => self.lease.release(false).await,
         }
     }
@@ -114,7 +114,7 @@ impl Share {
     pub(crate) async fn abandon_and_wait(&self) {
         match self.leave() {
             (LeaveOutcome::Shared | LeaveOutcome::PassedOn, _) => {}
-            (LeaveOutcome::Parked(kept), _) => Box::pin(kept.abandon_and_wait()).await,
+            (LeaveOutcome::Parked(parked), _) => Box::pin(parked.abandon_and_wait()).await,
             (LeaveOutcome::Last, is_new) => {
                 let pending_release = is_new.then(|| self.lease.abandon()).flatten();
                 self.lease.finish_release(pending_release).await;
@@ -126,13 +126,13 @@ impl Share {
     pub(crate) fn abandon(&self) {
         match self.leave() {
             (LeaveOutcome::Last, true) => self.lease.abandon_in_background(),
-            (LeaveOutcome::Parked(kept), true) => {
-                let kept = Arc::clone(kept);
+            (LeaveOutcome::Parked(parked), true) => {
+                let parked = Arc::clone(parked);
                 self.lease
                     .context
                     .nodes
                     .env
-                    .spawn(async move { kept.abandon() });
+                    .spawn(async move { parked.abandon() });
             }
             _ => {}
         }
@@ -182,11 +182,11 @@ impl Lease {
     fn end(&self, end: End) -> Option<(bool, Option<LocalWaiter>)> {
         let gate = locked(&self.context.renewal_gate);
         let mut state = locked(&self.state);
-        let others = match end {
-            End::Detached(by) => state.guards > 1 || state.handover.holder_id != by,
+        let is_shared = match end {
+            End::Detached(holder_id) => state.guards > 1 || state.handover.holder_id != holder_id,
             End::Released | End::Abandoned => false,
         };
-        if state.end.is_some() || others {
+        if state.end.is_some() || is_shared {
             return None;
         }
         state.end = Some(end);
@@ -224,16 +224,17 @@ impl Lease {
     }
 
     /// Ends the lease for a detach. Returns true if it was still held, and only by the holder `holder_id`.
-    pub(crate) fn end_as_detached(&self, by: u32) -> bool {
-        self.end(End::Detached(by)).is_some_and(|(held, _)| held)
+    pub(crate) fn end_as_detached(&self, holder_id: u32) -> bool {
+        self.end(End::Detached(holder_id))
+            .is_some_and(|(held, _)| held)
     }
 
     /// Releases the lock. A repeated call returns the result of the first.
     ///
     /// With `confirm_first`, a job's lease is renewed before the release, and is abandoned if it turns out to be lost.
     /// This is needed because a completion record cannot be withdrawn once it is written.
-    pub(crate) async fn release(self: &Arc<Self>, asks_first: bool) -> Result<Released> {
-        if asks_first
+    pub(crate) async fn release(self: &Arc<Self>, confirm_first: bool) -> Result<Released> {
+        if confirm_first
             && self.held.ticket.is_some()
             && let Err(lost) = confirm(self).await
             && lost.kind() == ErrorKind::LeaseLost
@@ -243,9 +244,9 @@ impl Lease {
         }
         let released = self.finish_release(self.begin_release(End::Released)).await;
         // `close` may have abandoned the lease first. The job was then not recorded as done.
-        let was_given_up = locked(&self.state).end == Some(End::Abandoned);
+        let was_abandoned = locked(&self.state).end == Some(End::Abandoned);
         match released {
-            Some(Released::Released) if was_given_up && self.held.ticket.is_some() => {
+            Some(Released::Released) if was_abandoned && self.held.ticket.is_some() => {
                 Ok(Released::AlreadyExpired)
             }
             Some(released) => Ok(released),
@@ -265,8 +266,8 @@ impl Lease {
     pub(crate) fn abandon_in_background(self: &Arc<Self>) {
         if let Some(pending_release) = self.abandon() {
             let lease = Arc::clone(self);
-            let telling = async move { drop(lease.finish_release(Some(pending_release)).await) };
-            self.context.nodes.env.spawn(telling);
+            let finishing = async move { drop(lease.finish_release(Some(pending_release)).await) };
+            self.context.nodes.env.spawn(finishing);
         }
     }
 
@@ -279,7 +280,7 @@ impl Lease {
             // Zero retention leaves the ticket unspent, so that a redelivered job can lock again. The release still
             // deletes the publisher's key.
             let ticket = held.to_mut().ticket.as_mut();
-            ticket.expect("looked").retention_ms = 0;
+            ticket.expect("checked above").retention_ms = 0;
         }
         let done_ms = locked(&self.state).done_ms;
         if let (End::Released, Some(_), Some(ms)) = (end, self.options.once_retention_ms, done_ms)
@@ -287,7 +288,7 @@ impl Lease {
         {
             mark.retention_ms = ms;
         }
-        let sweep = start_release(&nodes, &held);
+        let cleanup = start_release(&nodes, &held);
         if let Some(local_waiter) = local_waiter {
             if local_waiter.has_other_members() {
                 return_to_engine();
@@ -295,10 +296,7 @@ impl Lease {
             // The release is already queued on each connection, so the next caller's acquire arrives after it.
             local_waiter.notify_released();
         }
-        Some(PendingRelease {
-            cleanup: sweep,
-            started,
-        })
+        Some(PendingRelease { cleanup, started })
     }
 
     /// Waits up to one node timeout for the result of `pending_release`. Without one, waits for the result of the
@@ -309,16 +307,12 @@ impl Lease {
     ) -> Option<Released> {
         let (nodes, held) = self.snapshot();
         let limit = nodes.env.settings.node_timeout(self.options.ttl);
-        let Some(PendingRelease {
-            cleanup: sweep,
-            started,
-        }) = pending_release
-        else {
+        let Some(PendingRelease { cleanup, started }) = pending_release else {
             return timeout(limit, self.release_result())
                 .await
                 .unwrap_or_else(|_| Some(Released::Unknown(Vec::new())));
         };
-        let released = release_outcome(&nodes, &held, sweep, started, limit).await;
+        let released = release_outcome(&nodes, &held, cleanup, started, limit).await;
         let took = nodes.env.clock.now().since(started);
         let mut state = locked(&self.state);
         let held_for = started.since(state.held_since);

@@ -62,9 +62,9 @@ struct Schedule {
 
 impl Schedule {
     /// Sets when to check a lease next, replacing any previous time.
-    fn set(&mut self, number: u64, when: BootTime) {
-        self.due_at.insert(number, when);
-        self.heap.push(Reverse((when, number)));
+    fn set(&mut self, id: u64, when: BootTime) {
+        self.due_at.insert(id, when);
+        self.heap.push(Reverse((when, id)));
         if self.heap.len() > self.compact_threshold {
             self.compact();
         }
@@ -72,12 +72,9 @@ impl Schedule {
 
     /// Removes ended leases and outdated heap entries. With a TTL of a day, they would otherwise stay for hours.
     fn compact(&mut self) {
-        self.due_at
-            .retain(|number, _| self.leases.contains(*number));
-        let kept = self.due_at.iter();
-        self.heap = kept
-            .map(|(number, when)| Reverse((*when, *number)))
-            .collect();
+        self.due_at.retain(|id, _| self.leases.contains(*id));
+        let live = self.due_at.iter();
+        self.heap = live.map(|(id, when)| Reverse((*when, *id))).collect();
         self.compact_threshold = COMPACT_THRESHOLD_MIN.max(2 * self.heap.len());
     }
 
@@ -88,27 +85,27 @@ impl Schedule {
     /// Returns the leases to renew now. If there are any, includes leases that are almost due, to save a command.
     fn due(&mut self, now: BootTime) -> Vec<(u64, Arc<Lease>)> {
         let (mut batch, mut later) = (Vec::new(), Vec::new());
-        while let Some(&Reverse((when, number))) = self.heap.peek() {
+        while let Some(&Reverse((when, id))) = self.heap.peek() {
             if when > now && (batch.is_empty() || when > now + BATCH_WINDOW) {
                 break;
             }
             self.heap.pop();
-            if self.due_at.get(&number) != Some(&when) {
+            if self.due_at.get(&id) != Some(&when) {
                 continue;
             }
-            self.due_at.remove(&number);
-            let Some(lease) = self.leases.get(number) else {
+            self.due_at.remove(&id);
+            let Some(lease) = self.leases.get(id) else {
                 continue;
             };
             let slack = (lease.ttl().as_duration() / 30).min(BATCH_WINDOW);
             match lease.due(now, slack) {
                 Due::Nothing => {}
-                Due::Later(when) => later.push((number, when)),
-                Due::Renew => batch.push((number, lease)),
+                Due::Later(when) => later.push((id, when)),
+                Due::Renew => batch.push((id, lease)),
             }
         }
-        for (number, when) in later {
-            self.set(number, when);
+        for (id, when) in later {
+            self.set(id, when);
         }
         batch
     }
@@ -126,7 +123,7 @@ pub(crate) async fn run(
         heap: BinaryHeap::new(),
         compact_threshold: COMPACT_THRESHOLD_MIN,
     };
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     loop {
         let now = nodes.env.now();
         let due = schedule.due(now);
@@ -135,28 +132,28 @@ pub(crate) async fn run(
                 // Check at the deadline too, so that expiry is reported even if no node responds.
                 schedule.set(*id, now + lease.remaining());
             }
-            under_way.push(renew(list, batch));
+            in_flight.push(renew(list, batch));
         }
         let now = nodes.env.now();
         let pause = schedule
             .next()
             .map(|when| when.since(now).min(nodes.env.clock.max_sleep()));
-        let unseen = schedule
+        let unscheduled = schedule
             .leases
             .take_unscheduled(pause.map(|pause| now + pause));
-        if !unseen.is_empty() {
-            for number in unseen {
-                schedule.set(number, now);
+        if !unscheduled.is_empty() {
+            for id in unscheduled {
+                schedule.set(id, now);
             }
             continue;
         }
         tokio::select! {
             biased;
-            number = inbox.recv() => match number {
-                Some(number) => schedule.set(number, now),
+            id = inbox.recv() => match id {
+                Some(id) => schedule.set(id, now),
                 None => return,
             },
-            Some(done) = under_way.next(), if !under_way.is_empty() => {
+            Some(done) = in_flight.next(), if !in_flight.is_empty() => {
                 for (id, when) in done {
                     schedule.set(id, when);
                 }
@@ -170,12 +167,12 @@ pub(crate) async fn run(
 type Batch = Vec<(u64, Arc<Lease>)>;
 
 /// Splits `due` into batches, each with the node list to send it to. A lease's keys are never split.
-fn batches(due: Batch, present: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
+fn batches(due: Batch, current: &Arc<NodeSet>) -> Vec<(Arc<NodeSet>, Batch)> {
     let mut batches: Vec<(Arc<NodeSet>, Batch)> = Vec::new();
     let mut keys = 0;
     for (id, lease) in due {
         keys += lease.held.keys.parts().len();
-        let list = lease.next_nodes(present);
+        let list = lease.next_nodes(current);
         match batches.last_mut() {
             Some((last, batch))
                 if keys <= BATCH_KEYS_MAX
@@ -206,9 +203,9 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
         return Vec::new();
     };
     context.run_watchdog();
-    let sets_again = nodes.env.bugs.has(InjectedBug::RenewAfterRelease);
-    let fill_in = sets_again.then(|| TicketId::random(&*nodes.env.entropy));
-    let (turns, mut extension) = {
+    let restores_keys = nodes.env.bugs.has(InjectedBug::RenewAfterRelease);
+    let fill_in = restores_keys.then(|| TicketId::random(&*nodes.env.entropy));
+    let (turns, mut round) = {
         // The gate keeps a lease from ending between the check that it is held and the submission of its renewal.
         let _gate = locked(&context.renewal_gate);
         let (mut turns, mut renewals, mut unsure) = (Vec::new(), Vec::new(), 0);
@@ -225,38 +222,41 @@ async fn renew(nodes: Arc<NodeSet>, batch: Batch) -> Vec<(u64, BootTime)> {
             return Vec::new();
         }
         let backings = turns.iter().map(|(_, turn)| turn.backing).collect();
-        let mut extension = RenewalRound::start(&nodes, renewals, unsure, fill_in, timeout);
-        extension.set_backings(backings);
-        (turns, extension)
+        let mut round = RenewalRound::start(&nodes, renewals, unsure, fill_in, timeout);
+        round.set_backings(backings);
+        (turns, round)
     };
-    let extended = extension.finish().await;
-    let (mut leases, mut spare) = (Vec::new(), Duration::MAX);
-    for ((id, turn), votes) in turns.into_iter().zip(extended.votes) {
-        spare = spare.min(min_renewal_interval(turn.lease.ttl()));
-        let (lease, fence, number) = (Arc::clone(&turn.lease), turn.fence, turn.sequence);
+    let replies = round.finish().await;
+    let (mut leases, mut extra_wait) = (Vec::new(), Duration::MAX);
+    for ((id, turn), votes) in turns.into_iter().zip(replies.votes) {
+        extra_wait = extra_wait.min(min_renewal_interval(turn.lease.ttl()));
+        let (lease, fence, sequence) = (Arc::clone(&turn.lease), turn.fence, turn.sequence);
         let is_renewed =
-            turn.end(extended.sent_at, votes, &extended.outcomes) == RenewOutcome::Extended;
-        leases.push((id, lease, fence, number, is_renewed));
+            turn.end(replies.sent_at, votes, &replies.outcomes) == RenewOutcome::Extended;
+        leases.push((id, lease, fence, sequence, is_renewed));
     }
     // Collect the remaining replies, but only briefly: the next renewal is not scheduled until this returns.
-    let heard = extension.collect_remaining(spare).await;
+    let report = round.collect_remaining(extra_wait).await;
     let mut next = Vec::new();
-    for (index, (id, lease, fence, number, is_renewed)) in leases.into_iter().enumerate() {
+    for (index, (id, lease, fence, sequence, is_renewed)) in leases.into_iter().enumerate() {
         let mut state = locked(&lease.state);
         // A key that outlives its TTL, as after a server's clock was set back, is shortened by the next renewal.
-        state.renews_exactly |= heard.outlives_ttl[index];
+        state.renews_exactly |= report.outlives_ttl[index];
         // Ignore these replies if a newer renewal has started, which may have found a key missing.
-        if state.renewal_sequence == number {
-            let over = Arc::clone(&heard.connections);
-            state.confirmed = LastRenewal::new(fence, heard.confirmed[index], over);
+        if state.renewal_sequence == sequence {
+            let connections = Arc::clone(&report.connections);
+            state.confirmed = LastRenewal::new(fence, report.confirmed[index], connections);
             // Nodes that answered after the majority back the new deadline too.
             if is_renewed && state.backed_by != 0 {
-                state.backed_by |= heard.renewed_by[index];
+                state.backed_by |= report.renewed_by[index];
             }
         }
         drop(state);
-        let missing = heard.missing.iter().filter(|(of, ..)| *of == index);
-        lease.refill(&nodes, missing.map(|(_, node, word)| (*node, *word)));
+        let missing = report
+            .missing
+            .iter()
+            .filter(|(lease_index, ..)| *lease_index == index);
+        lease.refill(&nodes, missing.map(|(_, node, status)| (*node, *status)));
         let now = nodes.env.now();
         match lease.due(now, Duration::ZERO) {
             Due::Later(when) => next.push((id, when)),
@@ -272,9 +272,8 @@ impl Lease {
     /// Marks the lease as lost if it has expired or reached `hold_max`, or if the event loop is unresponsive.
     pub(crate) fn due(&self, now: BootTime, slack: Duration) -> Due {
         let mut state = locked(&self.state);
-        let planted = &self.context.nodes.env.bugs;
-        if planted.has(InjectedBug::RenewAfterRelease) && state.lease.status() == LeaseStatus::Ended
-        {
+        let bugs = &self.context.nodes.env.bugs;
+        if bugs.has(InjectedBug::RenewAfterRelease) && state.lease.status() == LeaseStatus::Ended {
             return if state.renewing.is_some() {
                 Due::Later(now + min_renewal_interval(state.ttl))
             } else if now >= state.next_renewal {
@@ -286,11 +285,11 @@ impl Lease {
         if state.lease.status() != LeaseStatus::Held {
             return Due::Nothing;
         }
-        if !planted.has(InjectedBug::ExtendAfterExpiry) && self.expire(&mut state) {
+        if !bugs.has(InjectedBug::ExtendAfterExpiry) && self.expire(&mut state) {
             return Due::Nothing;
         }
         let hold_end = state.held_since + self.options.hold_max;
-        let end = if planted.has(InjectedBug::ExtendAfterExpiry) {
+        let end = if bugs.has(InjectedBug::ExtendAfterExpiry) {
             hold_end
         } else {
             state.lease.deadline()
@@ -325,9 +324,9 @@ impl Lease {
             // Both the lease and the client have moved on to another node list.
             return None;
         }
-        let planted = &self.context.nodes.env.bugs;
+        let bugs = &self.context.nodes.env.bugs;
         let held = state.lease.status() == LeaseStatus::Held;
-        if state.renewing.is_some() || !(held || planted.has(InjectedBug::RenewAfterRelease)) {
+        if state.renewing.is_some() || !(held || bugs.has(InjectedBug::RenewAfterRelease)) {
             return None;
         }
         state.renewing = Some(ttl);
@@ -351,9 +350,9 @@ impl Lease {
 
     /// Builds the next renewal request for this lease, with `ttl`.
     pub(super) fn renewal(&self, state: &mut State, ttl: Ttl) -> Renewal {
-        let planted = &self.context.nodes.env.bugs;
-        let unfenced = planted.has(InjectedBug::FenceFromGrantsOnly);
-        let first_only = planted.has(InjectedBug::RenewFirstOfMulti);
+        let bugs = &self.context.nodes.env.bugs;
+        let unfenced = bugs.has(InjectedBug::FenceFromGrantsOnly);
+        let first_only = bugs.has(InjectedBug::RenewFirstOfMulti);
         let longest = state.ttl_longest.max(self.held.ttl);
         let longest = state
             .offered_ttl
@@ -368,16 +367,16 @@ impl Lease {
             sequence: state.renewal_sequence,
             is_exact: state.renews_exactly,
             fence: state.fence.filter(|_| !unfenced),
-            rw_state: state.mode.as_ref().map(HeldMode::stance),
+            rw_state: state.mode.as_ref().map(HeldMode::rw_state),
             worker_lock: self.held.worker_lock(),
         }
     }
 
     /// Frees the renewal turn. After a renewal, delays the next one by at least [`min_renewal_interval`].
-    fn end_turn(&self, by: RenewalKind) {
+    fn end_turn(&self, kind: RenewalKind) {
         let mut state = locked(&self.state);
         state.renewing = None;
-        if by == RenewalKind::Upgrade {
+        if kind == RenewalKind::Upgrade {
             state.mode.iter_mut().for_each(HeldMode::end_upgrade);
         } else {
             let soonest = self.context.nodes.env.now() + min_renewal_interval(state.ttl);
@@ -390,11 +389,11 @@ impl Lease {
     /// Waits until no renewal is in progress.
     pub(crate) async fn renewal_over(&self) {
         loop {
-            let over = self.renewal_over.notified();
+            let connections = self.renewal_over.notified();
             if locked(&self.state).renewing.is_none() {
                 return;
             }
-            over.await;
+            connections.await;
         }
     }
 
@@ -409,8 +408,8 @@ impl Lease {
         let nodes = &self.context.nodes;
         let now = nodes.env.now();
         let mut state = locked(&self.state);
-        let follows = !state.nodes.is_on(&turn.nodes);
-        if follows {
+        let is_migration = !state.nodes.is_on(&turn.nodes);
+        if is_migration {
             votes = migration_votes(votes, turn.fence == state.fence);
         }
         let (before, was_held) = (
@@ -444,12 +443,12 @@ impl Lease {
         state
             .nodes
             .record_renewal(&turn.nodes, renewed == RenewOutcome::Extended);
-        let mut left = None;
+        let mut removed = None;
         match renewed {
             RenewOutcome::Extended => {
                 state.renewals += 1;
-                if follows {
-                    left = Some(self.migrate(&mut state, &turn.nodes));
+                if is_migration {
+                    removed = Some(self.migrate(&mut state, &turn.nodes));
                     state.lease.limit_deadline(deadline(sent, ttl));
                 }
                 // If an earlier renewal set a later deadline, these nodes have not confirmed that deadline.
@@ -467,8 +466,8 @@ impl Lease {
             RenewOutcome::Lost(_) | RenewOutcome::Ended => {}
         }
         drop(state);
-        if let Some((nodes, left)) = left {
-            self.finish_migration(&nodes, left);
+        if let Some((nodes, removed)) = removed {
+            self.finish_migration(&nodes, removed);
         }
         if renewed == RenewOutcome::Extended {
             self.context
@@ -514,30 +513,30 @@ impl Lease {
         let (mut turn, _) = self.begin_renewal(nodes, self.ttl())?;
         turn.kind = RenewalKind::Upgrade;
         let mut state = locked(&self.state);
-        let (to, back) = state.mode.as_mut()?.begin_upgrade();
+        let (target, rollback) = state.mode.as_mut()?.begin_upgrade();
         drop(state);
-        Some((turn, to, back))
+        Some((turn, target, rollback))
     }
 
     /// Applies a successful upgrade. Returns false if the lease is no longer held.
-    pub(crate) fn upgrade(&self, won: &Acquired, to: RwState) -> bool {
+    pub(crate) fn upgrade(&self, acquired: &Acquired, target: RwState) -> bool {
         let mut state = locked(&self.state);
         let now = self.context.nodes.env.now();
         // An upgrade does not renew the ticket's worker lock.
         let (until, backed_by) = match self.held.worker_lock() {
             Some(_) => (
-                won.deadline.min(state.lease.deadline()),
-                won.granted_by & state.backed_by,
+                acquired.deadline.min(state.lease.deadline()),
+                acquired.granted_by & state.backed_by,
             ),
-            None => (won.deadline, won.granted_by),
+            None => (acquired.deadline, acquired.granted_by),
         };
         if self.expire(&mut state) || !state.lease.reacquire(until, now) {
             return false;
         }
         if let Some(mode) = &mut state.mode {
-            mode.commit_upgrade(to);
+            mode.commit_upgrade(target);
         }
-        state.fence = won.held.fence;
+        state.fence = acquired.held.fence;
         state.backed_by = backed_by;
         self.publish_deadline(&state);
         true
@@ -565,15 +564,15 @@ impl Lease {
         nodes: &Arc<NodeSet>,
         missing: impl Iterator<Item = (usize, RenewStatus)>,
     ) {
-        let may = |word| word == RenewStatus::Missing || self.held.adopted().is_some();
-        let missing = missing.filter(|(_, word)| may(*word));
+        let may_restore = |status| status == RenewStatus::Missing || self.held.adopted().is_some();
+        let missing = missing.filter(|(_, status)| may_restore(*status));
         let missing: Vec<usize> = missing.map(|(node, _)| node).collect();
         // The gate keeps these requests from being sent after a release.
         let _gate = locked(&self.context.renewal_gate);
         let mode = self.mode();
         // Restoring repeats the original request. After an upgrade or downgrade, that would set the wrong mode.
-        let is_as_won = self.held.rw_state.map(|stance| stance.mode) == mode;
-        if missing.is_empty() || !is_as_won || self.status() != LeaseStatus::Held {
+        let mode_is_unchanged = self.held.rw_state.map(|rw_state| rw_state.mode) == mode;
+        if missing.is_empty() || !mode_is_unchanged || self.status() != LeaseStatus::Held {
             return;
         }
         // An adopted lock was acquired with the ticket's TTL, which may be longer than the lease's.
@@ -582,8 +581,8 @@ impl Lease {
             ..self.held.clone()
         };
         let sent = restore_keys(nodes, &held, &missing);
-        let footing = &mut locked(&self.state).nodes;
-        footing.record_refill(&self.held.sent, nodes, &sent);
+        let lease_nodes = &mut locked(&self.state).nodes;
+        lease_nodes.record_refill(&self.held.sent, nodes, &sent);
     }
 }
 
@@ -651,15 +650,15 @@ mod tests {
 
     /// Without compaction, a million released locks with a TTL of a day would occupy 90 MB for eight hours.
     #[test]
-    fn ended_leases_do_not_stay_until_their_time() {
+    fn ended_leases_are_removed_from_the_schedule() {
         let mut schedule = Schedule {
             leases: Arc::default(),
             due_at: HashMap::new(),
             heap: BinaryHeap::new(),
             compact_threshold: COMPACT_THRESHOLD_MIN,
         };
-        for number in 0..100_000 {
-            schedule.set(number, BootTime::from_nanos(u64::MAX));
+        for id in 0..100_000 {
+            schedule.set(id, BootTime::from_nanos(u64::MAX));
             assert!(
                 schedule.heap.len() <= COMPACT_THRESHOLD_MIN + 1
                     && schedule.due_at.len() <= COMPACT_THRESHOLD_MIN + 1

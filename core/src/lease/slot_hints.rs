@@ -32,7 +32,7 @@ struct FreeSlots {
 impl SlotHints {
     /// Creates empty hints for `client`.
     pub(crate) fn new(client: &ClientId) -> Self {
-        let mix = |own: u64, byte| own.wrapping_mul(31).wrapping_add(u64::from(byte));
+        let mix = |hash: u64, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte));
         SlotHints {
             offset: client.0.bytes().fold(0, mix),
             semaphores: Mutex::default(),
@@ -97,8 +97,8 @@ fn free_slots_of<'a>(
     semaphores.entry(subject).or_default()
 }
 
-fn slot_at(place: u64, limit: u32) -> u32 {
-    u32::try_from(place % u64::from(limit.max(1))).unwrap_or(0)
+fn slot_at(position: u64, limit: u32) -> u32 {
+    u32::try_from(position % u64::from(limit.max(1))).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_given_back_last_is_asked_for_first() {
+    fn most_recently_released_slot_is_tried_first() {
         let hints = SlotHints::new(&ClientId("\u{7}".into()));
         let slots_of = |wanted| Keys::semaphore("", "s", 5, wanted).expect("valid");
         assert_eq!(hints.first(&slots_of(1)), 2);
@@ -125,7 +125,7 @@ mod tests {
 
     /// The size limit must also apply if every acquire fails and no slot is ever released.
     #[test]
-    fn semaphores_that_were_asked_for_in_vain_do_not_stay() {
+    fn hints_stay_bounded_if_nothing_is_released() {
         let hints = SlotHints::new(&ClientId("\u{7}".into()));
         for name in 0..2 * SEMAPHORES_MAX {
             hints.take(&Keys::semaphore("", &name.to_string(), 5, 1).expect("valid"));

@@ -59,12 +59,12 @@ impl Election {
         let ready = || {
             let settings = client.settings();
             let keys = Keys::new(&settings.key_prefix, name)?;
-            let terms = options.resolve_for_leader(settings)?;
-            Ok((client.engine()?, keys, terms))
+            let lease_options = options.resolve_for_leader(settings)?;
+            Ok((client.engine()?, keys, lease_options))
         };
-        let sign = |error: Error| error.with_operation("elect").with_resource(name);
-        let (engine, keys, terms) = ready().map_err(sign)?;
-        let candidate = Candidate::new(Arc::clone(&engine), keys, terms);
+        let annotate = |error: Error| error.with_operation("elect").with_resource(name);
+        let (engine, keys, lease_options) = ready().map_err(annotate)?;
+        let candidate = Candidate::new(Arc::clone(&engine), keys, lease_options);
         candidate.set_campaign(engine.calls.run(campaign(Arc::clone(&candidate))));
         Ok(Election {
             client: client.clone(),
@@ -170,9 +170,9 @@ impl Election {
         };
         let inspecting = self.client.start_inspect(self.name());
         self.candidate.engine.calls.run(async move {
-            let seen = inspecting.await?;
-            let answered = seen.nodes.iter().filter(|node| node.fault.is_none());
-            if answered.count() < seen.quorum {
+            let inspection = inspecting.await?;
+            let answered = inspection.nodes.iter().filter(|node| node.fault.is_none());
+            if answered.count() < inspection.quorum {
                 let outcome = |view: &NodeView| {
                     Some(NodeOutcome {
                         node: view.node.clone(),
@@ -180,12 +180,13 @@ impl Election {
                         elapsed: Duration::ZERO,
                     })
                 };
-                let faults: Vec<_> = seen.nodes.iter().filter_map(outcome).collect();
-                let message = no_quorum_message("determine the leader", seen.nodes.len(), &faults);
+                let faults: Vec<_> = inspection.nodes.iter().filter_map(outcome).collect();
+                let message =
+                    no_quorum_message("determine the leader", inspection.nodes.len(), &faults);
                 let error = Error::new(ErrorKind::QuorumUnavailable, message);
                 return Err(candidate.annotate(error, "leader"));
             }
-            Ok(seen.holder)
+            Ok(inspection.holder)
         })
     }
 
@@ -291,10 +292,10 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
             ..candidate.keys.clone().into()
         };
         match acquire(Arc::clone(engine), request, candidate.options).await {
-            Ok(tenure) => {
+            Ok(term) => {
                 failed = 0;
-                let lease = Arc::clone(tenure.lease());
-                if !candidate.begin_term(tenure) {
+                let lease = Arc::clone(term.lease());
+                if !candidate.begin_term(term) {
                     return Ok(());
                 }
                 lease.ended().await;
@@ -308,29 +309,29 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
             Err(error) if error.kind() == ErrorKind::Timeout => candidate.set_last_error(None),
             Err(error) => {
                 candidate.set_last_error(Some(error));
-                let most =
+                let backoff =
                     (Duration::from_millis(50) * 2u32.saturating_pow(failed)).min(BACKOFF_MAX);
                 failed = (failed + 1).min(10);
-                sleep_unless_closed(engine, most / 2 + engine.env.jitter(most / 2)).await;
+                sleep_unless_closed(engine, backoff / 2 + engine.env.jitter(backoff / 2)).await;
             }
         }
     }
 }
 
 /// Sleeps for `duration`, or until the client is closed.
-async fn sleep_unless_closed(engine: &Engine, span: Duration) {
+async fn sleep_unless_closed(engine: &Engine, duration: Duration) {
     tokio::select! {
-        () = sleep(span) => {}
+        () = sleep(duration) => {}
         _ = engine.calls.closed() => {}
     }
 }
 
 impl Candidate {
-    pub(super) fn new(engine: Arc<Engine>, keys: Keys, terms: LeaseOptions) -> Arc<Self> {
+    pub(super) fn new(engine: Arc<Engine>, keys: Keys, options: LeaseOptions) -> Arc<Self> {
         Arc::new(Candidate {
             engine,
             keys,
-            options: terms,
+            options,
             state: Mutex::default(),
             changed: Notify::new(),
         })
@@ -344,15 +345,15 @@ impl Candidate {
     /// Returns the current term's fencing token, or `None` if this candidate is not the leader.
     pub(super) fn fencing_token(&self) -> Option<FencingToken> {
         let state = locked(&self.state);
-        let tenure = state.term.as_ref().filter(|tenure| tenure.is_held());
-        tenure.and_then(Guard::fencing_token)
+        let term = state.term.as_ref().filter(|term| term.is_held());
+        term.and_then(Guard::fencing_token)
     }
 
     pub(super) fn is_leader(&self) -> bool {
         let by_flag = self.engine.env.bugs.has(InjectedBug::LeaderByFlag);
         let state = locked(&self.state);
-        let tenure = state.term.as_ref();
-        tenure.is_some_and(|tenure| by_flag || tenure.is_held())
+        let term = state.term.as_ref();
+        term.is_some_and(|term| by_flag || term.is_held())
     }
 
     pub(super) fn last_error(&self) -> Option<Error> {
@@ -368,8 +369,8 @@ impl Candidate {
                 if let Some(Ok(guard)) = state.term.as_ref().map(Guard::reenter) {
                     return Ok(guard);
                 }
-                if let Some(over) = &state.stopped {
-                    return Err(over.clone());
+                if let Some(error) = &state.stopped {
+                    return Err(error.clone());
                 }
             }
             changed.await;
@@ -378,18 +379,18 @@ impl Candidate {
 
     /// Stops the campaign and releases the leadership, if this candidate has it.
     pub(super) fn resign(&self) -> Pending<Released> {
-        let Some(tenure) = self.stop() else {
+        let Some(term) = self.stop() else {
             return Pending::ready(Ok(Released::AlreadyExpired));
         };
-        tenure.resign();
+        term.resign();
         // If this call is cancelled, dropping the guard still releases the lock.
-        self.engine.calls.run(async move { tenure.release().await })
+        self.engine.calls.run(async move { term.release().await })
     }
 
     /// Resigns without waiting for the release.
     pub(super) fn resign_in_background(&self) {
-        if let Some(tenure) = self.stop() {
-            tenure.resign();
+        if let Some(term) = self.stop() {
+            term.resign();
         }
     }
 
@@ -404,11 +405,11 @@ impl Candidate {
         let mut state = locked(&self.state);
         let resigned = || Error::new(ErrorKind::NotHeld, "it was resigned");
         state.stopped.get_or_insert_with(resigned);
-        let (campaign, tenure) = (state.campaign.take(), state.term.take());
+        let (campaign, term) = (state.campaign.take(), state.term.take());
         drop(state);
         drop(campaign);
         self.changed.notify_waiters();
-        tenure
+        term
     }
 
     /// Starts a term. If the candidate has stopped meanwhile, drops `guard` and returns false.
@@ -427,17 +428,17 @@ impl Candidate {
 
     /// Drops the guard of a term that has ended, which deletes any keys that remain on the nodes.
     fn end_term(&self) {
-        let tenure = locked(&self.state).term.take();
-        drop(tenure);
+        let term = locked(&self.state).term.take();
+        drop(term);
     }
 
     /// Records why the last attempt failed, or clears the error.
-    fn set_last_error(&self, trouble: Option<Error>) {
-        locked(&self.state).last_error = trouble;
+    fn set_last_error(&self, error: Option<Error>) {
+        locked(&self.state).last_error = error;
     }
 
-    fn mark_stopped(&self, why: Error) {
-        locked(&self.state).stopped.get_or_insert(why);
+    fn mark_stopped(&self, error: Error) {
+        locked(&self.state).stopped.get_or_insert(error);
         self.changed.notify_waiters();
     }
 }

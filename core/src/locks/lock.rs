@@ -200,10 +200,10 @@ impl<K> Lock<K> {
         work: impl AsyncFnOnce(&Guard) -> T,
     ) -> Result<T> {
         let guard = self.acquire(options).await?;
-        let done = while_held(&guard, "using", work).await;
+        let result = while_held(&guard, "using", work).await;
         // The engine keeps retrying an unconfirmed release, so the caller has nothing to handle.
         let _ = guard.release().await;
-        done
+        result
     }
 
     /// Starts [`Lock::acquire`] and returns its [`Pending`] result.
@@ -211,15 +211,15 @@ impl<K> Lock<K> {
         self.begin_acquire(options, CallStyle::Start)
     }
 
-    fn begin_acquire(&self, options: AcquireOptions, caller: CallStyle) -> Pending<Guard> {
+    fn begin_acquire(&self, options: AcquireOptions, style: CallStyle) -> Pending<Guard> {
         let call = ("acquire", Some(self.name()));
         let ready = self.request(options);
         self.client
-            .start_call(call, ready, |engine, (request, terms)| {
-                engine
-                    .clone()
-                    .calls
-                    .run_eager((caller, terms.ttl), acquire(engine, request, terms))
+            .start_call(call, ready, |engine, (request, lease_options)| {
+                engine.clone().calls.run_eager(
+                    (style, lease_options.ttl),
+                    acquire(engine, request, lease_options),
+                )
             })
     }
 
@@ -231,16 +231,16 @@ impl<K> Lock<K> {
     fn begin_try_acquire(
         &self,
         options: AcquireOptions,
-        caller: CallStyle,
+        style: CallStyle,
     ) -> Pending<Option<Guard>> {
         let call = ("try_acquire", Some(self.name()));
         let ready = self.request(options);
         self.client
-            .start_call(call, ready, |engine, (request, terms)| {
-                engine
-                    .clone()
-                    .calls
-                    .run_eager((caller, terms.ttl), try_acquire(engine, request, terms))
+            .start_call(call, ready, |engine, (request, lease_options)| {
+                engine.clone().calls.run_eager(
+                    (style, lease_options.ttl),
+                    try_acquire(engine, request, lease_options),
+                )
             })
     }
 
@@ -270,20 +270,20 @@ impl<K> Lock<K> {
 
 impl<K> fmt::Debug for Lock<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = match &self.target {
+        let type_name = match &self.target {
             Target::One => "Mutex",
             Target::Multi(_) => "Multi",
             Target::Permits(_) => "Semaphore",
             Target::Shared(_) => "ModeLock",
         };
-        let mut shown = f.debug_struct(noun);
+        let mut debug = f.debug_struct(type_name);
         match &self.target {
-            Target::One => shown.field("name", &self.name),
-            Target::Multi(names) => shown.field("names", names),
-            Target::Permits(limit) => shown.field("name", &self.name).field("permits", limit),
-            Target::Shared(mode) => shown.field("name", &self.name).field("mode", mode),
+            Target::One => debug.field("name", &self.name),
+            Target::Multi(names) => debug.field("names", names),
+            Target::Permits(limit) => debug.field("name", &self.name).field("permits", limit),
+            Target::Shared(mode) => debug.field("name", &self.name).field("mode", mode),
         };
-        shown.finish_non_exhaustive()
+        debug.finish_non_exhaustive()
     }
 }
 

@@ -121,9 +121,13 @@ impl Once {
     pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         let call = ("begin", Some(self.name()));
         let client = &self.mutex.client;
-        client.start_call(call, self.request(options), |engine, (keys, terms)| {
-            engine.clone().calls.run(begin(engine, keys, terms))
-        })
+        client.start_call(
+            call,
+            self.request(options),
+            |engine, (keys, lease_options)| {
+                engine.clone().calls.run(begin(engine, keys, lease_options))
+            },
+        )
     }
 
     /// Starts [`Once::is_done`] and returns its [`Pending`] result.
@@ -143,13 +147,13 @@ impl Once {
     /// Returns the mutex's keys, and options that make the release write the completion record. Local handover is off,
     /// because it would skip that release.
     fn request(&self, options: AcquireOptions) -> Result<(Keys, LeaseOptions)> {
-        let (request, terms) = self.mutex.request(options)?;
-        let terms = LeaseOptions {
+        let (request, lease_options) = self.mutex.request(options)?;
+        let lease_options = LeaseOptions {
             once_retention_ms: Some(retention_ms(self.retention)?),
             local_handover: false,
-            ..terms
+            ..lease_options
         };
-        Ok((request.keys, terms))
+        Ok((request.keys, lease_options))
     }
 }
 
@@ -162,21 +166,25 @@ impl fmt::Debug for Once {
     }
 }
 
-async fn begin(engine: Arc<Engine>, keys: Keys, mut terms: LeaseOptions) -> Result<Option<Guard>> {
-    let asking = ("begin", Instant::now() + terms.wait);
+async fn begin(
+    engine: Arc<Engine>,
+    keys: Keys,
+    mut options: LeaseOptions,
+) -> Result<Option<Guard>> {
+    let call = ("begin", Instant::now() + options.wait);
     connect(&engine).await;
     // Check without the lock first, so that callers of a completed job do not queue behind each other.
-    if is_done(&engine, &keys, None, asking).await? {
+    if is_done(&engine, &keys, None, call).await? {
         return Ok(None);
     }
-    terms.wait = asking.1.saturating_duration_since(Instant::now());
+    options.wait = call.1.saturating_duration_since(Instant::now());
     // From here on, an early return drops the guard, which releases the lock without recording the job.
-    let guard = acquire(Arc::clone(&engine), keys.clone(), terms).await?;
+    let guard = acquire(Arc::clone(&engine), keys.clone(), options).await?;
     if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
         return Ok(Some(guard));
     }
     // Check again now that we hold the lock: the previous holder may have completed the job.
-    if is_done(&engine, &keys, Some(&guard), asking).await? {
+    if is_done(&engine, &keys, Some(&guard), call).await? {
         return Ok(None);
     }
     if !guard.is_held() {
@@ -206,14 +214,14 @@ async fn is_done(
     engine: &Engine,
     keys: &Keys,
     guard: Option<&Guard>,
-    (operation, limit): (&'static str, Instant),
+    (operation, deadline): (&'static str, Instant),
 ) -> Result<bool> {
     let owner = guard.map(|guard| &guard.lease().held.token);
     loop {
         engine.calls.check_open()?;
         let (list, voting) = engine.membership.current_for_vote();
         let round = || is_job_done(&list, keys, owner);
-        let recalled = retry_on_slow_nodes(&list, list.env.settings.ttl, round, |error| {
+        let result = retry_on_slow_nodes(&list, list.env.settings.ttl, round, |error| {
             Some(&error.outcomes)
         })
         .await;
@@ -221,12 +229,12 @@ async fn is_done(
         let DoneCheckFailure {
             permanent,
             outcomes,
-        } = match recalled {
+        } = match result {
             Ok(is_done) => return Ok(is_done),
-            Err(not_known) => not_known,
+            Err(failure) => failure,
         };
         let must_stop =
-            permanent || Instant::now() >= limit || guard.is_some_and(|guard| !guard.is_held());
+            permanent || Instant::now() >= deadline || guard.is_some_and(|guard| !guard.is_held());
         if !must_stop {
             sleep(DONE_POLL_INTERVAL).await;
             continue;

@@ -88,20 +88,20 @@ pub(super) fn caller_poll_in_order(
     runtime: &Arc<EngineRuntime>,
     mut task: Task,
 ) -> Option<Arc<dyn CallerPolled>> {
-    let (loans, left) = (
+    let (tasks, submissions) = (
         &runtime.caller_polled,
         ENGINE_SUBMISSIONS.load(Ordering::SeqCst),
     );
-    if loans.ordered_up_to.load(Ordering::SeqCst) == left
-        && loans.queued_on_engine.load(Ordering::SeqCst) == 0
+    if tasks.ordered_up_to.load(Ordering::SeqCst) == submissions
+        && tasks.queued_on_engine.load(Ordering::SeqCst) == 0
     {
         return Some(register(runtime, task));
     }
-    loans.queued_on_engine.fetch_add(1, Ordering::SeqCst);
-    loans.ordered_up_to.store(left, Ordering::SeqCst);
-    let mut behind = Some(QueuedOnEngine(Arc::clone(runtime)));
+    tasks.queued_on_engine.fetch_add(1, Ordering::SeqCst);
+    tasks.ordered_up_to.store(submissions, Ordering::SeqCst);
+    let mut queued = Some(QueuedOnEngine(Arc::clone(runtime)));
     runtime.spawn(Box::pin(poll_fn(move |context| {
-        let _until_polled = behind.take();
+        let _until_polled = queued.take();
         task.as_mut().poll(context)
     })));
     None
@@ -121,17 +121,17 @@ impl Drop for QueuedOnEngine {
 
 /// Registers `task` for [`reclaim_overdue`], and returns the handle with which the caller polls it.
 fn register(runtime: &Arc<EngineRuntime>, task: Task) -> Arc<dyn CallerPolled> {
-    let lent = Arc::new(CallerPolledTask {
+    let entry = Arc::new(CallerPolledTask {
         runtime: Arc::clone(runtime),
         remaining: Mutex::new(Some((task, Batch::default()))),
     });
     let mut recent = locked(&runtime.caller_polled.recent);
     // Free a finished entry here, because the thread that allocated memory frees it faster.
-    let is_over = |oldest: &Arc<CallerPolledTask>| Arc::strong_count(oldest) == 1;
-    if recent.front().is_some_and(is_over) {
+    let is_finished = |oldest: &Arc<CallerPolledTask>| Arc::strong_count(oldest) == 1;
+    if recent.front().is_some_and(is_finished) {
         recent.pop_front();
     }
-    recent.push_back(Arc::clone(&lent));
+    recent.push_back(Arc::clone(&entry));
     let was_watched = runtime
         .caller_polled
         .is_watched
@@ -140,7 +140,7 @@ fn register(runtime: &Arc<EngineRuntime>, task: Task) -> Arc<dyn CallerPolled> {
     if !was_watched {
         runtime.spawn(Box::pin(reclaim_overdue(Arc::clone(runtime))));
     }
-    lent
+    entry
 }
 
 /// Moves overdue tasks to the engine thread. Exits when no caller-polled task is left.
@@ -158,12 +158,14 @@ async fn reclaim_overdue(runtime: Arc<EngineRuntime>) {
         }
         let overdue = replace(&mut seen, take(&mut *recent));
         drop(recent);
-        for lent in overdue {
-            match lent.remaining.try_lock() {
-                Ok(mut rest) => lent.move_to_engine(&mut rest),
-                Err(TryLockError::Poisoned(rest)) => lent.move_to_engine(&mut rest.into_inner()),
+        for entry in overdue {
+            match entry.remaining.try_lock() {
+                Ok(mut remaining) => entry.move_to_engine(&mut remaining),
+                Err(TryLockError::Poisoned(remaining)) => {
+                    entry.move_to_engine(&mut remaining.into_inner())
+                }
                 // The caller is polling the task right now. The engine thread must not block, so retry later.
-                Err(TryLockError::WouldBlock) => seen.push_back(Arc::clone(&lent)),
+                Err(TryLockError::WouldBlock) => seen.push_back(Arc::clone(&entry)),
             }
         }
     }
@@ -177,8 +179,8 @@ impl CallerPolledTask {
         }
     }
 
-    fn move_to_engine(&self, rest: &mut Option<(Task, Batch)>) {
-        if let Some((task, unsent)) = rest.take() {
+    fn move_to_engine(&self, remaining: &mut Option<(Task, Batch)>) {
+        if let Some((task, unsent)) = remaining.take() {
             self.send(unsent);
             self.runtime.spawn(task);
         }
@@ -187,8 +189,8 @@ impl CallerPolledTask {
 
 impl CallerPolled for CallerPolledTask {
     fn poll(&self, context: &mut Context<'_>) {
-        let mut rest = locked(&self.remaining);
-        let Some((task, unsent)) = rest.take() else {
+        let mut remaining = locked(&self.remaining);
+        let Some((task, unsent)) = remaining.take() else {
             return;
         };
         self.send(unsent);
@@ -204,9 +206,9 @@ impl CallerPolled for CallerPolledTask {
             // because a task that simply wakes itself would run before the tasks that the engine woke.
             let _ = pin!(yield_now()).poll(context);
         }
-        *rest = Some((task, unsent));
+        *remaining = Some((task, unsent));
         if RETURN_REQUESTED.get() {
-            self.move_to_engine(&mut rest);
+            self.move_to_engine(&mut remaining);
         }
     }
 
@@ -227,20 +229,20 @@ mod tests {
 
     /// Registers a task that runs `step` at each poll and reports whether the engine thread polled it. The task
     /// completes on the engine thread.
-    fn lent(
+    fn spawn_probe(
         runtime: &Arc<EngineRuntime>,
         step: fn(),
     ) -> (Arc<dyn CallerPolled>, mpsc::Receiver<bool>) {
-        let (said, heard) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let task = poll_fn(move |_| {
             step();
-            said.send(is_engine_thread()).expect("open");
+            sender.send(is_engine_thread()).expect("open");
             match is_engine_thread() {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             }
         });
-        (register(runtime, Box::pin(task)), heard)
+        (register(runtime, Box::pin(task)), receiver)
     }
 
     /// Returns a runtime that never reclaims overdue tasks.
@@ -254,32 +256,32 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_back_or_has_to_wait_goes_on_in_the_engine() {
+    fn returned_or_waiting_task_continues_on_the_engine_thread() {
         let context = &mut Context::from_waker(Waker::noop());
-        let (waiter, heard_of_waiter) = lent(&unwatched(), return_to_engine);
+        let (waiter, waiter_polls) = spawn_probe(&unwatched(), return_to_engine);
         waiter.poll(context);
-        let (other, heard_of_other) = lent(&unwatched(), || {});
+        let (other, other_polls) = spawn_probe(&unwatched(), || {});
         other.poll(context);
         other.poll(context);
         other.return_to_engine();
-        let all = |heard: mpsc::Receiver<bool>| {
-            Vec::from_iter(std::iter::from_fn(|| heard.recv_timeout(LONG).ok()))
+        let all = |receiver: mpsc::Receiver<bool>| {
+            Vec::from_iter(std::iter::from_fn(|| receiver.recv_timeout(LONG).ok()))
         };
-        assert_eq!(all(heard_of_waiter), [false, true]);
-        assert_eq!(all(heard_of_other), [false, false, true]);
+        assert_eq!(all(waiter_polls), [false, true]);
+        assert_eq!(all(other_polls), [false, false, true]);
     }
 
     #[test]
-    fn the_engine_takes_back_what_nobody_polls_and_then_rests() {
+    fn engine_reclaims_an_unpolled_task_and_then_goes_idle() {
         let runtime = Arc::new(EngineRuntime::start().expect("a thread"));
         for _ in 0..2 {
-            let (_loan, heard) = lent(&runtime, || {});
-            assert_eq!(heard.recv_timeout(LONG), Ok(true));
-            let rests = (0..5_000).any(|_| {
+            let (_task, receiver) = spawn_probe(&runtime, || {});
+            assert_eq!(receiver.recv_timeout(LONG), Ok(true));
+            let went_idle = (0..5_000).any(|_| {
                 std::thread::sleep(RECLAIM_INTERVAL);
                 !runtime.caller_polled.is_watched()
             });
-            assert!(rests);
+            assert!(went_idle);
         }
     }
 }

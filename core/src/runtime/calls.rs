@@ -67,7 +67,7 @@ impl Calls {
 
     /// Returns a `Closed` error if the client is closed.
     pub(crate) fn check_open(&self) -> Result<()> {
-        usable(&self.closed)
+        check_open(&self.closed)
     }
 
     /// Marks the client as closed and wakes the calls that wait for a lock. Returns false if it was already closed.
@@ -103,31 +103,35 @@ impl Calls {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.epoch);
-        self.start(running.run(operation), Placement::Engine, pending)
+        let (completer, pending) = Call::begin(self.epoch);
+        self.start(completer.run(operation), Placement::Engine, pending)
     }
 
     /// Runs `operation` like [`Calls::run`], but on the caller's thread if that is faster. Use it for operations that
     /// send a command right away. `ttl` is the lease's TTL, which determines the node timeout.
     pub(crate) fn run_eager<T: Send + 'static>(
         &self,
-        (caller, ttl): (CallStyle, Ttl),
+        (style, ttl): (CallStyle, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.epoch);
-        let (operation, place) = self.choose_placement(caller, ttl, operation);
-        self.start(running.run(operation), place, pending)
+        let (completer, pending) = Call::begin(self.epoch);
+        let (operation, placement) = self.choose_placement(style, ttl, operation);
+        self.start(completer.run(operation), placement, pending)
     }
 
     /// Runs `operation` like [`Calls::run_eager`], but finishes it even if the `Pending` is dropped.
     pub(crate) fn run_to_completion<T: Send + 'static>(
         &self,
-        (caller, ttl): (CallStyle, Ttl),
+        (style, ttl): (CallStyle, Ttl),
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.epoch);
-        let (operation, place) = self.choose_placement(caller, ttl, operation);
-        self.start(operation.map(|done| running.complete(done)), place, pending)
+        let (completer, pending) = Call::begin(self.epoch);
+        let (operation, placement) = self.choose_placement(style, ttl, operation);
+        self.start(
+            operation.map(|result| completer.complete(result)),
+            placement,
+            pending,
+        )
     }
 
     /// Runs `operation` on the engine thread after every task that is ready now. Finishes it even if the `Pending` is
@@ -136,9 +140,9 @@ impl Calls {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.epoch);
+        let (completer, pending) = Call::begin(self.epoch);
         self.start(
-            operation.map(|done| running.complete(done)),
+            operation.map(|result| completer.complete(result)),
             Placement::Engine,
             pending,
         )
@@ -150,42 +154,42 @@ impl Calls {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Pending<T> {
-        let (running, pending) = Call::begin(self.epoch);
+        let (completer, pending) = Call::begin(self.epoch);
         self.nodes
             .env
             .spawner
-            .spawn(Box::pin(running.run(operation)));
+            .spawn(Box::pin(completer.run(operation)));
         pending
     }
 
     /// Chooses the thread for `operation`, and wraps it so that `on_caller_thread` counts it while it runs.
     fn choose_placement<O: Future>(
         &self,
-        caller: CallStyle,
+        style: CallStyle,
         ttl: Ttl,
         operation: O,
     ) -> (impl Future<Output = O::Output> + use<O>, Placement) {
-        let has_time = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
-        let place = match caller {
+        let timeout_allows_it = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
+        let placement = match style {
             _ if self.on_caller_thread.is_idle() => Placement::EagerStart,
-            CallStyle::Await if has_time() => Placement::CallerPoll,
+            CallStyle::Await if timeout_allows_it() => Placement::CallerPoll,
             _ => Placement::Engine,
         };
-        let call = (place != Placement::Engine).then(|| self.on_caller_thread.token());
+        let token = (placement != Placement::Engine).then(|| self.on_caller_thread.token());
         // Stop counting the call before its result is delivered: the caller may start the next call immediately.
-        (operation.inspect(move |_| drop(call)), place)
+        (operation.inspect(move |_| drop(token)), placement)
     }
 
     /// Starts the task that completes `pending`. Closing the client waits for the task.
     fn start<T>(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
-        place: Placement,
+        placement: Placement,
         mut pending: Pending<T>,
     ) -> Pending<T> {
-        let work = self.nodes.env.tasks.token();
-        let task = Box::pin(task.map(move |()| drop(work)));
-        match place {
+        let token = self.nodes.env.tasks.token();
+        let task = Box::pin(task.map(move |()| drop(token)));
+        match placement {
             Placement::Engine => {
                 self.nodes.env.spawner.spawn(task);
                 record_engine_submission();
@@ -206,7 +210,7 @@ impl Drop for Calls {
 }
 
 /// Returns a `Closed` error if `closed` is set.
-pub(crate) fn usable(closed: &AtomicBool) -> Result<()> {
+pub(crate) fn check_open(closed: &AtomicBool) -> Result<()> {
     if closed.load(Ordering::SeqCst) {
         return Err(Error::new(ErrorKind::Closed, "the client was closed"));
     }
@@ -222,16 +226,16 @@ mod tests {
     use crate::Client;
 
     #[test]
-    fn a_call_is_over_before_its_caller_hears() {
+    fn call_stops_counting_before_its_result_is_delivered() {
         let client = Client::connect(["memory://"]).expect("valid");
         let engine = client.engine().expect("open");
-        let (said, heard) = mpsc::channel();
-        let watched = Arc::clone(&engine.calls);
-        let call = watched.run_eager((CallStyle::Start, Ttl::MINUTE), async {
+        let (sender, receiver) = mpsc::channel();
+        let calls = Arc::clone(&engine.calls);
+        let call = calls.run_eager((CallStyle::Start, Ttl::MINUTE), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(())
         });
-        drop(call.deliver(move |_| said.send(watched.on_caller_thread.is_idle()).expect("open")));
-        assert_eq!(heard.recv(), Ok(true), "its next call may begin there");
+        drop(call.deliver(move |_| sender.send(calls.on_caller_thread.is_idle()).expect("open")));
+        assert_eq!(receiver.recv(), Ok(true), "the next call can start eagerly");
     }
 }

@@ -32,19 +32,19 @@ enum Stage {
 
 /// Polls `task` once on this thread, and leaves the rest to `runtime`. A panic in the task does not propagate.
 pub(super) fn start_eagerly(runtime: &Arc<EngineRuntime>, task: Task) {
-    let begun = Arc::new(StartedTask {
+    let started = Arc::new(StartedTask {
         runtime: Arc::clone(runtime),
         stage: Mutex::new(Stage::Polling),
     });
-    let waker = Waker::from(Arc::clone(&begun));
+    let waker = Waker::from(Arc::clone(&started));
     let context = &mut Context::from_waker(&waker);
     // A batch size of 1 sends each command immediately: there is no other call to batch with.
-    let (left, _) = Batch::collect(1, || poll_on_this_thread(runtime, task, context));
-    let Some(task) = left else {
-        *locked(&begun.stage) = Stage::Finished;
+    let (unfinished, _) = Batch::collect(1, || poll_on_this_thread(runtime, task, context));
+    let Some(task) = unfinished else {
+        *locked(&started.stage) = Stage::Finished;
         return;
     };
-    let mut stage = locked(&begun.stage);
+    let mut stage = locked(&started.stage);
     if let Stage::Woken = *stage {
         *stage = Stage::Finished;
         drop(stage);
@@ -98,42 +98,42 @@ mod tests {
     }
 
     #[test]
-    fn a_task_begins_here_and_goes_on_in_the_engine() {
-        let (said, heard) = mpsc::channel();
+    fn task_starts_on_the_caller_and_continues_on_the_engine_thread() {
+        let (sender, receiver) = mpsc::channel();
         let runtime = runtime();
-        let (go, gone) = tokio::sync::oneshot::channel::<()>();
+        let (resume, resumed) = tokio::sync::oneshot::channel::<()>();
         let task = async move {
-            let here = || said.send(is_engine_thread()).expect("open");
-            here();
-            let _ = gone.await;
-            here();
+            let report_thread = || sender.send(is_engine_thread()).expect("open");
+            report_thread();
+            let _ = resumed.await;
+            report_thread();
             tokio::time::sleep(Duration::from_millis(1)).await;
-            here();
+            report_thread();
         };
         start_eagerly(&runtime, Box::pin(task));
-        assert_eq!(heard.try_recv(), Ok(false));
-        assert!(heard.try_recv().is_err(), "it waits");
-        drop(go);
-        assert_eq!(heard.recv(), Ok(true));
-        assert_eq!(heard.recv(), Ok(true), "timers work, whoever set them");
+        assert_eq!(receiver.try_recv(), Ok(false));
+        assert!(receiver.try_recv().is_err(), "the task is waiting");
+        drop(resume);
+        assert_eq!(receiver.recv(), Ok(true));
+        assert_eq!(receiver.recv(), Ok(true), "timers work after the move");
     }
 
     #[test]
-    fn a_timer_that_was_set_here_rings_though_the_engine_slept() {
-        let (said, heard) = mpsc::channel();
+    fn timer_set_by_the_caller_wakes_an_idle_engine() {
+        let (sender, receiver) = mpsc::channel();
         let runtime = runtime();
         std::thread::sleep(Duration::from_millis(20));
         let task = async move {
             tokio::time::sleep(Duration::from_millis(5)).await;
-            said.send(()).expect("open");
+            sender.send(()).expect("open");
         };
         start_eagerly(&runtime, Box::pin(task));
-        assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(()));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(10)), Ok(()));
     }
 
     #[test]
-    fn what_wakes_it_while_it_is_polled_counts() {
-        let (said, heard) = mpsc::channel();
+    fn wake_up_during_the_first_poll_is_not_lost() {
+        let (sender, receiver) = mpsc::channel();
         let (runtime, mut polls) = (runtime(), 0);
         let task = poll_fn(move |context| {
             polls += 1;
@@ -141,19 +141,19 @@ mod tests {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            said.send(polls).expect("open");
+            sender.send(polls).expect("open");
             Poll::Ready(())
         });
         start_eagerly(&runtime, Box::pin(task));
-        assert_eq!(heard.recv_timeout(Duration::from_secs(10)), Ok(3));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(10)), Ok(3));
     }
 
     #[test]
-    fn a_panic_is_the_call_s_error_and_not_the_caller_s() {
-        let (running, pending) = Call::<()>::begin(current_epoch());
+    fn panic_becomes_the_error_of_the_call() {
+        let (completer, pending) = Call::<()>::begin(current_epoch());
         start_eagerly(
             &runtime(),
-            Box::pin(running.run(async { panic!("on purpose") })),
+            Box::pin(completer.run(async { panic!("on purpose") })),
         );
         let error = pending.wait().expect_err("it panicked");
         assert_eq!(error.kind(), ErrorKind::Internal, "{error}");

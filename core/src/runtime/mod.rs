@@ -14,7 +14,7 @@ mod thread;
 mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
-pub(crate) use calls::{CallStyle, Calls, usable};
+pub(crate) use calls::{CallStyle, Calls, check_open};
 pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
 pub use process::Process;
@@ -36,7 +36,7 @@ pub(crate) fn locked<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Runs user code, such as an observer or a loss callback, and catches its panic. The panic hook has already reported
 /// the panic, and it must not cost a lock or stop the engine thread.
-pub(crate) fn run_user_callback(theirs: impl FnOnce()) {
+pub(crate) fn run_user_callback(callback: impl FnOnce()) {
     // Unwind safety holds, because the callback borrows no engine state.
-    drop(catch_unwind(AssertUnwindSafe(theirs)));
+    drop(catch_unwind(AssertUnwindSafe(callback)));
 }

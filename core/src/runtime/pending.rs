@@ -44,19 +44,19 @@ impl<T> Completer<T> {
         mut self,
         operation: impl Future<Output = Result<T>>,
     ) -> impl Future<Output = ()> {
-        let given_up = self.abort_registration.take();
-        let given_up = given_up.unwrap_or_else(|| AbortHandle::new_pair().1);
+        let abort = self.abort_registration.take();
+        let abort = abort.unwrap_or_else(|| AbortHandle::new_pair().1);
         // Combinators store `operation` once. An async block would store it twice and double the task's size.
-        Abortable::new(operation, given_up).map(move |done| {
+        Abortable::new(operation, abort).map(move |result| {
             let cancelled = |_| Err(Error::new(ErrorKind::Cancelled, "the caller gave up"));
-            self.complete(done.unwrap_or_else(cancelled));
+            self.complete(result.unwrap_or_else(cancelled));
         })
     }
 
     /// Completes the call with `result`.
-    pub(crate) fn complete(mut self, done: Result<T>) {
+    pub(crate) fn complete(mut self, result: Result<T>) {
         if let Some(call) = self.call.take() {
-            call.finish(done);
+            call.finish(result);
         }
     }
 }
@@ -70,13 +70,13 @@ impl<T> Drop for Completer<T> {
             std::mem::forget(call);
             return;
         }
-        let ended = if std::thread::panicking() {
+        let error = if std::thread::panicking() {
             Error::new(ErrorKind::Internal, "the engine's task panicked")
         } else {
             let message = "the runtime that the client was given has been shut down";
             Error::new(ErrorKind::Closed, message)
         };
-        call.finish(Err(ended));
+        call.finish(Err(error));
     }
 }
 
@@ -101,42 +101,42 @@ enum State<T> {
 }
 
 impl<T> Call<T> {
-    fn new(state: State<T>, pid: ProcessEpoch) -> (Arc<Self>, AbortRegistration) {
-        let (given_up, registration) = AbortHandle::new_pair();
+    fn new(state: State<T>, epoch: ProcessEpoch) -> (Arc<Self>, AbortRegistration) {
+        let (abort, registration) = AbortHandle::new_pair();
         let call = Arc::new(Call {
             state: Mutex::new(state),
-            abort_handle: given_up,
-            epoch: pid,
+            abort_handle: abort,
+            epoch,
         });
         (call, registration)
     }
 
     /// Creates a call that belongs to `epoch`, and returns the task's end and the caller's end.
-    pub(crate) fn begin(pid: ProcessEpoch) -> (Completer<T>, Pending<T>) {
-        let (call, given_up) = Call::new(State::Running, pid);
+    pub(crate) fn begin(epoch: ProcessEpoch) -> (Completer<T>, Pending<T>) {
+        let (call, abort) = Call::new(State::Running, epoch);
         let pending = Pending {
             call: Some(Arc::clone(&call)),
             polled_task: None,
         };
-        let running = Completer {
+        let completer = Completer {
             call: Some(call),
-            abort_registration: Some(given_up),
+            abort_registration: Some(abort),
         };
-        (running, pending)
+        (completer, pending)
     }
 
-    fn finish(&self, done: Result<T>) {
+    fn finish(&self, result: Result<T>) {
         let mut state = locked(&self.state);
         match std::mem::replace(&mut *state, State::Consumed) {
-            State::Running => *state = State::Done(done),
+            State::Running => *state = State::Done(result),
             State::Awaited(waker) => {
-                *state = State::Done(done);
+                *state = State::Done(result);
                 drop(state);
                 waker.wake();
             }
             State::Subscribed(sink) => {
                 drop(state);
-                sink(done);
+                sink(result);
             }
             // The caller is gone. Dropping the result releases any lock in it.
             State::Done(_) | State::Consumed => drop(state),
@@ -193,12 +193,12 @@ impl<T> Pending<T> {
     /// * `InvalidArgument` inside an async task or on the engine thread, which must not block.
     /// * `Forked` in a child process, if the call was started before the fork.
     pub fn wait(mut self) -> Result<T> {
-        let mut patience = StallDetector::default();
+        let mut detector = StallDetector::default();
         loop {
-            if let Some(done) = self.wait_for(STALL_CHECK_INTERVAL) {
-                return done;
+            if let Some(result) = self.wait_for(STALL_CHECK_INTERVAL) {
+                return result;
             }
-            patience.check();
+            detector.check();
         }
     }
 
@@ -214,12 +214,12 @@ impl<T> Pending<T> {
         }
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let mut context = Context::from_waker(&waker);
-        if let Poll::Ready(done) = Pin::new(&mut *self).poll(&mut context) {
-            return Some(done);
+        if let Poll::Ready(result) = Pin::new(&mut *self).poll(&mut context) {
+            return Some(result);
         }
         std::thread::park_timeout(limit);
         match Pin::new(self).poll(&mut context) {
-            Poll::Ready(done) => Some(done),
+            Poll::Ready(result) => Some(result),
             Poll::Pending => None,
         }
     }
@@ -244,9 +244,9 @@ impl<T> Pending<T> {
         }
         let mut state = locked(&call.state);
         match std::mem::replace(&mut *state, State::Consumed) {
-            State::Done(done) => {
+            State::Done(result) => {
                 drop(state);
-                sink(done);
+                sink(result);
             }
             _ => {
                 *state = State::Subscribed(Box::new(sink));
@@ -277,13 +277,13 @@ impl<T> Future for Pending<T> {
             // A thread that does not exist in this process may hold the call's mutex.
             return Poll::Ready(Err(forked_error()));
         }
-        if let Some(loan) = &self.polled_task {
+        if let Some(task) = &self.polled_task {
             call.forget_waker();
-            loan.poll(context);
+            task.poll(context);
         }
         let mut state = locked(&call.state);
-        let done = match std::mem::replace(&mut *state, State::Consumed) {
-            State::Done(done) => done,
+        let result = match std::mem::replace(&mut *state, State::Consumed) {
+            State::Done(result) => result,
             State::Awaited(waker) if waker.will_wake(context.waker()) => {
                 *state = State::Awaited(waker);
                 return Poll::Pending;
@@ -295,7 +295,7 @@ impl<T> Future for Pending<T> {
         };
         drop(state);
         self.call = None;
-        Poll::Ready(done)
+        Poll::Ready(result)
     }
 }
 
@@ -311,8 +311,8 @@ impl<T> Drop for Pending<T> {
         }
         let before = std::mem::replace(&mut *locked(&call.state), State::Consumed);
         call.abort_handle.abort();
-        if let Some(loan) = &self.polled_task {
-            loan.return_to_engine();
+        if let Some(task) = &self.polled_task {
+            task.return_to_engine();
         }
         record_engine_submission();
         drop(before);
@@ -395,40 +395,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_result_is_delivered_once_whenever_it_comes() {
-        let (said, heard) = mpsc::channel();
-        let (running, pending) = Call::<u32>::begin(current_epoch());
-        let late = said.clone();
-        drop(pending.deliver(move |done| late.send(done.ok()).expect("open")));
-        assert!(heard.try_recv().is_err());
-        running.complete(Ok(7));
-        assert_eq!(heard.try_recv(), Ok(Some(7)));
-        let early = said.clone();
-        drop(Pending::ready(Ok(8)).deliver(move |done| early.send(done.ok()).expect("open")));
-        assert_eq!(heard.try_recv(), Ok(Some(8)));
-        drop(said);
-        assert!(heard.try_recv().is_err());
+    fn result_is_delivered_once_before_or_after_subscribing() {
+        let (sender, receiver) = mpsc::channel();
+        let (completer, pending) = Call::<u32>::begin(current_epoch());
+        let late = sender.clone();
+        drop(pending.deliver(move |result| late.send(result.ok()).expect("open")));
+        assert!(receiver.try_recv().is_err());
+        completer.complete(Ok(7));
+        assert_eq!(receiver.try_recv(), Ok(Some(7)));
+        let early = sender.clone();
+        drop(Pending::ready(Ok(8)).deliver(move |result| early.send(result.ok()).expect("open")));
+        assert_eq!(receiver.try_recv(), Ok(Some(8)));
+        drop(sender);
+        assert!(receiver.try_recv().is_err());
     }
 
     #[tokio::test]
-    async fn a_call_given_up_ends_with_cancelled() {
-        let (running, pending) = Call::<()>::begin(current_epoch());
-        let task = tokio::spawn(running.run(std::future::pending()));
-        let (said, heard) = mpsc::channel();
-        let canceller = pending.deliver(move |done| said.send(done).expect("open"));
+    async fn cancelled_call_delivers_cancelled() {
+        let (completer, pending) = Call::<()>::begin(current_epoch());
+        let task = tokio::spawn(completer.run(std::future::pending()));
+        let (sender, receiver) = mpsc::channel();
+        let canceller = pending.deliver(move |result| sender.send(result).expect("open"));
         canceller.cancel();
         canceller.cancel();
         task.await.expect("no panic");
-        let error = heard.try_recv().expect("delivered").expect_err("given up");
+        let error = receiver
+            .try_recv()
+            .expect("delivered")
+            .expect_err("given up");
         assert_eq!(error.kind(), ErrorKind::Cancelled);
     }
 
     #[tokio::test]
     async fn dropping_a_pending_call_drops_the_operation() {
-        let (running, pending) = Call::<()>::begin(current_epoch());
+        let (completer, pending) = Call::<()>::begin(current_epoch());
         let held = Arc::new(());
         let inside = Arc::clone(&held);
-        let task = tokio::spawn(running.run(async move {
+        let task = tokio::spawn(completer.run(async move {
             let _inside = inside;
             std::future::pending().await
         }));
@@ -438,18 +441,18 @@ mod tests {
     }
 
     #[test]
-    fn waiting_in_slices_tells_when_there_is_nothing_yet() {
-        let (running, mut pending) = Call::<u32>::begin(current_epoch());
+    fn wait_for_returns_none_while_the_call_is_running() {
+        let (completer, mut pending) = Call::<u32>::begin(current_epoch());
         assert!(pending.wait_for(Duration::from_millis(1)).is_none());
-        let other = std::thread::spawn(move || running.complete(Ok(1)));
+        let other = std::thread::spawn(move || completer.complete(Ok(1)));
         assert_eq!(pending.wait().expect("done"), 1);
         other.join().expect("no panic");
     }
 
     #[test]
-    fn a_call_whose_task_is_gone_ends_all_the_same() {
-        let (running, pending) = Call::<()>::begin(current_epoch());
-        drop(running.run(std::future::pending()));
+    fn call_fails_if_its_task_is_dropped() {
+        let (completer, pending) = Call::<()>::begin(current_epoch());
+        drop(completer.run(std::future::pending()));
         let error = pending.wait().expect_err("no result");
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
     }

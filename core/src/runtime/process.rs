@@ -44,19 +44,19 @@ impl Process {
     /// Returns the identity of the current process. The result is cached for each thread until the next fork, so this
     /// normally makes no system call.
     pub fn current() -> Self {
-        let known = CACHED.try_with(|known| {
-            let mut known = known.try_borrow_mut().ok()?;
-            let is_known = known
+        let cached = CACHED.try_with(|cached| {
+            let mut cached = cached.try_borrow_mut().ok()?;
+            let is_cached = cached
                 .as_mut()
                 .is_some_and(|(guard, _)| !guard.detected_fork());
-            if !is_known {
-                *known = Some(identify_current()?);
+            if !is_cached {
+                *cached = Some(identify_current()?);
             }
-            known.as_ref().map(|(_, process)| *process)
+            cached.as_ref().map(|(_, process)| *process)
         });
         // The cache is unavailable while the thread is exiting.
-        let known = known.ok().flatten();
-        known.unwrap_or_else(|| match identify_current() {
+        let cached = cached.ok().flatten();
+        cached.unwrap_or_else(|| match identify_current() {
             Some((_, process)) => process,
             None => Process::with_fork_count(0),
         })
@@ -80,15 +80,15 @@ fn identify_current() -> Option<(Guard, Process)> {
 /// Returns the current process and a fork guard for it, or `None` if no fork guard can be created. All threads get the
 /// same identity, even if they race.
 fn identify<G: Clone>(
-    last: &ArcSwapOption<(G, Process)>,
+    latest: &ArcSwapOption<(G, Process)>,
     was_forked: impl Fn(&mut G) -> bool,
     guard: impl Fn() -> Option<G>,
 ) -> Option<(G, Process)> {
     loop {
-        let present = last.load_full();
+        let stored = latest.load_full();
         let mut forks = 0;
-        if let Some(present) = &present {
-            let (mut guard, process) = (**present).clone();
+        if let Some(stored) = &stored {
+            let (mut guard, process) = (**stored).clone();
             if !was_forked(&mut guard) {
                 return Some((guard, process));
             }
@@ -96,7 +96,7 @@ fn identify<G: Clone>(
         }
         let fresh = Arc::new((guard()?, Process::with_fork_count(forks)));
         // If another thread wins this race, the next iteration reads its value.
-        drop(last.compare_and_swap(&present, Some(fresh)));
+        drop(latest.compare_and_swap(&stored, Some(fresh)));
     }
 }
 
@@ -147,23 +147,23 @@ impl<T: Clone> ProcessLocal<T> {
 
     /// Returns the current epoch's value, and creates it with `init` if there is none. Racing threads may each call
     /// `init`, but all get the same value.
-    pub(crate) fn get_or_try_init(&self, make: impl FnOnce() -> Result<T>) -> Result<T> {
-        let process = current_epoch();
-        let present = self.slot.load_full();
-        if let Some(value) = present.as_deref().filter(|(owner, _)| *owner == process) {
+    pub(crate) fn get_or_try_init(&self, init: impl FnOnce() -> Result<T>) -> Result<T> {
+        let epoch = current_epoch();
+        let stored = self.slot.load_full();
+        if let Some(value) = stored.as_deref().filter(|(owner, _)| *owner == epoch) {
             return Ok(value.1.clone());
         }
-        let fresh = Arc::new((process, make()?));
+        let fresh = Arc::new((epoch, init()?));
         let before = self
             .slot
-            .compare_and_swap(&present, Some(Arc::clone(&fresh)));
-        let ours = match (&*before, &present) {
+            .compare_and_swap(&stored, Some(Arc::clone(&fresh)));
+        let won_race = match (&*before, &stored) {
             (None, None) => true,
-            (Some(before), Some(present)) => Arc::ptr_eq(before, present),
+            (Some(before), Some(stored)) => Arc::ptr_eq(before, stored),
             _ => false,
         };
-        if ours {
-            std::mem::forget(present);
+        if won_race {
+            std::mem::forget(stored);
             return Ok(fresh.1.clone());
         }
         // Another thread stored its value first.
@@ -179,11 +179,11 @@ impl<T: Clone> ProcessLocal<T> {
 
     /// Returns the current epoch's value, if there is one.
     pub(crate) fn get(&self) -> Option<T> {
-        let present = self.slot.load_full()?;
-        if present.0 == current_epoch() {
-            return Some(present.1.clone());
+        let stored = self.slot.load_full()?;
+        if stored.0 == current_epoch() {
+            return Some(stored.1.clone());
         }
-        std::mem::forget(present);
+        std::mem::forget(stored);
         None
     }
 }
@@ -207,11 +207,12 @@ mod tests {
 
     /// Models PID namespaces, in which parent and child can both have ID 1.
     #[test]
-    fn a_fork_is_another_process_though_it_has_the_same_number() {
-        let (last, forks) = (ArcSwapOption::const_empty(), Cell::new(0));
+    fn forked_child_differs_from_a_parent_with_the_same_id() {
+        let (latest, forks) = (ArcSwapOption::const_empty(), Cell::new(0));
         let current = || {
             let was_forked = |seen: &mut u32| *seen != forks.get();
-            let (_, process) = identify(&last, was_forked, || Some(forks.get())).expect("it tells");
+            let (_, process) =
+                identify(&latest, was_forked, || Some(forks.get())).expect("a guard");
             process
         };
         let parent = current();
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn one_value_per_process_whoever_asks() {
+    fn all_threads_get_the_same_value() {
         static VALUE: ProcessLocal<Arc<u32>> = ProcessLocal::empty();
         let threads: Vec<_> = (0..8)
             .map(|n| {

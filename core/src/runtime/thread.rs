@@ -110,14 +110,14 @@ impl StallDetector {
         let Some(runtime) = SHARED.get() else {
             return;
         };
-        let (watch, before) = (&runtime.monitor, self.wakes);
-        self.wakes = watch.wakes.load(Ordering::Acquire);
-        if self.wakes != before || !watch.is_asleep.load(Ordering::Acquire) {
+        let (monitor, before) = (&runtime.monitor, self.wakes);
+        self.wakes = monitor.wakes.load(Ordering::Acquire);
+        if self.wakes != before || !monitor.is_asleep.load(Ordering::Acquire) {
             self.idle_checks = 0;
         }
         self.idle_checks += 1;
         if self.idle_checks > Self::IDLE_CHECKS_MAX {
-            watch.mark_lost();
+            monitor.mark_lost();
         } else {
             runtime.spawn(Box::pin(std::future::ready(())));
         }
@@ -131,11 +131,11 @@ pub(crate) trait OnRuntimeLost: Send + Sync {
 }
 
 /// Registers `listener` with the shared runtime, if one is running.
-pub(crate) fn notify_on_runtime_lost(stranded: Weak<dyn OnRuntimeLost>) {
+pub(crate) fn notify_on_runtime_lost(listener: Weak<dyn OnRuntimeLost>) {
     if let Some(runtime) = SHARED.get() {
-        let mut all = locked(&runtime.monitor.listeners);
-        all.retain(|one| one.strong_count() > 0);
-        all.push(stranded);
+        let mut listeners = locked(&runtime.monitor.listeners);
+        listeners.retain(|other| other.strong_count() > 0);
+        listeners.push(listener);
     }
 }
 
@@ -212,24 +212,24 @@ impl EngineRuntime {
             )
         };
         watch_descriptors().map_err(|_| failed("runtime"))?;
-        let watch = Arc::<RuntimeMonitor>::default();
+        let monitor = Arc::<RuntimeMonitor>::default();
         let mut builder = Builder::new_current_thread();
         builder
             .enable_all()
             // Run tasks woken by another thread, such as a cancelled call, before the next task that this other thread
             // submits.
             .global_queue_interval(1)
-            .on_thread_park(watch.park_hook(true))
-            .on_thread_unpark(watch.park_hook(false));
+            .on_thread_park(monitor.park_hook(true))
+            .on_thread_unpark(monitor.park_hook(false));
         let runtime = off_standard_streams(|| builder.build()).map_err(|_| failed("runtime"))?;
         let handle = runtime.handle().clone();
         let (tasks, mut inbox) = mpsc::unbounded_channel::<Task>();
-        let watched = Arc::clone(&watch);
+        let thread_monitor = Arc::clone(&monitor);
         let body = move || {
             IS_ENGINE.set(true);
             // Leak the runtime after a panic. Its descriptors may have been closed and reused by the program.
             let runtime = ManuallyDrop::new(runtime);
-            let served = catch_unwind(AssertUnwindSafe(|| {
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
                 runtime.block_on(async move {
                     let mut batch = Vec::new();
                     while inbox.recv_many(&mut batch, 256).await > 0 {
@@ -239,9 +239,9 @@ impl EngineRuntime {
                     }
                 });
             }));
-            match served {
+            match outcome {
                 Ok(()) => drop(ManuallyDrop::into_inner(runtime)),
-                Err(_) => watched.mark_lost(),
+                Err(_) => thread_monitor.mark_lost(),
             }
         };
         let thread = thread::Builder::new()
@@ -251,7 +251,7 @@ impl EngineRuntime {
         Ok(EngineRuntime {
             tasks,
             handle,
-            monitor: watch,
+            monitor,
             caller_polled: CallerPolledTasks::default(),
         })
     }
@@ -298,19 +298,19 @@ struct RuntimeMonitor {
 impl RuntimeMonitor {
     /// Returns the hook that runs when the engine thread parks (`is_parking`) or unparks. If the runtime is lost, the
     /// hook stops the thread permanently, because its descriptor numbers may now refer to the program's files.
-    fn park_hook(self: &Arc<Self>, falls_asleep: bool) -> impl Fn() + Send + Sync + 'static {
-        let watch = Arc::clone(self);
+    fn park_hook(self: &Arc<Self>, is_parking: bool) -> impl Fn() + Send + Sync + 'static {
+        let monitor = Arc::clone(self);
         move || {
-            watch.is_asleep.store(falls_asleep, Ordering::Release);
-            if !falls_asleep {
-                watch.wakes.fetch_add(1, Ordering::Release);
+            monitor.is_asleep.store(is_parking, Ordering::Release);
+            if !is_parking {
+                monitor.wakes.fetch_add(1, Ordering::Release);
             }
             // Check the flag first: a replacement runtime may have opened a new sentinel descriptor.
-            if !watch.is_lost.load(Ordering::Acquire) {
+            if !monitor.is_lost.load(Ordering::Acquire) {
                 if !were_descriptors_closed() {
                     return;
                 }
-                watch.mark_lost();
+                monitor.mark_lost();
             }
             loop {
                 thread::park();
@@ -324,24 +324,24 @@ impl RuntimeMonitor {
             return;
         }
         advance_epoch();
-        let watch = Arc::clone(self);
+        let monitor = Arc::clone(self);
         let thread = thread::Builder::new()
             .name("quorlock-lost".into())
             .stack_size(STACK_BYTES);
         // Use a new thread, because this one may hold a lease's mutex. If it cannot start, no listener is notified.
         drop(spawn_without_signals(thread, move || {
-            watch.notify_listeners()
+            monitor.notify_listeners()
         }));
     }
 
     /// Notifies every listener. Their callbacks must not block, as on the engine thread.
     fn notify_listeners(&self) {
         IS_ENGINE.set(true);
-        let all = std::mem::take(&mut *locked(&self.listeners));
-        for one in all.iter().filter_map(Weak::upgrade) {
-            one.on_runtime_lost();
+        let listeners = std::mem::take(&mut *locked(&self.listeners));
+        for listener in listeners.iter().filter_map(Weak::upgrade) {
+            listener.on_runtime_lost();
             // Leak the listener. Dropping the last reference would send releases on the closed descriptors.
-            std::mem::forget(one);
+            std::mem::forget(listener);
         }
     }
 }

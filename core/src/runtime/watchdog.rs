@@ -49,14 +49,14 @@ impl Pulse {
 
     /// Pings the event loop, unless a ping is already pending.
     pub(crate) fn ping(&self, now: BootTime) {
-        let asked = now.as_nanos().max(1);
-        let open = self.inner.pending_since.compare_exchange(
+        let sent_at = now.as_nanos().max(1);
+        let started = self.inner.pending_since.compare_exchange(
             0,
-            asked,
+            sent_at,
             Ordering::AcqRel,
             Ordering::Acquire,
         );
-        if open.is_ok() {
+        if started.is_ok() {
             run_user_callback(|| (self.inner.ask)());
         }
     }
@@ -65,7 +65,7 @@ impl Pulse {
     pub(crate) fn silence(&self, now: BootTime) -> Duration {
         match self.inner.pending_since.load(Ordering::Acquire) {
             0 => Duration::ZERO,
-            asked => now.since(BootTime::from_nanos(asked)),
+            sent_at => now.since(BootTime::from_nanos(sent_at)),
         }
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_from_the_question_without_an_answer() {
+    fn silence_counts_from_the_first_unanswered_ping() {
         let asked = Arc::new(AtomicU32::new(0));
         let count = Arc::clone(&asked);
         let pulse = Pulse::new(move || {
