@@ -99,8 +99,8 @@ test('a server that goes is told without a call: an event, a warning and a count
   warned.length = 0
   await server.stop()
   await eventually(() => events.length > 0 && warned.length > 0)
-  const meaning = '0 of 1 nodes can vote and a lock needs 1, so no lock can be had'
-  const cause = `${server.url} is lost: connection refused; ${meaning}`
+  const meaning = '0 of 1 nodes can vote and a lock needs 1, so no lock can be acquired'
+  const cause = `${server.url} is unavailable: connection refused; ${meaning}`
   const told = events.map((event) => [event.kind, event.detail, event.cause])
   assert.deepEqual(told, [['node_lost', server.url, cause]])
   assert.deepEqual(

@@ -144,8 +144,8 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
         ("node_back", server.url),
     ]
     lost, back = (event.cause for event in told)
-    meaning = "0 of 1 nodes can vote and a lock needs 1, so no lock can be had"
-    assert lost == f"{server.url} is lost: connection refused; {meaning}"
+    meaning = "0 of 1 nodes can vote and a lock needs 1, so no lock can be acquired"
+    assert lost == f"{server.url} is unavailable: connection refused; {meaning}"
     assert "is back after" in back
     logged = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     # An earlier test may have left something to say.

@@ -530,7 +530,7 @@ static void a_server_that_is_away_is_told_without_a_call(void) {
     CHECK(old.nodes_lost == 77);
     OK(quorlock_client_free(client));
     snprintf(wanted, sizeof wanted,
-             "%s is lost: connection refused; 0 of 1 nodes can vote and a lock needs 1, so no lock can be had",
+             "%s is unavailable: connection refused; 0 of 1 nodes can vote and a lock needs 1, so no lock can be acquired",
              url);
     CHECK(same(away.detail, url) && same(away.cause, wanted));
     close(taken);

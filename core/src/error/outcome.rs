@@ -83,7 +83,7 @@ impl fmt::Display for NodeOutcome {
             NodeStatus::Granted => write!(f, "granted")?,
             NodeStatus::HeldByAnother { foreign: false, .. } => write!(f, "held by another")?,
             NodeStatus::HeldByAnother { foreign: true, .. } => {
-                write!(f, "held in a foreign format")?
+                write!(f, "key exists but was not written by Quorlock")?
             }
             NodeStatus::HeldByNewer { .. } => write!(f, "held by a newer version of Quorlock")?,
             NodeStatus::Queued => write!(f, "others wait before us")?,

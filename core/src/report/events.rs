@@ -17,6 +17,15 @@ use crate::report::stats::{Counts, Stats};
 use crate::runtime::run_user_callback;
 use crate::types::Keys;
 
+const GUARDED: &str = "restarted without its data, or is new, and cannot vote";
+const ADMITTED: &str = "can vote again";
+const UNVERIFIED: &str = "is used without verifying its TLS certificate, because tls_verify is off. An attacker on the \
+                          network can read and change the traffic";
+const UNSHARED: &str = "is a separate in-memory node in each process, so several processes can hold the same lock. \
+                        Use a Redis or Valkey server";
+const LEFT_BEHIND: &str = "did not confirm every release before the client closed. The remaining keys expire with \
+                           their TTL";
+
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -289,9 +298,9 @@ impl EventEmitter {
         counter!("quorlock_node_guard_total", "change" => kind.name()).increment(1);
         if kind == EventKind::Guarded {
             let left_ms = span.as_millis();
-            warn!(target: "quorlock::node", node = address, left_ms, "not voting: it came back without its data");
+            warn!(target: "quorlock::node", node = address, left_ms, "the node {GUARDED}");
         } else {
-            info!(target: "quorlock::node", node = address, "admitted");
+            info!(target: "quorlock::node", node = address, "the node {ADMITTED}");
         }
         self.notify_observer(|| Event {
             span,
@@ -303,7 +312,7 @@ impl EventEmitter {
     pub(crate) fn unverified(&self, address: String) {
         warn!(
             target: "quorlock::node", node = address,
-            "the server's certificate is not checked, as tls_verify = false asks"
+            "the node {UNVERIFIED}"
         );
         self.notify_observer(|| Event::for_node(EventKind::Unverified, address));
     }
@@ -312,7 +321,7 @@ impl EventEmitter {
     pub(crate) fn unshared(&self, node: String) {
         warn!(
             target: "quorlock::node", node,
-            "embedded in each process by itself: several processes get the same lock there; use a server"
+            "the node {UNSHARED}"
         );
         self.notify_observer(|| Event::for_node(EventKind::Unshared, node));
     }
@@ -323,7 +332,7 @@ impl EventEmitter {
         counter!("quorlock_left_behind_total").increment(1);
         warn!(
             target: "quorlock::node", node = address,
-            "closed before it had heard of every release: what is left there ends with its ttl"
+            "the node {LEFT_BEHIND}"
         );
         self.notify_observer(|| Event::for_node(EventKind::LeftBehind, address));
     }

@@ -183,100 +183,110 @@ impl Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Warning::SameServer(a, b) => {
-                write!(
-                    f,
-                    "{b} is the same server or cluster as {a} and would vote twice: no lock is given out"
-                )
-            }
-            Warning::UnreadableCa(node, why) => {
-                write!(f, "some CA certificates are not used for {node}: {why}")
-            }
-            Warning::SentinelAcl(node) => write!(
+            Warning::SameServer(first, second) => write!(
                 f,
-                "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
-                 holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
+                "{second} is the same server or cluster as {first} and would vote twice, so no lock can be acquired. \
+                 Remove one of them from the node list"
             ),
-            Warning::NotPrimary(node) => write!(f, "{node} is a replica and takes no writes"),
-            Warning::Mode(node, mode) => write!(f, "{node} runs in {mode} mode, not standalone"),
-            Warning::Evicts(node, policy) => {
-                write!(
-                    f,
-                    "{node} has maxmemory-policy {policy} and may evict locks: it has to be noeviction, in the \
-                     server's configuration, or in the parameter group or console of a service"
-                )
-            }
+            Warning::NotPrimary(node) => write!(
+                f,
+                "{node} is a replica, so it cannot vote. Use the address of its primary"
+            ),
+            Warning::Mode(node, mode) => write!(
+                f,
+                "{node} runs in {mode} mode and cannot store locks. Use the address of a data server, or a \
+                 redis+sentinel:// URL"
+            ),
+            Warning::Evicts(node, policy) => write!(
+                f,
+                "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
+                 noeviction in the server's configuration, or in the parameter group or console of a managed service"
+            ),
+            Warning::Guarded(node, remaining) => write!(
+                f,
+                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or admit the \
+                 node if no lock from before its restart can still be held",
+                remaining.as_secs_f64()
+            ),
             Warning::FewRights(node, no_tokens, no_queue) => {
-                let lacks = match (no_tokens, no_queue) {
+                let missing = match (no_tokens, no_queue) {
                     (true, false) => "no fencing token",
                     (true, true) => "no fencing token and no queue",
                     (false, _) => "no queue",
                 };
                 write!(
                     f,
-                    "{node} runs no scripts for this user, or not all commands in them: its locks have {lacks}; give the \
-                     user the rights that a lock needs"
+                    "{node} denies this user scripts, or commands that they call, so its locks have {missing}. Grant \
+                     the user the ACL permissions listed in Quorlock's operations guide"
                 )
             }
             Warning::NoChannels(node, channels) => write!(
                 f,
-                "{node} lets this user use no channels: nobody can call its waiters, which ask instead and have a lock \
-                 later; add {channels} +publish +subscribe to the user's rules"
-            ),
-            Warning::NoPersistence(node) => write!(
-                f,
-                "{node} keeps nothing on disk: a restart makes it forget which jobs and tickets are done, and can \
-                 let a second holder in where restart_guard is off, which is the default for one or two \
-                 nodes; else it does not vote for the longest ttl; \
-                 it needs appendonly yes with appendfsync always, or a service's plan that keeps every write"
-            ),
-            Warning::Guarded(node, left) => write!(
-                f,
-                "{node} came back without its data, or is new beside the others, and does not vote for another {:.1} s; \
-                 admit it where no lock from before can matter",
-                left.as_secs_f64()
+                "{node} denies this user Pub/Sub channels, so waiters poll instead of being notified and get the lock \
+                 later. Add {channels} +publish +subscribe to the user's ACL rules"
             ),
             Warning::Unguarded(node) => write!(
                 f,
-                "{node} could lose data unnoticed: its user may not run scripts with get, set, del, pexpire and time"
+                "{node} denies this user the script that detects data loss, so it votes even after it has lost its \
+                 locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
             ),
             Warning::RunUnknown(node) => write!(
                 f,
-                "{node} does not tell of every restart and failover (INFO has neither run_id, master_replid nor \
-                 uptime_in_seconds, or shards hide behind the address): a server that comes back with an older state can \
-                 let a second holder in"
+                "{node} can restart or fail over undetected: its INFO has no run_id, master_replid or \
+                 uptime_in_seconds, or the address is a proxy for several shards. A server that returns with older \
+                 data can give a lock two holders. If possible, connect directly to the server and allow INFO"
             ),
-            Warning::ActiveReplicas(node) => {
-                write!(f, "{node} has no part in locks: {ALTERNATING_SERVERS}")
-            }
+            Warning::ActiveReplicas(node) => write!(f, "{node} cannot vote: {ALTERNATING_SERVERS}"),
+            Warning::NoPersistence(node) => write!(
+                f,
+                "{node} has AOF persistence off, so a restart loses its locks and its records of completed jobs. The \
+                 node then cannot vote until those locks have expired. If restart_guard is off (the default for 1 or 2 \
+                 nodes), a lock can get two holders instead. Set appendonly yes and appendfsync always, or choose a \
+                 managed plan that persists every write"
+            ),
             Warning::WeakVote(node) => write!(
                 f,
-                "{node} votes without waiting for replicas: a lock that the next primary has not heard of is lost \
-                 at a failover; add ?min_replicas=1 to its URL where each primary has a replica"
+                "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
+                 If each primary has a replica, add ?min_replicas=1 to the URL"
             ),
-            Warning::FewReplicas(node, there, wanted) => write!(
+            Warning::FewReplicas(node, connected, required) => write!(
                 f,
-                "{node} has {there} replica(s) and its votes wait for {wanted} (min_replicas): they do not count"
+                "{node} has {connected} connected replica(s) but min_replicas is {required}, so it cannot vote. \
+                 Restore the replicas, or lower min_replicas in the URL"
             ),
-            Warning::Unreachable(node, fault) => write!(f, "{node} has no part in locks: {fault}"),
+            Warning::Unreachable(node, fault) => write!(f, "{node} cannot vote: {fault}"),
             Warning::RefusesWrites(node, fault) => {
-                write!(f, "{node} takes no locks: {}", fault.detail)
+                write!(
+                    f,
+                    "{node} rejects writes, so it cannot vote: {}",
+                    fault.detail
+                )
             }
-            Warning::TooSlow(node, taken, bound) => write!(
+            Warning::TooSlow(node, response_time, timeout) => write!(
                 f,
-                "{node} answers in {} ms, and node_timeout is {} ms: it has no part in any lock; raise node_timeout, \
-                 best to twice what it takes",
-                taken.as_millis(),
-                bound.as_millis()
+                "{node} responds in {} ms but node_timeout is {} ms, so it cannot vote. Raise node_timeout to about \
+                 twice the response time",
+                response_time.as_millis(),
+                timeout.as_millis()
             ),
-            Warning::EvenNodes(nodes) => write!(
+            Warning::EvenNodes(count) => write!(
                 f,
-                "{nodes} nodes survive no more failures than {} and need one vote more",
-                nodes - 1
+                "{count} nodes tolerate no more failures than {} nodes, but need one more vote. Use an odd number of \
+                 nodes",
+                count - 1
             ),
-            Warning::NoSpare(nodes) => {
-                write!(f, "with {nodes} node(s) no node may fail; use 3 or 5")
+            Warning::NoSpare(count) => write!(
+                f,
+                "with {count} node(s), a single failure stops all locking. To tolerate failures, use 3 or 5 nodes"
+            ),
+            Warning::UnreadableCa(node, reason) => {
+                write!(f, "some CA certificates are not used for {node}: {reason}")
             }
+            Warning::SentinelAcl(node) => write!(
+                f,
+                "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
+                 holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
+            ),
         }
     }
 }
@@ -338,7 +348,7 @@ pub(crate) async fn check_health(nodes: &Arc<NodeSet>, known: &InfoCache) -> Hea
     warnings.sort_by_key(Warning::rank);
     let is_twin = |warning: &Warning| matches!(warning, Warning::SameServer(..));
     if warnings.iter().any(is_twin) {
-        let why = "a server is listed twice, and no lock is given out until that is mended";
+        let why = "a server is listed twice, so no lock can be acquired. Remove the duplicate from the node list";
         for node in &mut seen {
             let fault = Fault::refused(FaultClass::Topology, why);
             node.fault.get_or_insert(fault);
@@ -425,7 +435,7 @@ fn node_fault(
         }
         _ if outcome.elapsed > bound => {
             let (taken, bound) = (outcome.elapsed.as_millis(), bound.as_millis());
-            let why = format!("answers in {taken} ms, and node_timeout is {bound} ms");
+            let why = format!("responds in {taken} ms but node_timeout is {bound} ms");
             Some(Fault::refused(FaultClass::Timeout, why))
         }
         _ => None,

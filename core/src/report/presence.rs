@@ -99,11 +99,11 @@ fn late(taken: Duration, nodes: &NodeSet) -> String {
     let bound = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
     let (taken, bound) = (taken.as_millis(), bound.as_millis());
     if taken <= bound {
-        return format!("is slow: it answers in {taken} ms, which delays every call that needs it");
+        return format!(
+            "is slow: it responds in {taken} ms, which delays every call that needs its vote"
+        );
     }
-    format!(
-        "is slow: it answers in {taken} ms, and node_timeout is {bound} ms, so its votes do not count"
-    )
+    format!("is slow: it responds in {taken} ms but node_timeout is {bound} ms, so it cannot vote")
 }
 
 /// What it means for locks where the nodes are seen so, of which a lock needs `quorum`.
@@ -114,8 +114,8 @@ fn quorum_summary(views: &[Availability], quorum: usize, node_timeout: Duration)
     };
     let voting = views.iter().filter(votes).count();
     let rest = match voting.checked_sub(quorum) {
-        None => "no lock can be had".to_owned(),
-        Some(0) => "no other may fail".to_owned(),
+        None => "no lock can be acquired".to_owned(),
+        Some(0) => "one more failure stops all locking".to_owned(),
         Some(spare) => format!("{spare} more may fail"),
     };
     let size = views.len();
@@ -150,7 +150,7 @@ impl Availability {
             | ConnectionState::Up {
                 vote_status: VoteStatus::MarkerUnreadable(fault),
                 ..
-            } => Availability::Away(format!("is lost: {}", fault.detail)),
+            } => Availability::Away(format!("is unavailable: {}", fault.detail)),
             link if !link.votes() => Availability::Guarded,
             link => match link.degradation() {
                 None => Availability::Votes,
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     fn away() -> Availability {
-        Availability::Away("is lost: connection refused".to_owned())
+        Availability::Away("is unavailable: connection refused".to_owned())
     }
 
     #[test]
@@ -274,22 +274,22 @@ mod tests {
             (
                 3,
                 5,
-                "3 of 5 nodes can vote and a lock needs 3, so no other may fail",
+                "3 of 5 nodes can vote and a lock needs 3, so one more failure stops all locking",
             ),
             (
                 2,
                 5,
-                "2 of 5 nodes can vote and a lock needs 3, so no lock can be had",
+                "2 of 5 nodes can vote and a lock needs 3, so no lock can be acquired",
             ),
             (
                 1,
                 2,
-                "1 of 2 nodes can vote and a lock needs 2, so no lock can be had",
+                "1 of 2 nodes can vote and a lock needs 2, so no lock can be acquired",
             ),
             (
                 0,
                 1,
-                "0 of 1 nodes can vote and a lock needs 1, so no lock can be had",
+                "0 of 1 nodes can vote and a lock needs 1, so no lock can be acquired",
             ),
         ];
         for (voting, size, text) in cases {
@@ -355,7 +355,7 @@ mod tests {
             // Another reason is no news.
             (
                 2_000,
-                Availability::Away("is lost: no connection in time".to_owned()),
+                Availability::Away("is unavailable: no connection in time".to_owned()),
             ),
             (3_000, Availability::Guarded),
             (9_000, Availability::Votes),

@@ -1,4 +1,4 @@
-//! `health` shows a node that came back without its data, and `admit` lets it vote.
+//! `health` shows a node that restarted without its data, and `admit` lets it vote.
 
 use quorlock_test_support::{ServerKind, Servers, eventually};
 
@@ -24,7 +24,7 @@ fn a_node_that_lost_its_data_is_shown_and_can_be_admitted() {
     let quorum = "quorum: 2 of 3 nodes can vote, 2 are needed";
     assert!(told.out.starts_with(quorum), "{told:?}");
     assert!(
-        told.out.contains("came back without its data"),
+        told.out.contains("restarted without its data"),
         "{}",
         told.out
     );

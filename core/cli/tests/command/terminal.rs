@@ -151,7 +151,7 @@ fn a_server_that_is_away_at_the_end_is_named_at_a_terminal() {
     let all: Vec<String> = std::iter::once(ours).chain(command).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     let seen = talking(&all, &[]);
-    let told = format!("warning: {} is lost: connection refused", gone.url());
+    let told = format!("warning: {} is unavailable: connection refused", gone.url());
     assert!(seen.out.contains(&told), "{seen:?}");
 }
 

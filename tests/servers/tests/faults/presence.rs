@@ -68,17 +68,17 @@ fn each_loss_and_each_return_is_told_with_what_is_left() {
         (
             3,
             false,
-            "3 of 5 nodes can vote and a lock needs 3, so no other may fail",
+            "3 of 5 nodes can vote and a lock needs 3, so one more failure stops all locking",
         ),
         (
             0,
             false,
-            "2 of 5 nodes can vote and a lock needs 3, so no lock can be had",
+            "2 of 5 nodes can vote and a lock needs 3, so no lock can be acquired",
         ),
         (
             3,
             true,
-            "3 of 5 nodes can vote and a lock needs 3, so no other may fail",
+            "3 of 5 nodes can vote and a lock needs 3, so one more failure stops all locking",
         ),
         (
             0,
@@ -99,7 +99,7 @@ fn each_loss_and_each_return_is_told_with_what_is_left() {
         let event = watching.last(step + 1);
         let (kind, what) = match comes {
             true => (EventKind::NodeBack, "is back after"),
-            false => (EventKind::NodeLost, "is lost: connection refused"),
+            false => (EventKind::NodeLost, "is unavailable: connection refused"),
         };
         assert_eq!((event.kind, &*event.detail), (kind, &*urls[node]));
         let said = &event.cause;
@@ -147,7 +147,10 @@ fn a_server_that_hangs_is_noticed_while_nobody_calls() {
     servers[0].pause();
     let lost = watching.last(1);
     assert_eq!(lost.kind, EventKind::NodeLost);
-    assert!(lost.cause.ends_with("so no lock can be had"), "{lost:?}");
+    assert!(
+        lost.cause.ends_with("so no lock can be acquired"),
+        "{lost:?}"
+    );
     servers[0].resume();
     assert_eq!(watching.last(2).kind, EventKind::NodeBack);
 }

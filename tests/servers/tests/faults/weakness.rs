@@ -259,7 +259,7 @@ fn health_advises_what_a_service_allows() {
         "the important one first"
     );
     assert!(told[0].contains("parameter group or console"), "{told:?}");
-    assert!(told[1].contains("a service's plan"), "{told:?}");
+    assert!(told[1].contains("a managed plan"), "{told:?}");
     assert!(!told.iter().any(|text| text.contains("CONFIG")), "{told:?}");
 }
 
