@@ -76,6 +76,12 @@ pub use error::{
 };
 pub use quorum::{Loss, Released};
 
+/// Access to the fields of reports by name, for the bindings and their generator. Not part of the stable API.
+#[doc(hidden)]
+pub mod report_schema {
+    pub use crate::report::{Alert, Field, Fields, Kind, LogLevel, Report, Schema, Value};
+}
+
 /// The interfaces through which a WebAssembly host provides connections and a runtime to the engine.
 #[cfg(target_family = "wasm")]
 pub mod host {

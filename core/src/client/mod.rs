@@ -188,6 +188,17 @@ impl Client {
         self.start_inspect_keys(name, Keys::new(&self.settings().key_prefix, name))
     }
 
+    /// Starts to check whether the mutex `name` is held. Fails with `QuorumUnavailable` if too few nodes agree.
+    #[doc(hidden)]
+    pub fn start_is_locked(&self, name: &str) -> Pending<bool> {
+        let keys = Keys::new(&self.settings().key_prefix, name);
+        self.start_call(("inspect", Some(name)), keys, |engine, keys| {
+            let nodes = engine.membership.current();
+            let check = async move { crate::report::is_locked(&nodes, &keys).await };
+            engine.calls.run(check)
+        })
+    }
+
     /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the run-once job.
     /// Writes nothing. It reads all 1,000 possible permits, so it costs the nodes more than [`Client::inspect`].
     ///

@@ -33,7 +33,7 @@ use crate::quorum::{
     ContentionCache, Environment, Loss, Membership, NodeSet, QueueDepartures, Spawn, TokenProposer,
     monitor_restarts,
 };
-use crate::report::{EventEmitter, InfoCache, Observer, presence, warn_on_first_connect};
+use crate::report::{EventEmitter, InfoCache, Observer, warn_on_first_connect, watch_nodes};
 use crate::runtime::{Calls, Executor, Pulse, SystemClock, SystemEntropy, notify_on_runtime_lost};
 use crate::types::{Entropy, InjectedBugs, OwnerLabel, marker_key, random_hex};
 
@@ -252,7 +252,7 @@ pub(crate) fn start_engine(
     for index in 0..nodes.size() {
         engine.report_node_warnings(&nodes, index);
     }
-    let watching = presence::watch_nodes(
+    let watching = watch_nodes(
         engine.membership.newest(),
         Arc::clone(&engine.events),
         closed,

@@ -1,6 +1,10 @@
-//! What happens to locks, told four ways: to the client's observer, in its counters, through
-//! `tracing`, and through the `metrics` facade. No I/O, and no secret: the resource's name, timings,
-//! counts and words from fixed lists.
+//! Events about a client's locks and nodes, and the emitter that publishes them.
+//!
+//! [`EventEmitter`] has one method for each thing that can happen. A method updates the client's statistics, records
+//! `metrics`, writes a `tracing` record, and calls the user's observer. It runs inside the operation that caused the
+//! event, so it does no I/O, and it builds the [`Event`] only if there is an observer.
+//!
+//! Events never contain a secret: no password, lock token or complete ticket.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,11 +16,13 @@ use tracing::{debug, info, warn};
 
 use crate::error::{Error, NodeOutcome, NodeStatus, describe_faults, words};
 use crate::quorum::{Loss, NodeSet, Released, VotingChange};
-use crate::report::health::Warning;
-use crate::report::stats::{Counts, Stats};
+use crate::report::schema::{Kind, Value, field_types, report};
+use crate::report::stats::{Counters, Stats, micros};
+use crate::report::warnings::Warning;
 use crate::runtime::run_user_callback;
 use crate::types::Keys;
 
+// These messages follow a node's address. They are shared by `tracing` and `Event::message`.
 const GUARDED: &str = "restarted without its data, or is new, and cannot vote";
 const ADMITTED: &str = "can vote again";
 const UNVERIFIED: &str = "is used without verifying its TLS certificate, because tls_verify is off. An attacker on the \
@@ -26,51 +32,51 @@ const UNSHARED: &str = "is a separate in-memory node in each process, so several
 const LEFT_BEHIND: &str = "did not confirm every release before the client closed. The remaining keys expire with \
                            their TTL";
 
-/// What happened.
+/// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// A lock was won.
+    /// A lock was acquired.
     Acquired,
-    /// A caller did not wait for a lock that somebody else has.
+    /// A call that does not wait found the lock already held.
     Contended,
-    /// A call failed.
+    /// An acquire, adopt or run-once call failed with an error.
     Failed,
     /// A lease was renewed.
     Renewed,
-    /// A lease was lost.
+    /// A lock was lost while it was held.
     Lost,
-    /// A lock was given back.
+    /// A lock was released.
     Released,
-    /// A lock was handed over as a ticket.
+    /// A lock was detached as a ticket, so that another process can adopt it.
     Detached,
-    /// A lock was taken over by its ticket.
+    /// A lock was adopted from a ticket.
     Adopted,
-    /// A node came back without its data and does not vote for a while.
+    /// A node restarted without its data, or is new. The restart guard temporarily keeps it from voting.
     Guarded,
-    /// A node that did not vote votes again.
+    /// The restart guard lets a node vote again.
     Admitted,
-    /// The connections to a node are made without a check of its certificate, as the options ask.
+    /// A node's TLS certificate is not verified, because `tls_verify` is off.
     Unverified,
-    /// An embedded node is used in one of several processes, forked ones among them, though each has locks of its own
-    /// there. Told once in each; and by each client that has one beside real servers, as its vote counts for this
-    /// process only.
+    /// A `memory://` node is used where other processes seem to expect the same locks, although each process has a
+    /// separate node. Emitted once in a forked or worker process, and by each client that mixes such a node with
+    /// servers.
     Unshared,
-    /// The client was closed, and a node has not heard of every release.
+    /// The client closed before a node had confirmed every release.
     LeftBehind,
-    /// Something weakens the locks on a node: told once, when the client is first connected to it.
+    /// A node has a problem that weakens its locks. Emitted once, after the first connection to the node.
     Warned,
-    /// A node cannot be reached, or not be used: it has no part in locks until [`EventKind::NodeBack`].
+    /// A node is unreachable or unusable. It cannot vote until [`EventKind::NodeBack`].
     NodeLost,
     /// A node repeatedly responds later than `node_timeout`, or later than 250 ms if that option is not set.
     NodeSlow,
-    /// A node that was lost or slow votes again, and in time.
+    /// An unavailable or slow node has recovered.
     NodeBack,
 }
 
 impl EventKind {
     words! {
-        /// The kind in one stable lower-case word.
+        /// Returns the kind as a stable lower-case name, such as `node_lost`.
         self;
         EventKind::Acquired => "acquired",
         EventKind::Contended => "contended",
@@ -92,31 +98,180 @@ impl EventKind {
     }
 }
 
-/// One thing that happened to a lock of this client.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Event {
-    /// What.
-    pub kind: EventKind,
-    /// The resource, as it was named; empty where it is about a node.
-    pub resource: String,
-    /// `Failed`: the error's code. `Lost`: the reason. `Released`: `released`, `already_expired` or
-    /// `unknown`. `Detached`: the ticket's id. `Guarded`, `Admitted`, `Unverified`, `Unshared`, `LeftBehind`,
-    /// `NodeLost`, `NodeSlow`, `NodeBack`: the node's address. `Warned`: the name of the [`Warning`]. Else empty.
-    pub detail: Cow<'static, str>,
-    /// `Lost`: why nodes did not renew it, where that is the reason. `Warned`: what is wrong with which node, and what
-    /// helps. `NodeLost`, `NodeSlow`, `NodeBack`: what happened to which node, how many can vote, and how many more may
-    /// fail before no lock can be had. Else empty.
-    pub cause: String,
-    /// `Acquired`, `Adopted`, `Failed`: time since the call. `Renewed`: validity that was left.
-    /// `Released`: how long the lock was held. `Guarded`: until the node votes. `NodeSlow`: how
-    /// long its answers take. `NodeBack`: how long it was away or slow. Else zero.
-    pub span: Duration,
-    /// Rounds tried; 0 where there are none.
-    pub attempts: u32,
+field_types! {
+    EventKind: Kind::Enum(EventKind::NAMES), |kind| Value::Text(kind.name().into());
+}
+
+report! {
+    /// Something that happened to one of a client's locks or nodes.
+    ///
+    /// Register an observer with [`ClientBuilder::on_event`](crate::ClientBuilder::on_event). The field comments refer
+    /// to each kind by its [name](EventKind::name).
+    #[derive(Debug, Clone)]
+    #[non_exhaustive]
+    pub struct Event {
+        /// What happened. These kinds are about a node, and all others are about a lock:
+        ///
+        /// - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
+        /// - `admitted`: a guarded node can vote again.
+        /// - `unverified`: the node's TLS certificate is not verified.
+        /// - `unshared`: a `memory://` node is used by one of several processes, which do not share it.
+        /// - `left_behind`: the client closed before the node had confirmed every release.
+        /// - `warned`: the first connection to the node found a problem that weakens its locks.
+        /// - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or recovered.
+        pub kind: EventKind,
+        /// The name of the lock. Empty for an event about a node.
+        pub resource: String,
+        /// A short value that depends on `kind`:
+        ///
+        /// - `failed`: the error code.
+        /// - `lost`: the reason, such as `expired`.
+        /// - `released`: the result, which is `released`, `already_expired` or `unknown`.
+        /// - `detached`: the ticket's ID.
+        /// - `warned`: the name of the health warning, such as `evicts`.
+        /// - Other events about a node: the node's address.
+        /// - Other events about a lock: empty.
+        pub detail: Cow<'static, str>,
+        /// An explanation for people to read, which depends on `kind`:
+        ///
+        /// - `lost`: the node errors that prevented the renewal, if there were any.
+        /// - `warned`: the node, its problem, and the fix.
+        /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+        /// - Other kinds: empty.
+        pub cause: String as Kind::Message,
+        /// A duration that depends on `kind`:
+        ///
+        /// - `acquired`, `adopted`, `failed`: how long the call took.
+        /// - `renewed`: the time that the lease had left before the renewal.
+        /// - `released`: how long the lock was held.
+        /// - `guarded`: the time until the node can vote.
+        /// - `node_slow`: the node's response time.
+        /// - `node_back`: how long the node was unavailable or slow.
+        /// - Other kinds: zero.
+        pub span: Duration,
+        /// The number of attempts that an `acquired`, `adopted` or `failed` call made. 0 for other kinds.
+        pub attempts: u32,
+    }
+}
+
+/// The level at which a binding logs an event.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogLevel {
+    Debug,
+    Info,
+    Warning,
+}
+
+/// An event that operators must see even if the application has neither a logger nor an observer.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Alert<'a> {
+    /// A stable code, such as `QUORLOCK_NODE_LOST`.
+    pub code: &'static str,
+    /// If set, a client shows only its first alert with this key, although several nodes may have the problem.
+    pub once_key: Option<&'a str>,
 }
 
 impl Event {
+    /// Returns the level at which a binding logs this event.
+    #[doc(hidden)]
+    pub fn level(&self) -> LogLevel {
+        match self.kind {
+            // The application itself ended these locks.
+            EventKind::Lost if matches!(self.loss(), Some(Loss::Resigned | Loss::Closed)) => {
+                LogLevel::Info
+            }
+            EventKind::Lost | EventKind::LeftBehind | EventKind::Unshared | EventKind::Warned => {
+                LogLevel::Warning
+            }
+            // A recovery has the level of the failure, so that a log which shows one also shows the other.
+            EventKind::NodeLost | EventKind::NodeSlow | EventKind::NodeBack => LogLevel::Warning,
+            EventKind::Failed | EventKind::Detached | EventKind::Adopted => LogLevel::Info,
+            _ => LogLevel::Debug,
+        }
+    }
+
+    /// Returns the alert for this event, if it needs one. For runtimes without standard logging, such as Node.js.
+    #[doc(hidden)]
+    pub fn alert(&self) -> Option<Alert<'_>> {
+        let (code, once_key) = match self.kind {
+            EventKind::Warned => ("QUORLOCK_WEAK_LOCKS", Some(&*self.detail)),
+            EventKind::Unverified => ("QUORLOCK_UNVERIFIED", Some(self.kind.name())),
+            EventKind::NodeLost => ("QUORLOCK_NODE_LOST", None),
+            EventKind::NodeSlow => ("QUORLOCK_NODE_SLOW", None),
+            EventKind::NodeBack => ("QUORLOCK_NODE_BACK", None),
+            _ => return None,
+        };
+        Some(Alert { code, once_key })
+    }
+
+    /// Returns the event as one log line.
+    #[doc(hidden)]
+    pub fn message(&self) -> String {
+        let Event {
+            resource,
+            detail,
+            cause,
+            ..
+        } = self;
+        let ms = self.span.as_secs_f64() * 1e3;
+        let effort = || match self.attempts {
+            0 | 1 => format!("after {ms:.1} ms"),
+            attempts => format!("after {ms:.1} ms and {attempts} attempts"),
+        };
+        match self.kind {
+            EventKind::Acquired | EventKind::Adopted => {
+                format!("{} {resource:?} {}", self.kind.name(), effort())
+            }
+            EventKind::Contended => {
+                format!("did not acquire {resource:?}: the lock is already held")
+            }
+            EventKind::Failed => format!("call for {resource:?} failed with {detail} {}", effort()),
+            EventKind::Renewed => format!("renewed {resource:?} with {ms:.1} ms left"),
+            EventKind::Lost => {
+                let reason = self
+                    .loss()
+                    .map(|loss| format!(": {loss}"))
+                    .unwrap_or_default();
+                let separator = if cause.is_empty() { "" } else { "; " };
+                format!("lost {resource:?} ({detail}){reason}{separator}{cause}")
+            }
+            EventKind::Released if detail == "released" => {
+                format!("released {resource:?} after {ms:.1} ms")
+            }
+            EventKind::Released => {
+                format!("released {resource:?} after {ms:.1} ms, with the result {detail}")
+            }
+            EventKind::Detached => format!("detached {resource:?} as ticket {detail}"),
+            EventKind::Guarded => {
+                format!("{detail} {GUARDED} for {:.1} s", self.span.as_secs_f64())
+            }
+            EventKind::Admitted => format!("{detail} {ADMITTED}"),
+            EventKind::Unverified => format!("{detail} {UNVERIFIED}"),
+            EventKind::Unshared => format!("{detail} {UNSHARED}"),
+            EventKind::LeftBehind => format!("{detail} {LEFT_BEHIND}"),
+            EventKind::Warned | EventKind::NodeLost | EventKind::NodeSlow | EventKind::NodeBack => {
+                cause.clone()
+            }
+        }
+    }
+
+    /// Returns the reason that `detail` names in a `Lost` event.
+    fn loss(&self) -> Option<Loss> {
+        use Loss::{Closed, Expired, HoldLimit, HostSilent, Majority, RenewalLimit, Resigned};
+        let reasons: [Loss; Loss::NAMES.len()] = [
+            Majority,
+            Expired,
+            HoldLimit,
+            RenewalLimit,
+            HostSilent,
+            Resigned,
+            Closed,
+        ];
+        reasons.into_iter().find(|loss| loss.name() == self.detail)
+    }
+
     fn new(kind: EventKind) -> Self {
         Event {
             kind,
@@ -128,7 +283,6 @@ impl Event {
         }
     }
 
-    /// One of a lock.
     fn for_lock(kind: EventKind, keys: &Keys) -> Self {
         Event {
             resource: keys.name().to_owned(),
@@ -136,7 +290,6 @@ impl Event {
         }
     }
 
-    /// One of the node at this address.
     fn for_node(kind: EventKind, address: String) -> Self {
         Event {
             detail: Cow::Owned(address),
@@ -145,32 +298,31 @@ impl Event {
     }
 }
 
-/// Who is told of every event.
+/// The user's callback for events.
 pub(crate) type Observer = Arc<dyn Fn(&Event) + Send + Sync>;
 
-/// One client's events.
+/// Publishes one client's events and keeps its statistics.
 pub(crate) struct EventEmitter {
     observer: Option<Observer>,
-    counts: Counts,
+    counters: Counters,
 }
 
 impl EventEmitter {
     pub(crate) fn new(observer: Option<Observer>) -> Self {
         EventEmitter {
             observer,
-            counts: Counts::new(),
+            counters: Counters::default(),
         }
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        self.counts.snapshot()
+        self.counters.snapshot()
     }
 
-    /// A lock was won after `waited`, in the round numbered `attempts`.
     pub(crate) fn acquired(&self, keys: &Keys, waited: Duration, attempts: u32) {
-        self.counts.acquired.add(1);
-        self.counts.rounds.add(attempts.into());
-        self.counts.waited_us.add(micros(waited));
+        self.counters.acquired.add(1);
+        self.counters.rounds.add(attempts.into());
+        self.counters.waited.add(waited);
         counter!("quorlock_acquire_total", "outcome" => "acquired").increment(1);
         histogram!("quorlock_acquire_seconds").record(waited.as_secs_f64());
         histogram!("quorlock_acquire_rounds").record(f64::from(attempts));
@@ -182,21 +334,21 @@ impl EventEmitter {
         });
     }
 
-    /// A caller did not wait for a lock that somebody else has.
+    /// Reports that a call which does not wait found the lock held.
     pub(crate) fn contended(&self, keys: &Keys) {
-        self.counts.contended.add(1);
+        self.counters.contended.add(1);
         counter!("quorlock_acquire_total", "outcome" => "contended").increment(1);
         debug!(target: "quorlock", resource = keys.name(), "contended");
         self.notify_observer(|| Event::for_lock(EventKind::Contended, keys));
     }
 
-    /// A call failed.
+    /// Reports a failed call, and counts each node error in it.
     pub(crate) fn failed(&self, keys: &Keys, error: &Error) {
-        self.counts.failed.add(1);
+        self.counters.failed.add(1);
         counter!("quorlock_acquire_total", "outcome" => error.kind().name()).increment(1);
         for outcome in error.outcomes() {
             if let NodeStatus::Faulted(fault) = &outcome.status {
-                self.counts.node_faults.add(1);
+                self.counters.node_faults.add(1);
                 counter!("quorlock_node_fault_total", "class" => fault.class.name()).increment(1);
             }
         }
@@ -209,10 +361,10 @@ impl EventEmitter {
         });
     }
 
-    /// A lease was renewed with `margin` of its validity left.
+    /// Reports a renewal. `margin` is the time that the lease had left before it.
     pub(crate) fn renewed(&self, keys: &Keys, margin: Duration) {
-        self.counts.renewed.add(1);
-        self.counts.margin(micros(margin));
+        self.counters.renewed.add(1);
+        self.counters.renewal_margin_min.record_min(margin);
         counter!("quorlock_renew_total").increment(1);
         histogram!("quorlock_renew_margin_seconds").record(margin.as_secs_f64());
         tracing::trace!(target: "quorlock", resource = keys.name(), margin_us = micros(margin), "renewed");
@@ -222,10 +374,10 @@ impl EventEmitter {
         });
     }
 
-    /// A lease was lost.
+    /// Reports a lost lock. The node errors in `outcomes` become the event's cause.
     pub(crate) fn lost(&self, keys: &Keys, loss: Loss, outcomes: &[NodeOutcome]) {
         let cause = describe_faults(outcomes);
-        self.counts.lost.add(1);
+        self.counters.lost.add(1);
         counter!("quorlock_lost_total", "reason" => loss.name()).increment(1);
         warn!(target: "quorlock", resource = keys.name(), reason = loss.name(), cause, "lost");
         self.notify_observer(|| Event {
@@ -235,7 +387,7 @@ impl EventEmitter {
         });
     }
 
-    /// A lock was given back after it was held for `held`.
+    /// Reports a release. `took` is the duration of the release itself, and `held` is how long the lock was held.
     pub(crate) fn released(
         &self,
         keys: &Keys,
@@ -244,10 +396,10 @@ impl EventEmitter {
         held: Duration,
     ) {
         let outcome = released.name();
-        self.counts.released.add(1);
-        self.counts.held_us.add(micros(held));
+        self.counters.released.add(1);
+        self.counters.held.add(held);
         if outcome == "released" {
-            // By far the most: a label that is known here costs nothing where nobody counts.
+            // The common case uses a literal label, which lets `metrics` use a static key instead of allocating one.
             counter!("quorlock_release_total", "outcome" => "released").increment(1);
         } else {
             counter!("quorlock_release_total", "outcome" => outcome).increment(1);
@@ -264,21 +416,20 @@ impl EventEmitter {
         });
     }
 
-    /// A lock was handed over.
-    pub(crate) fn detached(&self, keys: &Keys, ticket: &str) {
-        self.counts.detached.add(1);
+    /// Reports that a lock was detached as a ticket. Pass only the ID, because the complete ticket is a secret.
+    pub(crate) fn detached(&self, keys: &Keys, ticket_id: &str) {
+        self.counters.detached.add(1);
         counter!("quorlock_detach_total").increment(1);
-        info!(target: "quorlock", resource = keys.name(), ticket, "detached");
+        info!(target: "quorlock", resource = keys.name(), ticket = ticket_id, "detached");
         self.notify_observer(|| Event {
-            detail: Cow::Owned(ticket.to_owned()),
+            detail: Cow::Owned(ticket_id.to_owned()),
             ..Event::for_lock(EventKind::Detached, keys)
         });
     }
 
-    /// A lock was taken over.
     pub(crate) fn adopted(&self, keys: &Keys, waited: Duration, attempts: u32) {
-        self.counts.adopted.add(1);
-        self.counts.rounds.add(attempts.into());
+        self.counters.adopted.add(1);
+        self.counters.rounds.add(attempts.into());
         counter!("quorlock_adopt_total").increment(1);
         info!(target: "quorlock", resource = keys.name(), waited_us = micros(waited), attempts, "adopted");
         self.notify_observer(|| Event {
@@ -288,17 +439,16 @@ impl EventEmitter {
         });
     }
 
-    /// A node stops voting, or votes again.
+    /// Reports that the restart guard has excluded a node from voting, or has admitted it again.
     pub(crate) fn node_voting_changed(&self, nodes: &NodeSet, change: VotingChange) {
-        let (node, kind, span) = match change {
-            VotingChange::NotVoting(node, left) => (node, EventKind::Guarded, left),
-            VotingChange::Voting(node) => (node, EventKind::Admitted, Duration::ZERO),
+        let (index, kind, span) = match change {
+            VotingChange::NotVoting(index, remaining) => (index, EventKind::Guarded, remaining),
+            VotingChange::Voting(index) => (index, EventKind::Admitted, Duration::ZERO),
         };
-        let address = nodes.all[node].address().to_owned();
+        let address = nodes.all[index].address().to_owned();
         counter!("quorlock_node_guard_total", "change" => kind.name()).increment(1);
         if kind == EventKind::Guarded {
-            let left_ms = span.as_millis();
-            warn!(target: "quorlock::node", node = address, left_ms, "the node {GUARDED}");
+            warn!(target: "quorlock::node", node = address, left_ms = span.as_millis(), "the node {GUARDED}");
         } else {
             info!(target: "quorlock::node", node = address, "the node {ADMITTED}");
         }
@@ -308,38 +458,29 @@ impl EventEmitter {
         });
     }
 
-    /// The certificate of the node at `address` is not checked.
+    /// Reports that a node's TLS certificate is not verified.
     pub(crate) fn unverified(&self, address: String) {
-        warn!(
-            target: "quorlock::node", node = address,
-            "the node {UNVERIFIED}"
-        );
+        warn!(target: "quorlock::node", node = address, "the node {UNVERIFIED}");
         self.notify_observer(|| Event::for_node(EventKind::Unverified, address));
     }
 
-    /// The embedded node `node` is used in one of several processes.
-    pub(crate) fn unshared(&self, node: String) {
-        warn!(
-            target: "quorlock::node", node,
-            "the node {UNSHARED}"
-        );
-        self.notify_observer(|| Event::for_node(EventKind::Unshared, node));
+    /// Reports that a `memory://` node is used by one of several processes.
+    pub(crate) fn unshared(&self, address: String) {
+        warn!(target: "quorlock::node", node = address, "the node {UNSHARED}");
+        self.notify_observer(|| Event::for_node(EventKind::Unshared, address));
     }
 
-    /// The client is closed, and the node at `index` has not heard of every release.
+    /// Reports that the client closed before the node at `index` had confirmed every release.
     pub(crate) fn left_behind(&self, nodes: &NodeSet, index: usize) {
         let address = nodes.all[index].address().to_owned();
         counter!("quorlock_left_behind_total").increment(1);
-        warn!(
-            target: "quorlock::node", node = address,
-            "the node {LEFT_BEHIND}"
-        );
+        warn!(target: "quorlock::node", node = address, "the node {LEFT_BEHIND}");
         self.notify_observer(|| Event::for_node(EventKind::LeftBehind, address));
     }
 
-    /// Something weakens the locks on `node`.
-    pub(crate) fn warned(&self, node: &str, warning: &Warning) {
-        warn!(target: "quorlock::node", node, warning = warning.name(), "{warning}");
+    /// Reports a problem that the first connection to a node found.
+    pub(crate) fn warned(&self, address: &str, warning: &Warning) {
+        warn!(target: "quorlock::node", node = address, warning = warning.name(), "{warning}");
         self.notify_observer(|| Event {
             detail: Cow::Borrowed(warning.name()),
             cause: warning.to_string(),
@@ -347,32 +488,35 @@ impl EventEmitter {
         });
     }
 
-    /// `node` is lost, slow or back, and `cause` says what that means. Whoever sees the one in a log is to see the other.
+    /// Reports a `NodeLost`, `NodeSlow` or `NodeBack` event.
+    ///
+    /// All three are logged as warnings, so that a log which shows the failure also shows the recovery.
     pub(crate) fn node_availability_changed(
         &self,
         kind: EventKind,
-        node: &str,
+        address: &str,
         cause: String,
         span: Duration,
     ) {
         let count = match kind {
-            EventKind::NodeLost => &self.counts.nodes_lost,
-            EventKind::NodeSlow => &self.counts.nodes_slow,
-            _ => &self.counts.nodes_back,
+            EventKind::NodeLost => &self.counters.nodes_lost,
+            EventKind::NodeSlow => &self.counters.nodes_slow,
+            _ => &self.counters.nodes_back,
         };
         count.add(1);
         counter!("quorlock_node_total", "change" => kind.name()).increment(1);
-        warn!(target: "quorlock::node", node, change = kind.name(), "{cause}");
+        warn!(target: "quorlock::node", node = address, change = kind.name(), "{cause}");
         self.notify_observer(|| Event {
             cause,
             span,
-            ..Event::for_node(kind, node.to_owned())
+            ..Event::for_node(kind, address.to_owned())
         });
     }
 
-    fn notify_observer(&self, event: impl FnOnce() -> Event) {
+    /// Builds the event and passes it to the observer, if there is one. A panic in the observer is contained.
+    fn notify_observer(&self, build: impl FnOnce() -> Event) {
         if let Some(observer) = &self.observer {
-            let event = event();
+            let event = build();
             run_user_callback(|| observer(&event));
         }
     }
@@ -380,13 +524,35 @@ impl EventEmitter {
 
 impl fmt::Debug for EventEmitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events")
+        f.debug_struct("EventEmitter")
             .field("is_observed", &self.observer.is_some())
-            .field("counts", &self.counts)
+            .field("stats", &self.stats())
             .finish()
     }
 }
 
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lost(loss: Loss) -> Event {
+        Event {
+            resource: "a\nb".to_owned(),
+            detail: Cow::Borrowed(loss.name()),
+            ..Event::new(EventKind::Lost)
+        }
+    }
+
+    #[test]
+    fn a_loss_is_a_warning_unless_the_application_caused_it() {
+        assert_eq!(lost(Loss::Expired).level(), LogLevel::Warning);
+        assert_eq!(lost(Loss::Resigned).level(), LogLevel::Info);
+        assert_eq!(lost(Loss::Closed).level(), LogLevel::Info);
+    }
+
+    #[test]
+    fn the_message_of_a_loss_is_one_line_with_the_reason() {
+        let expected = format!(r#"lost "a\nb" (hold_limit): {}"#, Loss::HoldLimit);
+        assert_eq!(lost(Loss::HoldLimit).message(), expected);
+    }
 }

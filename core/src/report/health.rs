@@ -1,376 +1,194 @@
-//! The preflight report: are these nodes fit to keep locks?
+//! The health check, which reports whether each node can take part in locks.
+//!
+//! A check reads each server's configuration and runs a trial lock: it acquires, renews and releases a reserved key.
+//! Problems with nodes become part of the report, so the check itself never fails.
+//!
+//! Readiness probes may run the check every few seconds. `INFO` costs a server about thirty times as much as the rest
+//! of the check, and a write may wait for the disk. [`InfoCache`] therefore avoids repeating both.
 
-use std::fmt;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::config::NodeAddress;
-use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus, words};
-use crate::node::{ALTERNATING_SERVERS, VoteStatus};
+use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
+use crate::node::VoteStatus;
 use crate::protocol::{Command, Reply, Request, ServerInfo};
 use crate::quorum::{NodeSet, Round};
-use crate::report::known::{InfoCache, ProbePlan};
-use crate::report::weakness::handshake_warnings;
+use crate::report::schema::report;
+use crate::report::warnings::{Warning, handshake_warnings};
+use crate::runtime::locked;
 use crate::types::{Fencing, trial_key};
 
-/// One late answer says little: so often is a node asked that was late.
+/// The maximum number of trial locks on a slow node. A single slow response can be an outlier.
 const PROBE_ATTEMPTS_MAX: u32 = 3;
 
-/// What is known of the nodes, and what is wrong with them.
-///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new comes as a [`Warning`], or in a
-/// report of its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
-    /// Each node, in the order of the configuration.
-    pub nodes: Vec<NodeHealth>,
-    /// Votes that make a majority.
-    pub quorum: usize,
-    /// Everything worth a look, most serious first.
-    pub warnings: Vec<Warning>,
+/// The minimum time between two trial locks that write. It is below 60 s so that a check every minute always writes.
+const WRITE_INTERVAL: Duration = Duration::from_secs(50);
+
+report! {
+    /// The result of a health check: the state of each node, and the problems that were found.
+    ///
+    /// Returned by [`Client::health`](crate::Client::health). This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Health {
+        /// The state of each node, in the configured order.
+        pub nodes: Vec<NodeHealth>,
+        /// The number of nodes that form a majority.
+        pub quorum: usize,
+        /// The problems that were found, most serious first.
+        pub warnings: Vec<Warning>,
+    }
+    computed {
+        /// True if a majority of nodes can vote, so that locks can be acquired.
+        has_quorum: bool,
+    }
 }
 
 impl Health {
-    /// True where a majority of the nodes took in time what a lock needs, and votes: locks can be had.
+    /// Returns true if a majority of nodes can vote, so that locks can be acquired.
     pub fn has_quorum(&self) -> bool {
         self.nodes.iter().filter(|node| node.votes()).count() >= self.quorum
     }
 }
 
-/// What one node says of itself, as far as its user may ask.
-///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new comes as a [`Warning`], or in a
-/// report of its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeHealth {
-    /// The node's address.
-    pub node: String,
-    /// Why no lock can be had there: it did not answer, or not within `node_timeout`, or refused the write that was
-    /// tried.
-    pub fault: Option<Fault>,
-    /// How long the answer took, of up to three.
-    pub round_trip: Duration,
-    /// `redis`, `valkey` or `memory`.
-    pub server: Option<String>,
-    /// The server's version.
-    pub version: Option<String>,
-    /// `standalone`, `cluster` or `sentinel`.
-    pub mode: Option<String>,
-    /// `master` or `slave`.
-    pub role: Option<String>,
-    /// Whether an append-only file is on.
-    pub append_only: Option<bool>,
-    /// The eviction policy.
-    pub eviction: Option<String>,
-    /// Connected replicas.
-    pub replicas: Option<u64>,
-    /// How long its answers do not count, where it came back without its data.
-    pub guarded: Option<Duration>,
+report! {
+    /// The state of one node in a health check. A server detail is `None` if the node did not respond or its ACL hides
+    /// that detail.
+    ///
+    /// This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct NodeHealth {
+        /// The node's address, without credentials.
+        pub node: String,
+        /// The error that keeps the node from voting, for example because it is unreachable, responds too slowly or
+        /// rejects writes. `None` if no error occurred.
+        pub fault: Option<Fault>,
+        /// The node's response time. For a slow node, this is the best of up to three attempts.
+        pub round_trip: Duration,
+        /// The server software: `redis`, `valkey` or `memory`. `None` if unknown.
+        pub server: Option<String>,
+        /// The server's version. `None` if unknown.
+        pub version: Option<String>,
+        /// The server's mode: `standalone`, `cluster` or `sentinel`. `None` if unknown.
+        pub mode: Option<String>,
+        /// The server's replication role: `master` or `slave`. `None` if unknown.
+        pub role: Option<String>,
+        /// Whether AOF persistence is on. `None` if unknown.
+        pub append_only: Option<bool>,
+        /// The server's `maxmemory-policy`. `None` if unknown.
+        pub eviction: Option<String>,
+        /// The number of connected replicas. `None` if unknown.
+        pub replicas: Option<u64>,
+        /// The original name of `not_voting`, with the same value.
+        pub guarded: Option<Duration>,
+    }
+    computed {
+        /// The time until a node that restarted without its data can vote again. `None` for any other node.
+        not_voting: Option<Duration>,
+    }
 }
 
 impl NodeHealth {
-    /// True where its answers count: it has a part in locks.
+    /// Returns true if the node passed the check and its votes count.
     pub fn votes(&self) -> bool {
         self.fault.is_none() && self.guarded.is_none()
     }
 
-    /// How long its answers do not count, where it came back without its data: the better name of the field
-    /// `guarded`.
+    /// Returns the time until a node that restarted without its data can vote again, or `None` for any other node.
     pub fn not_voting(&self) -> Option<Duration> {
         self.guarded
     }
 }
 
-/// One thing worth a look.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Warning {
-    /// Two entries of the node list are one server, which would vote twice.
-    SameServer(String, String),
-    /// The node is a replica and takes no writes.
-    NotPrimary(String),
-    /// The node belongs to a cluster or is a sentinel.
-    Mode(String, String),
-    /// The node may evict locks: they are the keys with a ttl.
-    Evicts(String, String),
-    /// The node came back without its data; its answers do not count for so long.
-    Guarded(String, Duration),
-    /// The node runs no scripts for this user, or not all that is in them: its locks have no fencing token (the first
-    /// flag), or no queue (the second), without which waiters try by chance and there are no read/write locks.
-    FewRights(String, bool, bool),
-    /// The user may not use the channels of waiters, which this rule of an ACL allows. They ask instead.
-    NoChannels(String, String),
-    /// The user's rights do not suffice to tell whether the node lost data: it votes all the same.
-    Unguarded(String),
-    /// The node does not tell one run of its server from the next, or hides several servers behind its address: one that
-    /// comes back with an older state, or a replica that takes its place, votes at once.
-    RunUnknown(String),
-    /// Several servers take turns behind the node's address and write the same data: no vote of it counts.
-    ActiveReplicas(String),
-    /// The node forgets everything when it restarts: it is kept from voting then, or, with
-    /// `restart_guard` off, can let a second holder in.
-    NoPersistence(String),
-    /// The node's votes do not wait for the replicas it has or, as a group, may have: a lock that the next
-    /// primary has not heard of is lost at a failover.
-    WeakVote(String),
-    /// The node has fewer replicas than its votes wait for (`min_replicas`): they do not count.
-    FewReplicas(String, u64, u8),
-    /// The node cannot be reached, or lets this client do nothing.
-    Unreachable(String, Fault),
-    /// The node answers and refuses what a lock writes: its memory is full, or it cannot save to disk.
-    RefusesWrites(String, Fault),
-    /// The node's answers take so long, which is more than `node_timeout`: it has no part in any lock.
-    TooSlow(String, Duration, Duration),
-    /// An even number of nodes needs one vote more and survives no more failures.
-    EvenNodes(usize),
-    /// With one or two nodes, no node may fail.
-    NoSpare(usize),
-    /// `SSL_CERT_FILE`, `SSL_CERT_DIR` or `NODE_EXTRA_CA_CERTS` names a file that cannot be used. Holds the node and
-    /// the reason.
-    UnreadableCa(String, String),
-    /// The node's sentinels deny `SENTINEL MASTER` and the restart guard is off, so a lock that is acquired during a
-    /// planned failover can get two holders.
-    SentinelAcl(String),
-}
-
-impl Warning {
-    words! {
-        /// The warning in one stable lower-case word.
-        &self;
-        Warning::SameServer(..) => "same_server",
-        Warning::NotPrimary(_) => "not_primary",
-        Warning::Mode(..) => "mode",
-        Warning::Evicts(..) => "evicts",
-        Warning::Guarded(..) => "guarded",
-        Warning::FewRights(..) => "few_rights",
-        Warning::NoChannels(..) => "no_channels",
-        Warning::Unguarded(_) => "unguarded",
-        Warning::RunUnknown(_) => "run_unknown",
-        Warning::ActiveReplicas(_) => "active_replicas",
-        Warning::NoPersistence(_) => "no_persistence",
-        Warning::WeakVote(_) => "weak_vote",
-        Warning::FewReplicas(..) => "few_replicas",
-        Warning::Unreachable(..) => "unreachable",
-        Warning::RefusesWrites(..) => "refuses_writes",
-        Warning::TooSlow(..) => "too_slow",
-        Warning::EvenNodes(_) => "even_nodes",
-        Warning::NoSpare(_) => "no_spare",
-        Warning::UnreadableCa(..) => "unreadable_ca",
-        Warning::SentinelAcl(_) => "sentinel_acl",
-    }
-}
-
-impl Warning {
-    /// The less the more serious: first what keeps a node from having a part in locks.
-    fn rank(&self) -> u8 {
-        match self {
-            Warning::SameServer(..) => 1,
-            Warning::Mode(..) => 2,
-            Warning::FewRights(..) => 3,
-            Warning::Evicts(..) => 4,
-            Warning::Unguarded(_) | Warning::RunUnknown(_) => 5,
-            Warning::NoPersistence(_) => 6,
-            Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
-            Warning::NoChannels(..) | Warning::UnreadableCa(..) => 8,
-            Warning::EvenNodes(_) | Warning::NoSpare(_) => 9,
-            _ => 0,
-        }
-    }
-}
-
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Warning::SameServer(first, second) => write!(
-                f,
-                "{second} is the same server or cluster as {first} and would vote twice, so no lock can be acquired. \
-                 Remove one of them from the node list"
-            ),
-            Warning::NotPrimary(node) => write!(
-                f,
-                "{node} is a replica, so it cannot vote. Use the address of its primary"
-            ),
-            Warning::Mode(node, mode) => write!(
-                f,
-                "{node} runs in {mode} mode and cannot store locks. Use the address of a data server, or a \
-                 redis+sentinel:// URL"
-            ),
-            Warning::Evicts(node, policy) => write!(
-                f,
-                "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
-                 noeviction in the server's configuration, or in the parameter group or console of a managed service"
-            ),
-            Warning::Guarded(node, remaining) => write!(
-                f,
-                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or admit the \
-                 node if no lock from before its restart can still be held",
-                remaining.as_secs_f64()
-            ),
-            Warning::FewRights(node, no_tokens, no_queue) => {
-                let missing = match (no_tokens, no_queue) {
-                    (true, false) => "no fencing token",
-                    (true, true) => "no fencing token and no queue",
-                    (false, _) => "no queue",
-                };
-                write!(
-                    f,
-                    "{node} denies this user scripts, or commands that they call, so its locks have {missing}. Grant \
-                     the user the ACL permissions listed in Quorlock's operations guide"
-                )
-            }
-            Warning::NoChannels(node, channels) => write!(
-                f,
-                "{node} denies this user Pub/Sub channels, so waiters poll instead of being notified and get the lock \
-                 later. Add {channels} +publish +subscribe to the user's ACL rules"
-            ),
-            Warning::Unguarded(node) => write!(
-                f,
-                "{node} denies this user the script that detects data loss, so it votes even after it has lost its \
-                 locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
-            ),
-            Warning::RunUnknown(node) => write!(
-                f,
-                "{node} can restart or fail over undetected: its INFO has no run_id, master_replid or \
-                 uptime_in_seconds, or the address is a proxy for several shards. A server that returns with older \
-                 data can give a lock two holders. If possible, connect directly to the server and allow INFO"
-            ),
-            Warning::ActiveReplicas(node) => write!(f, "{node} cannot vote: {ALTERNATING_SERVERS}"),
-            Warning::NoPersistence(node) => write!(
-                f,
-                "{node} has AOF persistence off, so a restart loses its locks and its records of completed jobs. The \
-                 node then cannot vote until those locks have expired. If restart_guard is off (the default for 1 or 2 \
-                 nodes), a lock can get two holders instead. Set appendonly yes and appendfsync always, or choose a \
-                 managed plan that persists every write"
-            ),
-            Warning::WeakVote(node) => write!(
-                f,
-                "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
-                 If each primary has a replica, add ?min_replicas=1 to the URL"
-            ),
-            Warning::FewReplicas(node, connected, required) => write!(
-                f,
-                "{node} has {connected} connected replica(s) but min_replicas is {required}, so it cannot vote. \
-                 Restore the replicas, or lower min_replicas in the URL"
-            ),
-            Warning::Unreachable(node, fault) => write!(f, "{node} cannot vote: {fault}"),
-            Warning::RefusesWrites(node, fault) => {
-                write!(
-                    f,
-                    "{node} rejects writes, so it cannot vote: {}",
-                    fault.detail
-                )
-            }
-            Warning::TooSlow(node, response_time, timeout) => write!(
-                f,
-                "{node} responds in {} ms but node_timeout is {} ms, so it cannot vote. Raise node_timeout to about \
-                 twice the response time",
-                response_time.as_millis(),
-                timeout.as_millis()
-            ),
-            Warning::EvenNodes(count) => write!(
-                f,
-                "{count} nodes tolerate no more failures than {} nodes, but need one more vote. Use an odd number of \
-                 nodes",
-                count - 1
-            ),
-            Warning::NoSpare(count) => write!(
-                f,
-                "with {count} node(s), a single failure stops all locking. To tolerate failures, use 3 or 5 nodes"
-            ),
-            Warning::UnreadableCa(node, reason) => {
-                write!(f, "some CA certificates are not used for {node}: {reason}")
-            }
-            Warning::SentinelAcl(node) => write!(
-                f,
-                "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
-                 holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
-            ),
-        }
-    }
-}
-
-/// Asks every node about itself, and tries there what a lock needs. What is `known` is not asked for again.
-pub(crate) async fn check_health(nodes: &Arc<NodeSet>, known: &InfoCache) -> Health {
-    let addresses = &nodes.addresses;
-    let bound = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
-    let patience = nodes
-        .env
-        .settings
+/// Checks all nodes and builds the report.
+pub(crate) async fn check_health(nodes: &Arc<NodeSet>, cache: &InfoCache) -> Health {
+    let (addresses, settings) = (&nodes.addresses, &nodes.env.settings);
+    let node_timeout = settings.node_timeout(settings.ttl);
+    // Wait longer than a lock call would, so that a slow node is reported as slow and not as unreachable.
+    let probe_timeout = settings
         .connect_timeout
-        .max(nodes.env.settings.stall_timeout(nodes.env.settings.ttl));
-    nodes.wait_connected(Instant::now() + patience).await;
-    let (facts, outcomes) = probe_nodes(nodes, known, patience, bound).await;
-    let standings: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
-    let told = facts.iter().zip(outcomes).zip(&standings);
-    let mut seen: Vec<NodeHealth> = told
-        .map(|((facts, outcome), standing)| NodeHealth {
-            fault: node_fault(&outcome, standing.as_ref(), facts, bound),
+        .max(settings.stall_timeout(settings.ttl));
+    nodes.wait_connected(Instant::now() + probe_timeout).await;
+    let (infos, outcomes) = probe_nodes(nodes, cache, probe_timeout, node_timeout).await;
+    let statuses: Vec<_> = nodes.all.iter().map(|node| node.vote_status()).collect();
+    let results = infos.iter().zip(outcomes).zip(&statuses);
+    let mut reports: Vec<NodeHealth> = results
+        .map(|((info, outcome), status)| NodeHealth {
+            fault: node_fault(&outcome, status.as_ref(), info, node_timeout),
             node: outcome.node,
             round_trip: outcome.elapsed,
-            server: facts.server.clone(),
-            version: facts.version.clone(),
-            mode: facts.mode.clone(),
-            role: facts.role.clone(),
-            append_only: facts.append_only,
-            eviction: facts.eviction.clone(),
-            replicas: facts.replicas,
-            guarded: standing.as_ref().and_then(VoteStatus::not_voting_for),
+            server: info.server.clone(),
+            version: info.version.clone(),
+            mode: info.mode.clone(),
+            role: info.role.clone(),
+            append_only: info.append_only,
+            eviction: info.eviction.clone(),
+            replicas: info.replicas,
+            guarded: status.as_ref().and_then(VoteStatus::not_voting_for),
         })
         .collect();
-    let mut warnings: Vec<Warning> = seen
+
+    let mut warnings: Vec<Warning> = reports
         .iter()
         .zip(addresses)
-        .zip(&standings)
-        .filter_map(|((node, address), standing)| {
-            blocking_warning(node, address, standing.as_ref(), bound)
+        .zip(&statuses)
+        .filter_map(|((node, address), status)| {
+            blocking_warning(node, address, status.as_ref(), node_timeout)
         })
         .collect();
-    warnings.extend(duplicate_servers(&seen, &facts, &standings));
-    for (index, (node, address)) in seen.iter().zip(addresses).enumerate() {
+    warnings.extend(duplicate_servers(&reports, &infos, &statuses));
+    for (index, (node, address)) in reports.iter().zip(addresses).enumerate() {
         warnings.extend(configuration_warnings(node, address));
-        if let Some(can) = nodes.all[index].capabilities() {
-            let standing = standings[index].as_ref();
+        if let Some(capabilities) = nodes.all[index].capabilities() {
+            let status = statuses[index].as_ref();
             warnings.extend(handshake_warnings(
                 &node.node,
-                &can,
-                standing,
-                &nodes.env.settings,
+                &capabilities,
+                status,
+                settings,
             ));
         }
     }
-    if seen.len() < 3 {
-        warnings.push(Warning::NoSpare(seen.len()));
-    } else if seen.len().is_multiple_of(2) {
-        warnings.push(Warning::EvenNodes(seen.len()));
+    if reports.len() < 3 {
+        warnings.push(Warning::NoSpare(reports.len()));
+    } else if reports.len().is_multiple_of(2) {
+        warnings.push(Warning::EvenNodes(reports.len()));
     }
     warnings.sort_by_key(Warning::rank);
-    let is_twin = |warning: &Warning| matches!(warning, Warning::SameServer(..));
-    if warnings.iter().any(is_twin) {
-        let why = "a server is listed twice, so no lock can be acquired. Remove the duplicate from the node list";
-        for node in &mut seen {
-            let fault = Fault::refused(FaultClass::Topology, why);
-            node.fault.get_or_insert(fault);
+
+    // The client rejects every lock while a server is listed twice, so no node counts as voting.
+    if warnings
+        .iter()
+        .any(|warning| matches!(warning, Warning::SameServer(..)))
+    {
+        let detail = "a server is listed twice, so no lock can be acquired. Remove the duplicate from the node list";
+        for node in &mut reports {
+            node.fault
+                .get_or_insert(Fault::refused(FaultClass::Topology, detail));
         }
     }
     Health {
-        nodes: seen,
+        nodes: reports,
         quorum: nodes.quorum(),
         warnings,
     }
 }
 
-/// What every node says of itself, and how it took the write that was tried there.
+/// Returns each node's server information and the outcome of its trial lock.
+///
+/// Repeats the trial on nodes that took longer than `node_timeout`, and keeps their best time.
 async fn probe_nodes(
     nodes: &Arc<NodeSet>,
-    known: &InfoCache,
-    patience: Duration,
-    bound: Duration,
+    cache: &InfoCache,
+    probe_timeout: Duration,
+    node_timeout: Duration,
 ) -> (Vec<ServerInfo>, Vec<NodeOutcome>) {
     let key: Arc<str> = trial_key(&nodes.env.settings.key_prefix).into();
     let fencing = nodes.env.settings.fencing != Fencing::Off;
-    let [trial, probe] = [true, false].map(|writes| {
+    let [trial, dry_run] = [true, false].map(|writes| {
         let key = Arc::clone(&key);
         Arc::new(Request::from(Command::Trial {
             key,
@@ -378,65 +196,66 @@ async fn probe_nodes(
             fencing,
         }))
     });
-    let (all, changes) = (Command::Info.into(), Command::RefreshInfo.into());
-    let mut facts: Vec<ServerInfo> = vec![ServerInfo::default(); nodes.size()];
-    let mut round = Round::new(nodes, patience);
-    let needs: Vec<ProbePlan> = (0..nodes.size())
-        .map(|node| known.plan(nodes.all[node].address(), nodes.epoch(node)))
+    let (full_info, refresh) = (Command::Info.into(), Command::RefreshInfo.into());
+    let mut infos = vec![ServerInfo::default(); nodes.size()];
+    let mut round = Round::new(nodes, probe_timeout);
+    let plans: Vec<ProbePlan> = (0..nodes.size())
+        .map(|node| cache.plan(nodes.all[node].address(), nodes.epoch(node)))
         .collect();
-    for (node, need) in needs.iter().enumerate() {
-        round.send(node, if need.full_info { &all } else { &changes });
-        round.send(node, if need.write { &trial } else { &probe });
+    for (node, plan) in plans.iter().enumerate() {
+        round.send(node, if plan.full_info { &full_info } else { &refresh });
+        round.send(node, if plan.write { &trial } else { &dry_run });
     }
-    while let Some(answered) = round.next().await {
-        if let Ok(Reply::Info(said)) = answered.result {
-            let node = answered.node;
-            facts[node] = known.update(nodes.all[node].address(), &needs[node], *said);
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::Info(info)) = response.result {
+            let node = response.node;
+            infos[node] = cache.update(nodes.all[node].address(), &plans[node], *info);
         }
     }
     let mut outcomes = round.outcomes();
     for _ in 1..PROBE_ATTEMPTS_MAX {
-        let is_late = |outcome: &NodeOutcome| {
-            outcome.elapsed > bound && !matches!(outcome.status, NodeStatus::Faulted(_))
+        let is_slow = |outcome: &NodeOutcome| {
+            outcome.elapsed > node_timeout && !matches!(outcome.status, NodeStatus::Faulted(_))
         };
-        let mut round = Round::new(nodes, patience);
-        let late = (0..nodes.size()).filter(|&node| is_late(&outcomes[node]));
-        late.for_each(|node| round.send(node, &trial));
+        let mut round = Round::new(nodes, probe_timeout);
+        let slow = (0..nodes.size()).filter(|&node| is_slow(&outcomes[node]));
+        slow.for_each(|node| round.send(node, &trial));
         while round.next().await.is_some() {}
-        for (outcome, again) in outcomes.iter_mut().zip(round.outcomes()) {
-            if again.status == NodeStatus::Granted {
-                outcome.elapsed = outcome.elapsed.min(again.elapsed);
+        for (outcome, retry) in outcomes.iter_mut().zip(round.outcomes()) {
+            if retry.status == NodeStatus::Granted {
+                outcome.elapsed = outcome.elapsed.min(retry.elapsed);
             }
         }
     }
     for (node, outcome) in nodes.all.iter().zip(&outcomes) {
         if outcome.status != NodeStatus::Granted {
-            known.trial_failed(node.address());
+            cache.trial_failed(node.address());
         }
     }
-    (facts, outcomes)
+    (infos, outcomes)
 }
 
-/// Why a node has no part in locks, if it has none.
+/// Returns the error that keeps a node from voting, if there is one.
 fn node_fault(
     outcome: &NodeOutcome,
-    standing: Option<&VoteStatus>,
-    facts: &ServerInfo,
-    bound: Duration,
+    status: Option<&VoteStatus>,
+    info: &ServerInfo,
+    node_timeout: Duration,
 ) -> Option<Fault> {
-    match (&outcome.status, standing) {
+    match (&outcome.status, status) {
         (NodeStatus::Faulted(fault), _) | (_, Some(VoteStatus::MarkerUnreadable(fault))) => {
             Some(fault.clone())
         }
-        // Some replicas take writes, and forget them when they hear from their primary.
-        _ if is_replica(facts.role.as_deref()) => {
-            let why = "READONLY: this is a replica";
-            Some(Fault::refused(FaultClass::Operator, why))
-        }
-        _ if outcome.elapsed > bound => {
-            let (taken, bound) = (outcome.elapsed.as_millis(), bound.as_millis());
-            let why = format!("responds in {taken} ms but node_timeout is {bound} ms");
-            Some(Fault::refused(FaultClass::Timeout, why))
+        // A writable replica passes the trial, but loses its own writes when it resynchronizes with its primary.
+        _ if is_replica(info.role.as_deref()) => Some(Fault::refused(
+            FaultClass::Operator,
+            "READONLY: this is a replica",
+        )),
+        _ if outcome.elapsed > node_timeout => {
+            let (response_ms, timeout_ms) = (outcome.elapsed.as_millis(), node_timeout.as_millis());
+            let detail =
+                format!("responds in {response_ms} ms but node_timeout is {timeout_ms} ms");
+            Some(Fault::refused(FaultClass::Timeout, detail))
         }
         _ => None,
     }
@@ -446,77 +265,219 @@ fn is_replica(role: Option<&str>) -> bool {
     role == Some("slave")
 }
 
-/// The one thing that keeps a node from having a part in locks, if there is any.
+/// Returns the most specific warning that explains why a node cannot vote, or `None` if it can.
 fn blocking_warning(
     node: &NodeHealth,
     address: &NodeAddress,
-    standing: Option<&VoteStatus>,
-    bound: Duration,
+    status: Option<&VoteStatus>,
+    node_timeout: Duration,
 ) -> Option<Warning> {
     let name = node.node.clone();
-    if standing.is_some_and(VoteStatus::has_alternating_servers) {
+    if status.is_some_and(VoteStatus::has_alternating_servers) {
         return Some(Warning::ActiveReplicas(name));
     }
     let Some(fault) = &node.fault else {
-        return node.guarded.map(|left| Warning::Guarded(name, left));
+        return node
+            .guarded
+            .map(|remaining| Warning::Guarded(name, remaining));
     };
     if is_replica(node.role.as_deref()) {
         return Some(Warning::NotPrimary(name));
     }
-    let wanted = address.min_replicas;
-    if let Some(there) = node.replicas.filter(|there| *there < u64::from(wanted)) {
-        return Some(Warning::FewReplicas(name, there, wanted));
+    let required = address.min_replicas;
+    if let Some(connected) = node
+        .replicas
+        .filter(|connected| *connected < u64::from(required))
+    {
+        return Some(Warning::FewReplicas(name, connected, required));
     }
     Some(match fault.class {
         FaultClass::Operator => Warning::RefusesWrites(name, fault.clone()),
+        // The node did respond, and `node_fault` judged the response too slow.
         FaultClass::Timeout if !fault.may_have_run && node.server.is_some() => {
-            Warning::TooSlow(name, node.round_trip, bound)
+            Warning::TooSlow(name, node.round_trip, node_timeout)
         }
         _ => Warning::Unreachable(name, fault.clone()),
     })
 }
 
-/// Nodes that are one server: they are the same run or, where none is told, have the same marker.
+/// Returns a warning for each node that is the same server as an earlier node in the list.
+///
+/// Compares the `run_id` from `INFO`. If a server hides it, compares the random ID in the restart marker, which is the
+/// key that the restart guard keeps on each server.
 fn duplicate_servers(
     nodes: &[NodeHealth],
-    facts: &[ServerInfo],
-    standings: &[Option<VoteStatus>],
+    infos: &[ServerInfo],
+    statuses: &[Option<VoteStatus>],
 ) -> Vec<Warning> {
-    let run = |node: usize| facts[node].run_id.as_deref();
-    let marker = |node: usize| {
-        let marker = standings[node].as_ref().and_then(VoteStatus::marker);
+    let run_id = |node: usize| infos[node].run_id.as_deref();
+    let marker_id = |node: usize| {
+        let marker = statuses[node].as_ref().and_then(VoteStatus::marker);
         marker.map(|marker| marker.id.as_str())
     };
-    let is_one = |one, other| match (run(one), run(other)) {
-        (Some(run), Some(other)) => run == other,
-        _ => marker(one).is_some() && marker(one) == marker(other),
+    let is_same_server = |a, b| match (run_id(a), run_id(b)) {
+        (Some(a), Some(b)) => a == b,
+        _ => marker_id(a).is_some() && marker_id(a) == marker_id(b),
     };
-    let twin_of = |node: usize| {
-        let twin = (0..node).find(|&other| is_one(node, other))?;
-        let names = (nodes[twin].node.clone(), nodes[node].node.clone());
-        Some(Warning::SameServer(names.0, names.1))
+    let warning_for = |node: usize| {
+        let earlier = (0..node).find(|&earlier| is_same_server(node, earlier))?;
+        Some(Warning::SameServer(
+            nodes[earlier].node.clone(),
+            nodes[node].node.clone(),
+        ))
     };
-    (0..nodes.len()).filter_map(twin_of).collect()
+    (0..nodes.len()).filter_map(warning_for).collect()
 }
 
-/// What may go wrong with a node later.
+/// Returns warnings about server settings that can cause a lock to be lost later.
 fn configuration_warnings(node: &NodeHealth, address: &NodeAddress) -> Vec<Warning> {
     let name = || node.node.clone();
-    let mut found = Vec::new();
+    let mut warnings = Vec::new();
     match node.mode.as_deref() {
         None | Some("standalone" | "cluster") => {}
-        Some(mode) => found.push(Warning::Mode(name(), mode.to_owned())),
+        Some(mode) => warnings.push(Warning::Mode(name(), mode.to_owned())),
     }
     match node.eviction.as_deref() {
         None | Some("noeviction") => {}
-        Some(policy) => found.push(Warning::Evicts(name(), policy.to_owned())),
+        Some(policy) => warnings.push(Warning::Evicts(name(), policy.to_owned())),
     }
     if node.append_only == Some(false) {
-        found.push(Warning::NoPersistence(name()));
+        warnings.push(Warning::NoPersistence(name()));
     }
-    let has_replicas = address.is_group() || node.replicas.is_some_and(|there| there > 0);
-    if node.fault.is_none() && address.min_replicas == 0 && has_replicas {
-        found.push(Warning::WeakVote(name()));
+    let may_have_replicas = address.is_group() || node.replicas.is_some_and(|count| count > 0);
+    if node.fault.is_none() && address.min_replicas == 0 && may_have_replicas {
+        warnings.push(Warning::WeakVote(name()));
     }
-    found
+    warnings
+}
+
+/// What earlier health checks learned about each node, by address.
+///
+/// An entry is valid only for the connection on which it was read, because a new connection may reach another server.
+#[derive(Default)]
+pub(crate) struct InfoCache(Mutex<BTreeMap<String, CacheEntry>>);
+
+struct CacheEntry {
+    /// The number of the connection on which `info` was read.
+    epoch: Option<u64>,
+    info: ServerInfo,
+    /// When a trial lock last wrote to the node. `None` after a failure.
+    last_write: Option<Instant>,
+    /// False if the server denies `CONFIG GET`, so that only a full `INFO` shows its settings.
+    can_read_config: bool,
+}
+
+/// The requests that one health check sends to one node.
+#[derive(Debug, PartialEq, Eq)]
+struct ProbePlan {
+    epoch: Option<u64>,
+    /// True to read the full `INFO`. False to refresh only the role, replicas and settings.
+    full_info: bool,
+    /// True to run the trial lock. False for a dry run, which checks that the server would accept a write.
+    write: bool,
+}
+
+impl InfoCache {
+    /// Decides what to send to a node. `epoch` is the number of its current connection, or `None` if it has none.
+    fn plan(&self, address: &str, epoch: Option<u64>) -> ProbePlan {
+        let entries = locked(&self.0);
+        let entry = entries.get(address);
+        let entry = entry.filter(|entry| epoch.is_some() && entry.epoch == epoch);
+        let last_write = entry.and_then(|entry| entry.last_write);
+        ProbePlan {
+            epoch,
+            full_info: entry.is_none_or(|entry| !entry.can_read_config),
+            write: last_write.is_none_or(|time| time.elapsed() >= WRITE_INTERVAL),
+        }
+    }
+
+    /// Makes the next check run the full trial again. A dry run could hide the failure.
+    fn trial_failed(&self, address: &str) {
+        if let Some(entry) = locked(&self.0).get_mut(address) {
+            entry.last_write = None;
+        }
+    }
+
+    /// Merges a node's `reply` to `plan` into the cache, and returns the complete server information.
+    fn update(&self, address: &str, plan: &ProbePlan, reply: ServerInfo) -> ServerInfo {
+        let mut entries = locked(&self.0);
+        let previous = entries.remove(address);
+        let last_write = previous.as_ref().and_then(|entry| entry.last_write);
+        let last_write = plan.write.then(Instant::now).or(last_write);
+        let (info, can_read_config) = match previous {
+            Some(entry) if !plan.full_info => {
+                let can_read_config = reply.eviction.is_some() && reply.append_only.is_some();
+                let info = ServerInfo {
+                    role: reply.role,
+                    replicas: reply.replicas,
+                    eviction: reply.eviction.or(entry.info.eviction),
+                    append_only: reply.append_only.or(entry.info.append_only),
+                    ..entry.info
+                };
+                (info, can_read_config)
+            }
+            // A denied `CONFIG GET` is not retried on the same connection.
+            Some(entry) if entry.epoch == plan.epoch => (reply, entry.can_read_config),
+            _ => (reply, true),
+        };
+        let entry = CacheEntry {
+            epoch: plan.epoch,
+            info: info.clone(),
+            last_write,
+            can_read_config,
+        };
+        entries.insert(address.to_owned(), entry);
+        info
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn cache_reads_static_information_once_per_connection() {
+        let info = |role: &str, eviction: Option<&str>| ServerInfo {
+            role: Some(role.to_owned()),
+            eviction: eviction.map(str::to_owned),
+            append_only: eviction.map(|_| true),
+            ..ServerInfo::default()
+        };
+        let full = || ServerInfo {
+            version: Some("9.1".to_owned()),
+            ..info("master", Some("noeviction"))
+        };
+        let cache = InfoCache::default();
+        let plan = |epoch| {
+            let plan = cache.plan("a", epoch);
+            ((plan.full_info, plan.write), plan)
+        };
+        let (requests, first) = plan(Some(1));
+        assert_eq!(requests, (true, true));
+        cache.update("a", &first, full());
+        let (requests, second) = plan(Some(1));
+        assert_eq!(requests, (false, false));
+        let merged = cache.update("a", &second, info("slave", Some("allkeys-lru")));
+        assert_eq!(
+            (merged.role.as_deref(), merged.version.as_deref()),
+            (Some("slave"), Some("9.1"))
+        );
+        assert_eq!(merged.eviction.as_deref(), Some("allkeys-lru"));
+        tokio::time::advance(WRITE_INTERVAL).await;
+        assert_eq!(plan(Some(1)).0, (false, true));
+        assert_eq!(plan(Some(2)).0, (true, true), "another connection");
+        assert_eq!(plan(None).0, (true, true), "no connection");
+        // A server that denies `CONFIG GET` gets a full `INFO` in every later check.
+        let (_, third) = plan(Some(1));
+        let merged = cache.update("a", &third, info("master", None));
+        assert_eq!(
+            merged.eviction.as_deref(),
+            Some("allkeys-lru"),
+            "the cached value"
+        );
+        let (requests, fourth) = plan(Some(1));
+        assert_eq!(requests, (true, false));
+        cache.update("a", &fourth, full());
+        assert_eq!(plan(Some(1)).0, (true, false));
+    }
 }

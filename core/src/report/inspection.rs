@@ -1,112 +1,255 @@
-//! Looking at a resource without changing it.
+//! Read-only inspection of a lock: who holds it, and what each node stores for it.
+//!
+//! Nodes can disagree, for example while a release is in progress. An owner therefore counts as the holder only if a
+//! majority of the voting nodes store its value. A node that fails to respond becomes part of the report.
+//!
+//! Reports show an owner's label and never the stored value, because the value is the secret that releases the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus};
+use tokio::time::Instant;
+
+use crate::config::RETENTION_MAX;
+use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, words};
 use crate::node::Node;
 use crate::protocol::{Command, LockView, Reply, Request, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round};
+use crate::report::schema::{Kind, Value, field_types, report};
 use crate::types::{FencingToken, Keys, Mode, OwnerLabel, is_newer_format};
 
-/// Who holds a resource, node by node.
-///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new comes in a report of its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inspection {
-    /// The resource.
-    pub resource: String,
-    /// What each node shows, in the order of the configuration.
-    pub nodes: Vec<NodeView>,
-    /// The owner whose key a majority of the nodes shows, as it labelled itself:
-    /// `host/pid/language/text`, or `foreign` where another library wrote the key, `newer` where a newer version of
-    /// Quorlock did that this one cannot read.
-    pub holder: Option<String>,
-    /// Votes that make a majority.
-    pub quorum: usize,
-    /// The slots of a semaphore that a majority of the nodes shows as taken; empty for any other lock.
-    pub slots: Vec<HeldSlot>,
-}
+/// The owner that is shown for a key which Quorlock did not write.
+const FOREIGN: &str = "foreign";
 
-/// A slot of a semaphore and who holds it.
-///
-/// Closed: programs make it and take it apart, so it gets no further field.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldSlot {
-    /// The slot's number.
-    pub slot: u32,
-    /// The owner, as it labelled itself.
-    pub holder: String,
-}
+/// The owner that is shown for a value which only a newer version of Quorlock can read.
+const NEWER: &str = "newer";
 
-/// What one node shows of a resource.
-///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new comes in a report of its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeView {
-    /// The node's address.
-    pub node: String,
-    /// The label of the owner; `foreign` where another library wrote the key, `newer` where a newer version of
-    /// Quorlock did, `None` where there is no key.
-    pub owner: Option<String>,
-    /// How long the key still lives.
-    pub remaining: Option<Duration>,
-    /// The resource's fencing counter there.
-    pub fencing_counter: Option<FencingToken>,
-    /// Waiters in the queue there; `None` where the user may not ask.
-    pub waiters: Option<u64>,
-    /// How long its answers do not count, where it came back without its data: what it shows is no vote.
-    pub guarded: Option<Duration>,
-    /// Who holds the read/write lock of the name there: the strongest first, readers in the order in
-    /// which their time ends.
-    pub read_sharers: Vec<SharerView>,
-    /// Waiters for the read/write lock; `None` where the user may not ask.
-    pub sharers_waiting: Option<u64>,
-    /// Why the node did not answer, if it did not.
-    pub fault: Option<Fault>,
-}
-
-impl NodeView {
-    /// How long its answers do not count, where it came back without its data: the better name of the field
-    /// `guarded`.
-    pub fn not_voting(&self) -> Option<Duration> {
-        self.guarded
+report! {
+    /// The result of inspecting a lock: who holds it, and what each node stores for it.
+    ///
+    /// Returned by [`Client::inspect`](crate::Client::inspect). This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Inspection {
+        /// The name of the lock.
+        pub resource: String,
+        /// What each node stores for the lock, in the configured order.
+        pub nodes: Vec<NodeView>,
+        /// The owner that holds the mutex on a majority of nodes, as `host/pid/language/label`. The value is `foreign`
+        /// if another library wrote the key, and `newer` if only a newer version of Quorlock can read it. `None` if no
+        /// owner has a majority, which is also the case during an outage: check `state`.
+        pub holder: Option<String>,
+        /// The number of nodes that form a majority.
+        pub quorum: usize,
+        /// The semaphore permits that are held on a majority of nodes. Other locks have none.
+        pub slots: Vec<HeldSlot>,
+    }
+    computed {
+        /// `free` or `held` if a majority of nodes confirms it, otherwise `unknown`. Inspecting a name covers both its
+        /// mutex and its read/write lock. For a semaphore, `held` means that at least one permit is held.
+        state: LockState,
     }
 }
 
-/// One holder of a read/write lock, as one node shows it.
-///
-/// Closed: programs make it and take it apart, so it gets no further field.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SharerView {
-    /// How it is held.
-    pub mode: Mode,
-    /// The owner's label.
-    pub owner: String,
-    /// How long its place still lives.
-    pub remaining: Duration,
+report! {
+    /// A semaphore permit that is held. Each permit is stored in a numbered slot.
+    ///
+    /// This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct HeldSlot {
+        /// The number of the slot, starting at 0.
+        pub slot: u32,
+        /// The owner of the permit, as `host/pid/language/label`.
+        pub holder: String,
+    }
 }
 
-/// Asks every node. Waits one node timeout for the majority, and briefly for the other nodes after that.
+report! {
+    /// What one node stores for a lock.
+    ///
+    /// This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct NodeView {
+        /// The node's address, without credentials.
+        pub node: String,
+        /// The owner of the mutex key on this node, as `host/pid/language/label`. The value is `foreign` if another
+        /// library wrote the key, and `newer` if only a newer version of Quorlock can read it. `None` if there is no
+        /// key.
+        pub owner: Option<String>,
+        /// The time until the key expires. `None` if there is no key or its expiry is unknown.
+        pub remaining: Option<Duration>,
+        /// The value of the lock's fencing counter on this node. `None` if unknown.
+        pub fencing_counter: Option<FencingToken>,
+        /// The number of waiters in the mutex's queue on this node. `None` if unknown, for example because the ACL
+        /// denies reading the queue.
+        pub waiters: Option<u64>,
+        /// The original name of `not_voting`, with the same value.
+        pub guarded: Option<Duration>,
+        /// The holders of the read/write lock with the same name. A writer or upgradeable holder comes first, followed
+        /// by the readers in order of expiry.
+        pub sharers: Vec<SharerView>,
+        /// The number of waiters for the read/write lock. `None` if unknown, for example because the ACL denies reading
+        /// the queue.
+        pub sharers_waiting: Option<u64>,
+        /// The error that prevented reading this node. `None` if no error occurred.
+        pub fault: Option<Fault>,
+    }
+    computed {
+        /// The time until a node that restarted without its data can vote again. Until then, its keys do not count
+        /// towards a majority. `None` for any other node.
+        not_voting: Option<Duration>,
+    }
+}
+
+report! {
+    /// One holder of a read/write lock, as one node stores it.
+    ///
+    /// This struct is exhaustive and will not gain fields.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct SharerView {
+        /// The mode in which the lock is held.
+        pub mode: Mode,
+        /// The owner, as `host/pid/language/label`.
+        pub owner: String,
+        /// The time until this holder's lease expires on the node.
+        pub remaining: Duration,
+    }
+}
+
+/// Everything that the nodes store for a name. See [`Client::inspect_all`](crate::Client::inspect_all).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FullInspection {
+    /// The mutex and the read/write lock.
+    pub lock: Inspection,
+    /// The semaphore, with all held permits. The nodes do not store its limit.
+    pub semaphore: Inspection,
+    /// How much longer the run-once job counts as completed. `None` if no node reported it as completed.
+    pub done_for: Option<Duration>,
+    /// True if the mutex cannot be acquired because its key holds another Redis data type, such as a hash.
+    pub is_other_type: bool,
+}
+
+/// What the responses of the nodes prove about a lock. See [`Inspection::state`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum LockState {
+    /// A quorum of nodes has no holder.
+    Free,
+    /// A quorum of nodes has a holder, or a key that blocks the lock.
+    Held,
+    /// Too few nodes responded, or the result depends on a node that did not respond or does not vote.
+    Unknown,
+}
+
+impl LockState {
+    words! {
+        /// Returns the state as a stable lower-case name.
+        self;
+        LockState::Free => "free",
+        LockState::Held => "held",
+        LockState::Unknown => "unknown",
+    }
+}
+
+field_types! {
+    LockState: Kind::Enum(LockState::NAMES), |state| Value::Text(state.name().into());
+}
+
+impl Inspection {
+    /// Returns whether the lock is free, held or unknown. `holder` alone is `None` both for a free lock and during an
+    /// outage.
+    ///
+    /// For [`Client::inspect`](crate::Client::inspect), the state covers the mutex and the read/write lock of the name.
+    /// For [`Semaphore::inspect`](crate::Semaphore::inspect), `Held` means that at least one permit is held.
+    pub fn state(&self) -> LockState {
+        if self.holder.is_some() || !self.slots.is_empty() {
+            return LockState::Held;
+        }
+        let mutex = self.vote(|node| node.owner.is_some());
+        let rwlock = self.vote(|node| !node.sharers.is_empty());
+        match (mutex, rwlock) {
+            (LockState::Held, _) | (_, LockState::Held) => LockState::Held,
+            (LockState::Free, LockState::Free) => LockState::Free,
+            _ => LockState::Unknown,
+        }
+    }
+
+    /// Returns the state that a quorum of voting nodes agrees on.
+    fn vote(&self, is_taken: impl Fn(&NodeView) -> bool) -> LockState {
+        let voters = self.nodes.iter().filter(|node| node.votes());
+        let (taken, free): (Vec<_>, Vec<_>) = voters.partition(|node| is_taken(node));
+        if taken.len() >= self.quorum {
+            LockState::Held
+        } else if free.len() >= self.quorum {
+            LockState::Free
+        } else {
+            LockState::Unknown
+        }
+    }
+}
+
+impl NodeView {
+    /// Returns the time until a node that restarted without its data can vote again, or `None` for any other node.
+    pub fn not_voting(&self) -> Option<Duration> {
+        self.guarded
+    }
+
+    /// Returns true if the node responded and its response counts towards the quorum.
+    pub fn votes(&self) -> bool {
+        // Without scripts, a key of another type is reported as both a fault and an owner.
+        self.guarded.is_none() && (self.fault.is_none() || self.owner.is_some())
+    }
+}
+
+/// Reads a lock from every node. Waits one node timeout for a majority, and then briefly for the other nodes.
 pub(crate) async fn inspect(nodes: &Arc<NodeSet>, keys: &Keys) -> Inspection {
     inspect_with_type(nodes, keys).await.0
 }
 
-/// Like [`inspect`]. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
-pub(super) async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bool) {
-    let timeout = nodes.env.settings.node_timeout(nodes.env.settings.ttl);
-    nodes
-        .wait_connected(tokio::time::Instant::now() + nodes.env.settings.connect_timeout)
-        .await;
-    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
-    let mut round = Round::new(nodes, timeout).with_grace(grace);
-    let command = Arc::<Request>::from(Command::Inspect { keys: keys.clone() });
-    for node in 0..nodes.size() {
-        round.send(node, &command);
+/// Returns whether the mutex is held, or `QuorumUnavailable` if the responses do not prove either answer.
+pub(crate) async fn is_locked(nodes: &Arc<NodeSet>, keys: &Keys) -> Result<bool> {
+    let inspection = inspect(nodes, keys).await;
+    if inspection.state() != LockState::Unknown {
+        return Ok(inspection.holder.is_some());
     }
+    let voting = inspection.nodes.iter().filter(|node| node.votes()).count();
+    let message = format!(
+        "cannot determine whether the lock is held: {voting} of {} nodes can vote, and {} must agree",
+        nodes.size(),
+        nodes.quorum()
+    );
+    let error = Error::new(ErrorKind::QuorumUnavailable, message);
+    Err(error.with_operation("locked").with_resource(keys.name()))
+}
+
+/// Reads every kind of lock that can use one name. `mutex` and `semaphore` are the keys for that name.
+pub(crate) async fn inspect_all(
+    nodes: &Arc<NodeSet>,
+    mutex: &Keys,
+    semaphore: &Keys,
+) -> FullInspection {
+    let ((lock, is_other_type), semaphore, done_for) = tokio::join!(
+        inspect_with_type(nodes, mutex),
+        inspect(nodes, semaphore),
+        done_for(nodes, mutex)
+    );
+    FullInspection {
+        lock,
+        semaphore,
+        done_for,
+        is_other_type,
+    }
+}
+
+/// Inspects a lock. Also returns true if so many nodes have a key of another Redis type that no quorum is left.
+async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Inspection, bool) {
+    nodes
+        .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
+        .await;
+    let mut round = send_to_all(nodes, Command::Inspect { keys: keys.clone() });
     let mut views: Vec<Option<LockView>> = vec![None; nodes.size()];
-    while let Some(answered) = round.next().await {
-        views[answered.node] = match answered.result {
+    while let Some(response) = round.next().await {
+        views[response.node] = match response.result {
             Ok(Reply::Inspected(view)) => Some(view),
             Err(fault) if fault.class == FaultClass::ForeignFormat => Some(LockView {
                 other_type: true,
@@ -115,38 +258,35 @@ pub(super) async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Ins
             _ => None,
         };
     }
+
+    // A node that restarted without its data is shown in the report, but does not count towards a majority.
     let not_voting = |node: &Arc<dyn Node>| node.vote_status()?.not_voting_for();
     let not_voting: Vec<Option<Duration>> = nodes.all.iter().map(not_voting).collect();
-    let votes = views.iter().zip(&not_voting);
-    let votes: Vec<Option<&LockView>> = votes
-        .map(|(view, not_voting)| view.as_ref().filter(|_| not_voting.is_none()))
-        .collect();
-    let values = votes
+    let votes: Vec<&LockView> = views
         .iter()
-        .filter_map(|view| view.as_ref()?.value.as_ref());
-    let most = values
-        .clone()
-        .max_by_key(|value| values.clone().filter(|other| other == value).count());
-    let count = most.map_or(0, |value| {
-        values.clone().filter(|other| *other == value).count()
-    });
-    let holder = most
-        .filter(|_| count >= nodes.quorum())
-        .map(|value| label(value));
+        .zip(&not_voting)
+        .filter_map(|(view, not_voting)| view.as_ref().filter(|_| not_voting.is_none()))
+        .collect();
+    let holder = majority_owner(
+        votes.iter().filter_map(|view| view.value.as_ref()),
+        nodes.quorum(),
+    );
     let slots = held_slots(keys, &votes, nodes.quorum());
     let other_types = views.iter().flatten().filter(|view| view.other_type);
     let is_other_type = other_types.count() > nodes.size() - nodes.quorum();
-    let sharers = read_sharers(nodes, keys, timeout).await.into_iter();
-    let seen = views.into_iter().zip(sharers).zip(round.outcomes());
-    let seen = seen
-        .zip(not_voting)
-        .map(|(((view, sharers), outcome), guarded)| NodeView {
-            guarded,
-            ..node_view(view, sharers, outcome)
-        });
+
+    let rwlocks = read_rwlock(nodes, keys).await;
+    let per_node = views
+        .into_iter()
+        .zip(rwlocks)
+        .zip(round.outcomes())
+        .zip(not_voting);
+    let node_views = per_node.map(|(((view, rwlock), outcome), not_voting)| {
+        node_view(view, rwlock, outcome, not_voting)
+    });
     let inspection = Inspection {
         resource: keys.name().to_owned(),
-        nodes: seen.collect(),
+        nodes: node_views.collect(),
         holder,
         quorum: nodes.quorum(),
         slots,
@@ -154,91 +294,166 @@ pub(super) async fn inspect_with_type(nodes: &Arc<NodeSet>, keys: &Keys) -> (Ins
     (inspection, is_other_type)
 }
 
-/// The slots that so many nodes show in the same hands.
-fn held_slots(keys: &Keys, views: &[Option<&LockView>], quorum: usize) -> Vec<HeldSlot> {
-    let mut held = Vec::new();
-    for slot in 0..keys.total_permits() {
-        let shown = views.iter().flatten().flat_map(|view| &view.slots);
-        let values = shown
-            .filter(|shown| shown.slot == slot)
-            .map(|shown| &shown.value);
-        let in_hands = |value: &&Vec<u8>| values.clone().filter(|other| other == value).count();
-        if let Some(value) = values.clone().find(|value| in_hands(value) >= quorum) {
-            let holder = label(value);
-            held.push(HeldSlot { slot, holder });
-        }
-    }
-    held
-}
-
-/// What the nodes show of the read/write lock of the name, where they can.
-async fn read_sharers(
-    nodes: &Arc<NodeSet>,
-    keys: &Keys,
-    timeout: Duration,
-) -> Vec<Option<RwLockView>> {
-    let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
-    let mut round = Round::new(nodes, timeout).with_grace(grace);
-    let command = Arc::<Request>::from(Command::InspectRwLock { keys: keys.clone() });
+/// Sends `command` to every node. The round waits one node timeout for a majority, and then briefly for the rest.
+fn send_to_all(nodes: &NodeSet, command: Command) -> Round<'_> {
+    let settings = &nodes.env.settings;
+    let mut round = Round::new(nodes, settings.node_timeout(settings.ttl))
+        .with_grace(settings.minority_timeout(settings.ttl));
+    let request = Arc::<Request>::from(command);
     for node in 0..nodes.size() {
-        round.send(node, &command);
+        round.send(node, &request);
     }
-    let mut sharers = vec![None; nodes.size()];
-    while let Some(answered) = round.next().await {
-        if let Ok(Reply::RwLockHolders(said)) = answered.result {
-            sharers[answered.node] = Some(said);
+    round
+}
+
+/// Returns the label of the value that occurs at least `quorum` times, if there is one.
+fn majority_owner<'a>(
+    values: impl Iterator<Item = &'a Vec<u8>> + Clone,
+    quorum: usize,
+) -> Option<String> {
+    let has_quorum =
+        |value: &&Vec<u8>| values.clone().filter(|other| other == value).count() >= quorum;
+    values
+        .clone()
+        .find(has_quorum)
+        .map(|value| owner_label(value))
+}
+
+/// Returns the semaphore slots that the same owner holds on at least `quorum` nodes.
+fn held_slots(keys: &Keys, votes: &[&LockView], quorum: usize) -> Vec<HeldSlot> {
+    let held_slot = |slot| {
+        let entries = votes.iter().flat_map(|view| &view.slots);
+        let values = entries
+            .filter(|entry| entry.slot == slot)
+            .map(|entry| &entry.value);
+        majority_owner(values, quorum).map(|holder| HeldSlot { slot, holder })
+    };
+    (0..keys.total_permits()).filter_map(held_slot).collect()
+}
+
+/// Reads the read/write lock of the same name from each node. An entry is `None` if that node could not be read.
+async fn read_rwlock(nodes: &NodeSet, keys: &Keys) -> Vec<Option<RwLockView>> {
+    let mut round = send_to_all(nodes, Command::InspectRwLock { keys: keys.clone() });
+    let mut views = vec![None; nodes.size()];
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::RwLockHolders(view)) = response.result {
+            views[response.node] = Some(view);
         }
     }
-    sharers
+    views
 }
 
-fn sharer_view(sharer: &RwLockHolder) -> SharerView {
-    SharerView {
-        mode: sharer.mode,
-        // Nobody but Quorlock writes there.
-        owner: label_of(&sharer.owner).unwrap_or_else(|| NEWER.to_owned()),
-        remaining: Duration::from_millis(sharer.ttl_ms),
+/// Returns the remaining retention of a completed job. One node's record is enough, as it is for `Once::begin`.
+async fn done_for(nodes: &NodeSet, keys: &Keys) -> Option<Duration> {
+    nodes
+        .wait_connected(Instant::now() + nodes.env.settings.connect_timeout)
+        .await;
+    let command = Command::CheckDone {
+        keys: keys.clone(),
+        owner: None,
+    };
+    let mut round = send_to_all(nodes, command);
+    let mut longest_ms = None;
+    while let Some(response) = round.next().await {
+        if let Ok(Reply::DoneFor(remaining_ms)) = response.result {
+            longest_ms = longest_ms.max(remaining_ms);
+        }
     }
+    longest_ms.map(|ms| Duration::from_millis(ms).min(RETENTION_MAX))
 }
 
+/// Combines one node's replies into its part of the report.
 fn node_view(
     view: Option<LockView>,
-    sharers: Option<RwLockView>,
+    rwlock: Option<RwLockView>,
     outcome: NodeOutcome,
+    not_voting: Option<Duration>,
 ) -> NodeView {
     let fault = match outcome.status {
         NodeStatus::Faulted(fault) => Some(fault),
         _ => None,
     };
-    let known = view.unwrap_or_default();
-    let foreign = known.other_type.then(|| "foreign".to_owned());
+    let view = view.unwrap_or_default();
+    let foreign = view.other_type.then(|| FOREIGN.to_owned());
     NodeView {
         node: outcome.node,
-        owner: known.value.as_deref().map(label).or(foreign),
-        remaining: known.ttl_ms.map(Duration::from_millis),
-        fencing_counter: known.counter,
-        waiters: known.waiters,
-        guarded: None,
-        sharers_waiting: sharers.as_ref().map(|sharers| sharers.waiters),
-        read_sharers: sharers.map_or_else(Vec::new, |sharers| {
-            sharers.holders.iter().map(sharer_view).collect()
+        owner: view.value.as_deref().map(owner_label).or(foreign),
+        remaining: view.ttl_ms.map(Duration::from_millis),
+        fencing_counter: view.counter,
+        waiters: view.waiters,
+        guarded: not_voting,
+        sharers_waiting: rwlock.as_ref().map(|rwlock| rwlock.waiters),
+        sharers: rwlock.map_or_else(Vec::new, |rwlock| {
+            rwlock.holders.iter().map(sharer_view).collect()
         }),
         fault,
     }
 }
 
-/// What stands for an owner that only a newer version can read.
-const NEWER: &str = "newer";
-
-/// The owner's label; nothing of a foreign value is shown, because it is that library's secret.
-fn label(value: &[u8]) -> String {
-    let unread = match is_newer_format(value) {
-        true => NEWER,
-        false => "foreign",
-    };
-    label_of(value).unwrap_or_else(|| unread.to_owned())
+fn sharer_view(holder: &RwLockHolder) -> SharerView {
+    SharerView {
+        mode: holder.mode,
+        // Only Quorlock writes read/write lock keys, so an unreadable owner must come from a newer version.
+        owner: parse_label(&holder.owner).unwrap_or_else(|| NEWER.to_owned()),
+        remaining: Duration::from_millis(holder.ttl_ms),
+    }
 }
 
-fn label_of(value: &[u8]) -> Option<String> {
+/// Returns the owner to show for a lock value. No part of another library's value is shown, because it is a secret.
+fn owner_label(value: &[u8]) -> String {
+    let fallback = if is_newer_format(value) {
+        NEWER
+    } else {
+        FOREIGN
+    };
+    parse_label(value).unwrap_or_else(|| fallback.to_owned())
+}
+
+fn parse_label(value: &[u8]) -> Option<String> {
     OwnerLabel::from_lock_value(value).map(|label| label.as_str().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `-` is empty, `k` has the key, `r` has a reader, `x` is unreachable and `g` is guarded.
+    fn node(letter: char) -> NodeView {
+        let reader = SharerView {
+            mode: Mode::Read,
+            owner: "reader".to_owned(),
+            remaining: Duration::from_secs(1),
+        };
+        NodeView {
+            node: String::new(),
+            owner: (letter == 'k').then(|| "owner".to_owned()),
+            remaining: None,
+            fencing_counter: None,
+            waiters: None,
+            guarded: (letter == 'g').then_some(Duration::from_secs(1)),
+            sharers: (letter == 'r').then_some(reader).into_iter().collect(),
+            sharers_waiting: None,
+            fault: (letter == 'x').then(|| Fault::refused(FaultClass::Unreachable, "down")),
+        }
+    }
+
+    #[test]
+    fn free_and_held_each_need_a_quorum() {
+        for (expected, rows) in [
+            (LockState::Free, ["---", "--x", "k--", "kr-", "--g-x"]),
+            (LockState::Held, ["kk-", "kkx", "rr-", "rrx", "kkkxg"]),
+            (LockState::Unknown, ["xxx", "-xg", "k-x", "r-g", "kk--x"]),
+        ] {
+            for row in rows {
+                let inspection = Inspection {
+                    resource: "a".to_owned(),
+                    nodes: row.chars().map(node).collect(),
+                    holder: None,
+                    quorum: row.len() / 2 + 1,
+                    slots: Vec::new(),
+                };
+                assert_eq!(inspection.state(), expected, "{row}");
+            }
+        }
+    }
 }

@@ -1,24 +1,25 @@
-//! What a client tells about itself and its nodes: events, counts, health, and who holds a lock.
+//! Everything that a client reports: events, statistics, node health, and who holds a lock.
+//!
+//! This module only observes. It never acquires, renews or releases a user's lock.
+//!
+//! Each report is declared once, with the `report!` macro in `schema.rs`. The bindings build their objects from that
+//! declaration, and `make api` generates their type declarations from it.
 
 mod events;
-mod full_inspection;
 mod health;
 mod inspection;
-mod known;
-mod lock_state;
-pub(crate) mod presence;
+mod node_events;
+mod schema;
 mod stats;
-mod weakness;
+mod warnings;
 
-pub use events::{Event, EventKind};
+pub use events::{Alert, Event, EventKind, LogLevel};
 pub(crate) use events::{EventEmitter, Observer};
-pub use full_inspection::FullInspection;
-pub(crate) use full_inspection::inspect_all;
-pub(crate) use health::check_health;
-pub use health::{Health, NodeHealth, Warning};
-pub(crate) use inspection::inspect;
-pub use inspection::{HeldSlot, Inspection, NodeView, SharerView};
-pub(crate) use known::InfoCache;
-pub use lock_state::LockState;
+pub use health::{Health, NodeHealth};
+pub(crate) use health::{InfoCache, check_health};
+pub use inspection::{FullInspection, HeldSlot, Inspection, LockState, NodeView, SharerView};
+pub(crate) use inspection::{inspect, inspect_all, is_locked};
+pub(crate) use node_events::{warn_on_first_connect, watch_nodes};
+pub use schema::{Field, Fields, Kind, Report, Schema, Value};
 pub use stats::Stats;
-pub(crate) use weakness::warn_on_first_connect;
+pub use warnings::Warning;

@@ -1,74 +1,87 @@
-//! What a client counts of its own work.
+//! A client's statistics: the public [`Stats`] snapshot and the atomic counters behind it.
+//!
+//! To add a statistic, append a field to [`Stats`], update its counter in `events.rs`, and run `make api`.
 
+use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What one client did since it was made, in this process. A snapshot; reading it is local.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Stats {
-    /// Locks won by `acquire`, `try_acquire` and `using`.
-    pub acquired: u64,
-    /// Tries that found somebody else holding the lock.
-    pub contended: u64,
-    /// Calls that ended with an error.
-    pub failed: u64,
-    /// Renewals confirmed by a majority.
-    pub renewed: u64,
-    /// Leases lost.
-    pub lost: u64,
-    /// Locks given back.
-    pub released: u64,
-    /// Locks handed over as tickets.
-    pub detached: u64,
-    /// Locks taken over by tickets.
-    pub adopted: u64,
-    /// Nodes that could not serve their part of a failed call.
-    pub node_faults: u64,
-    /// Rounds it took to win, in all.
-    pub rounds: u64,
-    /// Time from the call to the lock, over all locks won.
-    pub waited: Duration,
-    /// Time locks were held, over all given back.
-    pub held: Duration,
-    /// The least validity that was left when a renewal was confirmed; `None` before the first.
-    pub renewal_margin_min: Option<Duration>,
-    /// How often a node was lost.
-    pub nodes_lost: u64,
-    /// How often a node became so slow that its votes did not count.
-    pub nodes_slow: u64,
-    /// How often a node that was lost or slow came back.
-    pub nodes_back: u64,
+use crate::report::schema::report;
+
+/// Declares the `Stats` report and a `Counters` struct that has one [`Counter`] for each of its fields.
+macro_rules! stats {
+    (
+        $(#[doc = $doc:literal])+
+        pub struct Stats { $($(#[doc = $field_doc:literal])+ pub $field:ident: $type:ty,)* }
+    ) => {
+        report! {
+            $(#[doc = $doc])+
+            #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+            #[non_exhaustive]
+            pub struct Stats { $($(#[doc = $field_doc])+ pub $field: $type,)* }
+        }
+
+        /// The live counters of one client. Any thread can update them without a lock.
+        #[derive(Debug, Default)]
+        pub(super) struct Counters {
+            $(pub(super) $field: Counter<$type>,)*
+        }
+
+        impl Counters {
+            /// Reads the counters one after another, so a concurrent event may be only partly included.
+            pub(super) fn snapshot(&self) -> Stats {
+                Stats { $($field: self.$field.get(),)* }
+            }
+        }
+    };
 }
 
-/// The counters behind [`Stats`].
-#[derive(Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) acquired: Count,
-    pub(crate) contended: Count,
-    pub(crate) failed: Count,
-    pub(crate) renewed: Count,
-    pub(crate) lost: Count,
-    pub(crate) released: Count,
-    pub(crate) detached: Count,
-    pub(crate) adopted: Count,
-    pub(crate) node_faults: Count,
-    pub(crate) rounds: Count,
-    pub(crate) waited_us: Count,
-    pub(crate) held_us: Count,
-    pub(crate) nodes_lost: Count,
-    pub(crate) nodes_slow: Count,
-    pub(crate) nodes_back: Count,
-    margin_min_us: AtomicU64,
+stats! {
+    /// A snapshot of one client's counters and timings, since the client was created in this process.
+    pub struct Stats {
+        /// The number of locks that were acquired. Adopted locks are counted in `adopted`.
+        pub acquired: u64,
+        /// The number of calls that did not wait because the lock was already held.
+        pub contended: u64,
+        /// The number of acquire, adopt and run-once calls that failed with an error.
+        pub failed: u64,
+        /// The number of lease renewals that a majority of nodes confirmed.
+        pub renewed: u64,
+        /// The number of locks that were lost while they were held.
+        pub lost: u64,
+        /// The number of locks that were released.
+        pub released: u64,
+        /// The number of locks that were detached as tickets.
+        pub detached: u64,
+        /// The number of locks that were adopted from tickets.
+        pub adopted: u64,
+        /// The number of node errors in failed calls. One call can add one for each node.
+        pub node_faults: u64,
+        /// The total number of attempts that the acquired and adopted locks needed.
+        pub rounds: u64,
+        /// The total time that callers waited for the acquired locks.
+        pub waited: Duration,
+        /// The total time for which the released locks were held.
+        pub held: Duration,
+        /// The shortest time that any lease had left when its renewal was confirmed. A value near zero means that a
+        /// lock was almost lost. `None` before the first renewal.
+        pub renewal_margin_min: Option<Duration>,
+        /// The number of times that a node became unavailable.
+        pub nodes_lost: u64,
+        /// The number of times that a node became slow.
+        pub nodes_slow: u64,
+        /// The number of times that an unavailable or slow node recovered.
+        pub nodes_back: u64,
+    }
 }
 
-/// One counter.
+/// The atomic storage for a statistic of type `T`: a count, a total duration, or a minimum duration.
 #[derive(Debug, Default)]
-pub(crate) struct Count(AtomicU64);
+pub(super) struct Counter<T>(AtomicU64, PhantomData<T>);
 
-impl Count {
-    pub(crate) fn add(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
+impl Counter<u64> {
+    pub(super) fn add(&self, count: u64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
     }
 
     fn get(&self) -> u64 {
@@ -76,39 +89,77 @@ impl Count {
     }
 }
 
-impl Counts {
-    /// Nothing yet.
-    pub(crate) fn new() -> Self {
-        Counts {
-            margin_min_us: AtomicU64::new(u64::MAX),
-            ..Counts::default()
-        }
+/// A total, stored in microseconds.
+impl Counter<Duration> {
+    pub(super) fn add(&self, duration: Duration) {
+        self.0.fetch_add(micros(duration), Ordering::Relaxed);
     }
 
-    /// A renewal was confirmed with so much validity left.
-    pub(crate) fn margin(&self, left_us: u64) {
-        self.margin_min_us.fetch_min(left_us, Ordering::Relaxed);
+    fn get(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// A minimum, stored as `u64::MAX` minus its microseconds, so that the initial 0 means "no value yet".
+impl Counter<Option<Duration>> {
+    pub(super) fn record_min(&self, duration: Duration) {
+        self.0
+            .fetch_max(u64::MAX - micros(duration), Ordering::Relaxed);
     }
 
-    pub(crate) fn snapshot(&self) -> Stats {
-        let margin = self.margin_min_us.load(Ordering::Relaxed);
-        Stats {
-            acquired: self.acquired.get(),
-            contended: self.contended.get(),
-            failed: self.failed.get(),
-            renewed: self.renewed.get(),
-            lost: self.lost.get(),
-            released: self.released.get(),
-            detached: self.detached.get(),
-            adopted: self.adopted.get(),
-            node_faults: self.node_faults.get(),
-            rounds: self.rounds.get(),
-            waited: Duration::from_micros(self.waited_us.get()),
-            held: Duration::from_micros(self.held_us.get()),
-            renewal_margin_min: (margin != u64::MAX).then(|| Duration::from_micros(margin)),
-            nodes_lost: self.nodes_lost.get(),
-            nodes_slow: self.nodes_slow.get(),
-            nodes_back: self.nodes_back.get(),
+    fn get(&self) -> Option<Duration> {
+        let stored = self.0.load(Ordering::Relaxed);
+        (stored != 0).then(|| Duration::from_micros(u64::MAX - stored))
+    }
+}
+
+/// Returns the duration in whole microseconds, saturating at `u64::MAX`.
+pub(super) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::schema::{Report, Value};
+
+    #[test]
+    fn counters_start_empty_and_track_sums_and_minimums() {
+        let counters = Counters::default();
+        assert_eq!(counters.snapshot(), Stats::default());
+        for ms in [5, 0, 7] {
+            counters.rounds.add(ms);
+            counters.held.add(Duration::from_millis(ms));
+            counters
+                .renewal_margin_min
+                .record_min(Duration::from_millis(ms));
         }
+        let expected = Stats {
+            rounds: 12,
+            held: Duration::from_millis(12),
+            renewal_margin_min: Some(Duration::ZERO),
+            ..Stats::default()
+        };
+        assert_eq!(counters.snapshot(), expected);
+    }
+
+    #[test]
+    fn fields_pair_each_name_with_its_value() {
+        let stats = Stats {
+            lost: 3,
+            held: Duration::from_secs(2),
+            ..Stats::default()
+        };
+        let fields = stats.fields();
+        let value = |name| {
+            &fields
+                .iter()
+                .find(|(field, _)| field.name == name)
+                .expect("a field")
+                .1
+        };
+        assert!(matches!(value("lost"), Value::Integer(3)));
+        assert!(matches!(value("held"), Value::Duration(held) if *held == stats.held));
+        assert!(matches!(value("renewal_margin_min"), Value::None));
     }
 }

@@ -1,0 +1,347 @@
+//! Warnings about nodes that cannot vote, or whose configuration weakens locks.
+//!
+//! `health` returns all warnings on request. Many applications never call it, so a client also emits the warnings that
+//! are cheap to detect as events, once for each node, after it first connects (see `node_events.rs`).
+//!
+//! A message about one node should start with the node's address and a singular verb. The `quorlock` command relies on
+//! that to merge equal messages into "each of A and B has ...".
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::config::Settings;
+use crate::error::{Fault, words};
+use crate::node::{ALTERNATING_SERVERS, VoteStatus};
+use crate::protocol::{Capabilities, ServerInfo};
+use crate::report::schema::{Kind, report};
+use crate::types::{Fencing, wake_channel};
+
+/// A problem that [`Client::health`](crate::Client::health) found. `Display` describes the problem and its fix.
+///
+/// In every variant about a node, the first value is the node's address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Warning {
+    /// Two addresses in the node list lead to the same server, which would vote twice. No lock can be acquired.
+    SameServer(String, String),
+    /// The node is a replica.
+    NotPrimary(String),
+    /// The server runs in a mode that cannot store locks. The second value is the mode, such as `sentinel`.
+    Mode(String, String),
+    /// The node may evict locks when its memory is full. The second value is its `maxmemory-policy`.
+    Evicts(String, String),
+    /// The node restarted without its data, or is new. The second value is the time until it can vote.
+    Guarded(String, Duration),
+    /// The node's ACL denies scripts, or commands that they call.
+    ///
+    /// The first flag is true if locks have no fencing token. The second flag is true if locks have no queue. Without
+    /// a queue, waiters are not served in order and read/write locks are unavailable.
+    FewRights(String, bool, bool),
+    /// The node's ACL denies the Pub/Sub channels that notify waiters, so waiters poll. The second value is the ACL
+    /// rule that allows the channels.
+    NoChannels(String, String),
+    /// The node's ACL denies the script that detects data loss, so the node votes even after it has lost its data.
+    Unguarded(String),
+    /// The client cannot detect every restart or failover of the node. A server that returns with older data, or a
+    /// promoted replica, votes immediately.
+    RunUnknown(String),
+    /// The address alternates between several writable servers that replicate each other. The node cannot vote.
+    ActiveReplicas(String),
+    /// AOF persistence is off, so a restart loses the node's locks. The node then temporarily cannot vote. If
+    /// `restart_guard` is off, a lock can get two holders instead.
+    NoPersistence(String),
+    /// The node may have replicas, but its votes do not wait for them. A failover can lose a lock.
+    WeakVote(String),
+    /// The node cannot vote because it has too few replicas. The values are the address, the number of connected
+    /// replicas, and `min_replicas`.
+    FewReplicas(String, u64, u8),
+    /// The node is unreachable or rejects this client.
+    Unreachable(String, Fault),
+    /// The node responds but rejects writes, for example because its memory is full or it cannot save to disk.
+    RefusesWrites(String, Fault),
+    /// The node responds too slowly to vote. The values are the address, the response time, and `node_timeout`.
+    TooSlow(String, Duration, Duration),
+    /// The number of nodes is even. One node fewer would tolerate as many failures.
+    EvenNodes(usize),
+    /// There are only one or two nodes, so a single failure stops all locking.
+    NoSpare(usize),
+    /// `SSL_CERT_FILE`, `SSL_CERT_DIR` or `NODE_EXTRA_CA_CERTS` names a file that cannot be used. The second value is
+    /// the reason.
+    UnreadableCa(String, String),
+    /// The node's sentinels deny `SENTINEL MASTER` and the restart guard is off, so a lock that is acquired during a
+    /// planned failover can get two holders.
+    SentinelAcl(String),
+}
+
+report! {
+    /// A problem that a health check found.
+    impl Warning
+    computed {
+        /// The stable name of the problem.
+        name: &'static str as Kind::Enum(Warning::NAMES),
+        /// A description of the problem and its fix, for people to read. The wording can change between versions.
+        message: String as Kind::Message,
+    }
+}
+
+impl Warning {
+    words! {
+        /// Returns the warning's stable lower-case name, such as `no_persistence`.
+        &self;
+        Warning::SameServer(..) => "same_server",
+        Warning::NotPrimary(_) => "not_primary",
+        Warning::Mode(..) => "mode",
+        Warning::Evicts(..) => "evicts",
+        Warning::Guarded(..) => "guarded",
+        Warning::FewRights(..) => "few_rights",
+        Warning::NoChannels(..) => "no_channels",
+        Warning::Unguarded(_) => "unguarded",
+        Warning::RunUnknown(_) => "run_unknown",
+        Warning::ActiveReplicas(_) => "active_replicas",
+        Warning::NoPersistence(_) => "no_persistence",
+        Warning::WeakVote(_) => "weak_vote",
+        Warning::FewReplicas(..) => "few_replicas",
+        Warning::Unreachable(..) => "unreachable",
+        Warning::RefusesWrites(..) => "refuses_writes",
+        Warning::TooSlow(..) => "too_slow",
+        Warning::EvenNodes(_) => "even_nodes",
+        Warning::NoSpare(_) => "no_spare",
+        Warning::UnreadableCa(..) => "unreadable_ca",
+        Warning::SentinelAcl(_) => "sentinel_acl",
+    }
+
+    fn message(&self) -> String {
+        self.to_string()
+    }
+
+    /// Returns the sort key, which is lower for more serious warnings. Rank 0 means that the node cannot vote.
+    pub(super) fn rank(&self) -> u8 {
+        match self {
+            Warning::SameServer(..) => 1,
+            Warning::Mode(..) => 2,
+            Warning::FewRights(..) => 3,
+            Warning::Evicts(..) => 4,
+            Warning::Unguarded(_) | Warning::RunUnknown(_) => 5,
+            Warning::NoPersistence(_) => 6,
+            Warning::WeakVote(_) | Warning::SentinelAcl(_) => 7,
+            Warning::NoChannels(..) | Warning::UnreadableCa(..) => 8,
+            Warning::EvenNodes(_) | Warning::NoSpare(_) => 9,
+            _ => 0,
+        }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Warning::SameServer(first, second) => write!(
+                f,
+                "{second} is the same server or cluster as {first} and would vote twice, so no lock can be acquired. \
+                 Remove one of them from the node list"
+            ),
+            Warning::NotPrimary(node) => write!(
+                f,
+                "{node} is a replica, so it cannot vote. Use the address of its primary"
+            ),
+            Warning::Mode(node, mode) => write!(
+                f,
+                "{node} runs in {mode} mode and cannot store locks. Use the address of a data server, or a \
+                 redis+sentinel:// URL"
+            ),
+            Warning::Evicts(node, policy) => write!(
+                f,
+                "{node} has maxmemory-policy {policy} and may evict locks when its memory is full. Set the policy to \
+                 noeviction in the server's configuration, or in the parameter group or console of a managed service"
+            ),
+            Warning::Guarded(node, remaining) => write!(
+                f,
+                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or admit the \
+                 node if no lock from before its restart can still be held",
+                remaining.as_secs_f64()
+            ),
+            Warning::FewRights(node, no_tokens, no_queue) => {
+                let missing = match (no_tokens, no_queue) {
+                    (true, false) => "no fencing token",
+                    (true, true) => "no fencing token and no queue",
+                    (false, _) => "no queue",
+                };
+                write!(
+                    f,
+                    "{node} denies this user scripts, or commands that they call, so its locks have {missing}. Grant \
+                     the user the ACL permissions listed in Quorlock's operations guide"
+                )
+            }
+            Warning::NoChannels(node, channels) => write!(
+                f,
+                "{node} denies this user Pub/Sub channels, so waiters poll instead of being notified and get the lock \
+                 later. Add {channels} +publish +subscribe to the user's ACL rules"
+            ),
+            Warning::Unguarded(node) => write!(
+                f,
+                "{node} denies this user the script that detects data loss, so it votes even after it has lost its \
+                 locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
+            ),
+            Warning::RunUnknown(node) => write!(
+                f,
+                "{node} can restart or fail over undetected: its INFO has no run_id, master_replid or \
+                 uptime_in_seconds, or the address is a proxy for several shards. A server that returns with older \
+                 data can give a lock two holders. If possible, connect directly to the server and allow INFO"
+            ),
+            Warning::ActiveReplicas(node) => write!(f, "{node} cannot vote: {ALTERNATING_SERVERS}"),
+            Warning::NoPersistence(node) => write!(
+                f,
+                "{node} has AOF persistence off, so a restart loses its locks and its records of completed jobs. The \
+                 node then cannot vote until those locks have expired. If restart_guard is off (the default for 1 or 2 \
+                 nodes), a lock can get two holders instead. Set appendonly yes and appendfsync always, or choose a \
+                 managed plan that persists every write"
+            ),
+            Warning::WeakVote(node) => write!(
+                f,
+                "{node} votes without waiting for replicas, so a failover can lose a lock that was not yet replicated. \
+                 If each primary has a replica, add ?min_replicas=1 to the URL"
+            ),
+            Warning::FewReplicas(node, connected, required) => write!(
+                f,
+                "{node} has {connected} connected replica(s) but min_replicas is {required}, so it cannot vote. \
+                 Restore the replicas, or lower min_replicas in the URL"
+            ),
+            Warning::Unreachable(node, fault) => write!(f, "{node} cannot vote: {fault}"),
+            Warning::RefusesWrites(node, fault) => {
+                write!(
+                    f,
+                    "{node} rejects writes, so it cannot vote: {}",
+                    fault.detail
+                )
+            }
+            Warning::TooSlow(node, response_time, timeout) => write!(
+                f,
+                "{node} responds in {} ms but node_timeout is {} ms, so it cannot vote. Raise node_timeout to about \
+                 twice the response time",
+                response_time.as_millis(),
+                timeout.as_millis()
+            ),
+            Warning::EvenNodes(count) => write!(
+                f,
+                "{count} nodes tolerate no more failures than {} nodes, but need one more vote. Use an odd number of \
+                 nodes",
+                count - 1
+            ),
+            Warning::NoSpare(count) => write!(
+                f,
+                "with {count} node(s), a single failure stops all locking. To tolerate failures, use 3 or 5 nodes"
+            ),
+            Warning::UnreadableCa(node, reason) => {
+                write!(f, "some CA certificates are not used for {node}: {reason}")
+            }
+            Warning::SentinelAcl(node) => write!(
+                f,
+                "the sentinels of {node} deny SENTINEL MASTER, so a lock acquired during a failover can get two \
+                 holders. Allow +sentinel|master for the sentinel user, or set restart_guard to on"
+            ),
+        }
+    }
+}
+
+/// Returns the warnings that follow from a connection's handshake, such as missing ACL permissions. Does no I/O.
+pub(super) fn handshake_warnings(
+    node: &str,
+    capabilities: &Capabilities,
+    status: Option<&VoteStatus>,
+    settings: &Settings,
+) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    let lacks_fencing = !capabilities.fencing && settings.fencing != Fencing::Off;
+    if lacks_fencing || !capabilities.queue {
+        warnings.push(Warning::FewRights(
+            node.to_owned(),
+            lacks_fencing,
+            !capabilities.queue,
+        ));
+    }
+    if status == Some(&VoteStatus::MarkerDenied) {
+        warnings.push(Warning::Unguarded(node.to_owned()));
+    }
+    if status.is_some_and(VoteStatus::lacks_server_id) {
+        warnings.push(Warning::RunUnknown(node.to_owned()));
+    }
+    if capabilities.queue && !capabilities.wake && !capabilities.dedicated_subscriber {
+        let channels = format!("&{}*", wake_channel(&settings.key_prefix, ""));
+        warnings.push(Warning::NoChannels(node.to_owned(), channels));
+    }
+    // A restart marker (the key in which the restart guard records the server's identity) would reveal the failover.
+    if capabilities.hides_failovers && status.and_then(VoteStatus::marker).is_none() {
+        warnings.push(Warning::SentinelAcl(node.to_owned()));
+    }
+    let ca_problems = settings.sources.machine_cas.problems();
+    if let Some(reason) = ca_problems.filter(|_| node.starts_with("rediss")) {
+        warnings.push(Warning::UnreadableCa(node.to_owned(), reason));
+    }
+    warnings
+}
+
+/// Returns true if the server may evict keys. A server with `maxmemory 0` never does, whatever its policy.
+pub(super) fn can_evict(info: &ServerInfo) -> bool {
+    let policy = info.eviction.as_deref();
+    policy.is_some_and(|policy| policy != "noeviction") && info.memory_max != Some(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_evicts_only_if_its_memory_has_a_limit() {
+        let info = |policy: &str, memory_max| ServerInfo {
+            eviction: Some(policy.to_owned()),
+            memory_max,
+            ..ServerInfo::default()
+        };
+        assert!(can_evict(&info("volatile-lru", Some(1 << 20))));
+        assert!(
+            can_evict(&info("allkeys-lfu", None)),
+            "the limit may be hidden"
+        );
+        assert!(!can_evict(&info("volatile-lru", Some(0))));
+        assert!(!can_evict(&info("noeviction", Some(1 << 20))));
+        assert!(!can_evict(&ServerInfo::default()));
+    }
+
+    #[test]
+    fn missing_permissions_are_reported_with_the_rule_that_grants_them() {
+        let settings = Settings {
+            key_prefix: "app:".to_owned(),
+            ..Settings::default()
+        };
+        let all = Capabilities {
+            scripts: true,
+            time: true,
+            fencing: true,
+            queue: true,
+            publish: true,
+            wake: true,
+            ..Capabilities::default()
+        };
+        let describe = |capabilities: &Capabilities, settings: &Settings| {
+            let status = Some(&VoteStatus::MarkerDenied);
+            let warnings = handshake_warnings("redis://a", capabilities, status, settings);
+            let lines = warnings
+                .iter()
+                .map(|warning| format!("{}: {warning}", warning.name()));
+            lines.collect::<Vec<_>>().join("\n")
+        };
+        assert!(describe(&all, &settings).starts_with("unguarded: "));
+        let text = describe(&Capabilities { wake: false, ..all }, &settings);
+        assert!(text.contains("\nno_channels: "), "{text}");
+        assert!(text.contains("&app:quorlock:wake:*"), "{text}");
+        let text = describe(&Capabilities::default(), &settings);
+        assert!(text.starts_with("few_rights: "), "{text}");
+        assert!(text.contains("no fencing token and no queue"), "{text}");
+        assert!(!text.contains("no_channels"), "{text}");
+        let unfenced = Settings {
+            fencing: Fencing::Off,
+            ..settings
+        };
+        let text = describe(&Capabilities::default(), &unfenced);
+        assert!(text.contains("have no queue"), "{text}");
+    }
+}
