@@ -559,7 +559,7 @@ test('a worker that looks for the lock elsewhere than its publisher put it says 
     const first = await publish()
     const done = await line.until(first?.id, 'completed', 'failed')
     assert.equal(done.returnvalue, 'paid')
-    assert.match((await warned).message, /nodes and the keyPrefix of its publisher/)
+    assert.match((await warned).message, /same nodes and keyPrefix as the publisher/)
     const { logs } = await line.queue.getJobLogs(first?.id ?? '')
     assert.match(logs.join(), /keyPrefix/)
     await worker.close()

@@ -148,7 +148,7 @@ test('a job delivered again after its work was done does nothing', async (t) => 
   assert.equal(await again.getState(), 'completed')
   assert.equal(works, 1)
   const { logs } = await line.queue.getJobLogs(job.id ?? '')
-  assert.match(logs.join(), /^quorlock: nothing was done, because an earlier delivery/)
+  assert.match(logs.join(), /^quorlock: skipped, because an earlier delivery/)
   // A delivery that still knows the result does not lose it.
   const process = lockedProcessor<Order, unknown>(client, () => Promise.resolve(++works))
   assert.equal(await process(asleep), 1)

@@ -91,9 +91,9 @@ test('two clients of one name for everybody are warned of, without their passwor
     QuorlockModule.forRoot({ nodes: one, ...options })
   const same = memory()
   const cases: [DynamicModule[], RegExp?][] = [
-    [[forRoot({}), forRoot({ keyPrefix: 'a:' })], /without a name.*different nodes, keyPrefix:/],
-    [[forRoot({}, same), forRoot({ ttlMs: 2_000 }, same)], /without a name.*different ttlMs:/],
-    [[forRoot({ name: 'a' }), forRoot({ name: 'a' }, [secret])], /named 'a'.*different nodes:/],
+    [[forRoot({}), forRoot({ keyPrefix: 'a:' })], /unnamed clients.*different nodes, keyPrefix\./],
+    [[forRoot({}, same), forRoot({ ttlMs: 2_000 }, same)], /unnamed clients.*different ttlMs\./],
+    [[forRoot({ name: 'a' }), forRoot({ name: 'a' }, [secret])], /named 'a'.*different nodes\./],
     [[forRoot({}, same), forRoot({}, same)]],
     [[forRoot({}), forRoot({ name: 'a' })]],
     [[forRoot({}), forRoot({ isGlobal: false })]],

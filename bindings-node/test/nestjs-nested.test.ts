@@ -126,7 +126,7 @@ test('where nobody can tell who waits, the error says who has the lock', async (
   const orders = await testing(t, Orders)
   await assert.rejects(orders.short(), {
     name: 'LockTimeoutError',
-    message: /held by the work that started this call/,
+    message: /held by the method or job that started this call/,
   })
 })
 
@@ -210,13 +210,13 @@ test('an object that Nest did not make is told so, and a stand-in for the client
   const locked = (message: RegExp): object => ({ code: 'QUORLOCK_INVALID_CONFIG', message })
   await assert.rejects(
     new Bills().pay('1'),
-    locked(/not an object by "new".*QuorlockTestingModule/),
+    locked(/instead of calling "new".*QuorlockTestingModule/),
   )
   const { pay } = Bills.prototype
   await assert.rejects(Reflect.apply(pay, undefined, ['1']), locked(/without its object/))
   const stand = { provide: Client, useValue: { mutex: () => undefined } }
   const module = await Test.createTestingModule({ providers: [Bills, stand] }).compile()
-  const standing = locked(/stand-in.*QuorlockTestingModule/)
+  const standing = locked(/is a mock.*QuorlockTestingModule/)
   await assert.rejects(module.get(Bills).pay('1'), standing)
   await module.close()
   // What a factory or a value provides is locked by the client of its application.
@@ -244,7 +244,10 @@ test('what cannot be locked is refused where it is written', () => {
   assert.throws(() => {
     decorate(method, standard)
   }, config)
-  const refused = { code: 'QUORLOCK_INVALID_ARGUMENT', message: /is for methods of an object/ }
+  const refused = {
+    code: 'QUORLOCK_INVALID_ARGUMENT',
+    message: /can only decorate instance methods/,
+  }
   for (const [target, descriptor] of [
     [Bills.prototype, undefined], // a property that holds a function
     [Bills.prototype, { get: method }],

@@ -354,7 +354,10 @@ test('a factory that returns no options is told so', async () => {
   // As a config service that does not know them.
   const useFactory = (): QuorlockOptions => undefined as unknown as QuorlockOptions
   const imports = [QuorlockModule.forRootAsync({ useFactory })]
-  await assert.rejects(Test.createTestingModule({ imports }).compile(), /the factory gave none/)
+  await assert.rejects(
+    Test.createTestingModule({ imports }).compile(),
+    /the factory returned nothing/,
+  )
 })
 
 test('a shutdown waits for what runs, gives back what is held, and closes', async () => {

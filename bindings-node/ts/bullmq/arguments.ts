@@ -1,22 +1,24 @@
+/** Validates the object arguments of the BullMQ functions when they are called, rather than when a job runs. */
+
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 
 /**
- * Refuses what JavaScript lets pass, and what a job would find out much later: arguments that were left out or have
- * changed places. They are judged by what they can do, as they may come from another copy of this module.
+ * Throws `InvalidArgumentError` unless `value` has all `methods`. This catches missing and swapped arguments. It avoids
+ * `instanceof`, because the object may come from another copy of this package.
  */
-export function check(
+export function checkMethods(
   field: string,
   value: unknown,
   methods: readonly string[],
-  should: string,
+  expected: string,
 ): void {
-  const given = (value ?? {}) as Record<string, unknown>
-  if (methods.every((method) => typeof given[method] === 'function')) return
-  const is = value === null ? 'null' : `of type ${typeof value}`
-  throw invalid(field, `must be ${should}, is ${is}`)
+  const candidate = (value ?? {}) as Record<string, unknown>
+  if (methods.every((method) => typeof candidate[method] === 'function')) return
+  const actual = value === null ? 'null' : `of type ${typeof value}`
+  throw invalid(field, `must be ${expected}, but is ${actual}`)
 }
 
 export function checkClient(client: Client): void {
-  check('client', client, ['adopt', 'mutex'], 'a Client')
+  checkMethods('client', client, ['adopt', 'mutex'], 'a Client')
 }

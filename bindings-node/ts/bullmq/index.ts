@@ -1,9 +1,12 @@
 /**
- * Locks that go with BullMQ jobs: taken by the publisher, given back when the work is done.
+ * Locks for BullMQ jobs. The publisher acquires the lock, the job carries it, and the worker releases it after the
+ * work.
+ *
+ * Publish with {@link addLocked} and process with {@link lockedProcessor}.
  *
  * @packageDocumentation
  */
-export { giveBack, giveBackRemoved } from './giving-back.js'
+export { giveBack, giveBackRemoved } from './removed-jobs.js'
 export type { JobLock, Locked } from './locked-data.js'
 export {
   lockedProcessor,

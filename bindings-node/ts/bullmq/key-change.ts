@@ -8,7 +8,7 @@ import type { Client } from '../client.js'
 import { madeName } from '../names.js'
 import { saveData } from './delivery.js'
 import { withTicket, type JobLock, type Locked } from './locked-data.js'
-import { note, warn } from './log.js'
+import { logToJob, warn } from './log.js'
 
 type Key = (job: Job) => string
 
@@ -35,7 +35,7 @@ export function markKeyed<T>(client: Client, job: Job<Locked<T>>, key: Key | und
     const message =
       `the job runs under its published lock ${JSON.stringify(lock.resource)}, but key() returned ` +
       `${JSON.stringify(name)}. To change the resource of a waiting job, remove the job and publish a new one.`
-    note(job, message)
+    logToJob(job, message)
     warn(client, 'QUORLOCK_KEY_MISMATCH', message)
   }
 }

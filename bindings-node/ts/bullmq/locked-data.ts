@@ -1,75 +1,86 @@
+/**
+ * Defines `job.data.quorlock`, the field in which a BullMQ job carries its lock.
+ *
+ * The field is stored in Redis and read by other versions of this package, so its property names must not change.
+ */
+
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import type { AcquireOptions, Lock } from '../lock.js'
 import type { Mode } from '../reports.js'
 
-/** How much later than it is due a job may come and still find its lock, where its publisher named no time. */
-export const LATE_MS = 10_000
+/** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
+export const DEFAULT_QUEUE_WAIT_MS = 10_000
 
-/** The longest a ticket can be good for. */
+/** The maximum TTL of a ticket: 24 h. */
 export const TICKET_MS_MAX = 86_400_000
 
-/** What a locked job carries beside its own data. */
+/** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
-  /** The resource that the job locks. */
+  /** The name of the locked resource. */
   readonly resource: string
   /**
-   * The ticket of the held lock, a secret. `null` once the lock was given back without the work
-   * being done: whoever takes the job then has to lock afresh.
+   * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
+   * the work completed, in which case the next worker acquires the lock by name.
    */
   readonly ticket: string | null
-  /** Tells whether a job in the queue is this one: a worker may have changed its ticket already. */
+  /** A random id that identifies this publication. Unlike the ticket, it never changes. */
   readonly publication?: string
-  /** The queue of the job that the lock is for; `null` where it is known to be for another job than this. */
+  /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
   readonly queue?: string | null
-  /** The id of that job, once a worker has it. */
+  /** The id of the job that owns the lock. It is stored after a worker receives the job. */
   readonly id?: string
-  /** How long the job may wait for a worker from when it is due, as its publisher said. */
+  /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
   readonly ttlMs?: number
-  /** Set where the ticket is of a try that failed: its work is certainly not done. */
+  /** True if a failed attempt left the ticket, so the work is known to be incomplete. */
   readonly failed?: boolean
   /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
   readonly keyed?: boolean
   /** The names of a multi-resource lock. */
   readonly resources?: readonly string[]
-  /** How a read/write lock was held. */
+  /** The mode of a read/write lock. */
   readonly mode?: Mode
-  /** How many permits of a semaphore it is. */
+  /** The number of semaphore permits. */
   readonly permits?: number
 }
 
-/** What a lock is that is no mutex: enough to take it afresh. */
+/** The fields that describe a lock other than a mutex, so that a worker can acquire it without a ticket. */
 export type LockKind = Pick<JobLock, 'resources' | 'mode' | 'permits'>
 
-/** A job's data with its lock. */
+/** Job data of type `T` with the lock that the publisher added. */
 export type Locked<T> = T & { readonly quorlock: JobLock }
 
-/** True for the data of a job that was published with its lock. */
+/** Returns true if `data` has a `quorlock` field. */
 export function isLocked(data: unknown): data is Locked<object> {
   return typeof data === 'object' && data !== null && 'quorlock' in data
 }
 
-/** `data` with another ticket; `failed` where it is left for the next try. */
+/** Returns a copy of `data` with `ticket`. Set `failed` if a failed attempt leaves the ticket for the retry. */
 export function withTicket<T>(data: Locked<T>, ticket: string | null, failed = false): Locked<T> {
   const { failed: _, ...lock } = data.quorlock
   return { ...data, quorlock: { ...lock, ticket, ...(failed ? { failed } : {}) } }
 }
 
-/** What kind of lock `guard` holds. */
+/** Returns the fields that describe the type of `guard`'s lock. */
 export function kindOf({ resources, mode, slots }: Guard): LockKind {
   if (slots.length > 0) return { permits: slots.length }
   if (mode !== null) return { mode }
   return resources.length > 1 ? { resources } : {}
 }
 
-/** The lock of a job, to be taken afresh. */
-export function freshLock(
+/**
+ * Returns the lock that a job describes, to acquire without a ticket. Throws for a semaphore: its limit is not stored.
+ */
+export function lockFromData(
   client: Client,
   { resource, resources, mode, permits }: JobLock,
 ): Lock<AcquireOptions> {
   if (permits !== undefined) {
-    throw invalid('job.data.quorlock', 'is of a semaphore, which the job alone cannot lock afresh')
+    throw invalid(
+      'job.data.quorlock',
+      'describes a semaphore, which cannot be acquired again without its ticket. Publish the job again.',
+    )
   }
   if (mode !== undefined) return client.rwlock(resource)[mode]()
   return resources === undefined ? client.mutex(resource) : client.multi(resources)

@@ -1,7 +1,9 @@
+/** Reports problems with jobs, as rate-limited process warnings and as lines in the job's BullMQ log. */
+
 import type { Job } from 'bullmq'
 
 /** The minimum interval between two warnings with the same source and code. */
-const WARN_MS = 60_000
+const WARN_INTERVAL_MS = 60_000
 
 const warned = new WeakMap<object, Map<string, number>>()
 
@@ -9,12 +11,12 @@ const warned = new WeakMap<object, Map<string, number>>()
 export function warn(source: object, code: string, message: string): void {
   const now = Date.now()
   const times = warned.get(source) ?? new Map<string, number>()
-  if (now - (times.get(code) ?? -Infinity) < WARN_MS) return
+  if (now - (times.get(code) ?? -Infinity) < WARN_INTERVAL_MS) return
   warned.set(source, times.set(code, now))
   process.emitWarning(message, { type: 'QuorlockWarning', code })
 }
 
 /** Appends a line to the job's log. A failed write does not fail the job. */
-export function note(job: Job, line: string): void {
+export function logToJob(job: Job, line: string): void {
   Promise.resolve((job as Partial<Job>).log?.(`quorlock: ${line}`)).catch(() => undefined)
 }

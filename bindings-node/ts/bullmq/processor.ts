@@ -1,3 +1,14 @@
+/**
+ * Runs BullMQ jobs under their locks.
+ *
+ * The publisher acquires a lock and stores a ticket in `job.data.quorlock`. A ticket is a string with which another
+ * process can take over ("adopt") the lock. Releasing an adopted lock marks its ticket as spent on the Redis nodes, so
+ * a second delivery of the job can detect that the work is complete.
+ *
+ * Invariant: a job never holds a spent ticket unless its work succeeded. After a failure, the ticket is therefore
+ * removed from the job's data before the lock is released or detached.
+ */
+
 import { setTimeout as later } from 'node:timers/promises'
 
 import { UnrecoverableError, type Job } from 'bullmq'
@@ -20,9 +31,9 @@ import { hold, type AcquireOptions, type Lock } from '../lock.js'
 import { madeName } from '../names.js'
 import { Ticket } from '../ticket.js'
 import {
-  freshLock,
+  lockFromData,
   isLocked,
-  LATE_MS,
+  DEFAULT_QUEUE_WAIT_MS,
   TICKET_MS_MAX,
   withTicket,
   type JobLock,
@@ -31,37 +42,46 @@ import {
 import {
   countsStarts,
   isClosing,
-  isOrdinary,
+  isOrdinaryError,
   redeliveryMsOf,
-  refresh,
-  restAfter,
-} from './next-try.js'
+  reloadData,
+  retryBackoffMs,
+} from './retry.js'
 import { checkClient } from './arguments.js'
 import { saveData } from './delivery.js'
 import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
-import { note, warn } from './log.js'
+import { logToJob, warn } from './log.js'
 import { canRequeue, requeue, retryDelayMs } from './requeue.js'
 import { storable } from './result.js'
-import { bind, disown, isCopied, isFirstDelivery, lostLock, noLock } from './own-lock.js'
+import {
+  recordOwner,
+  markAsCopied,
+  isCopied,
+  isFirstDelivery,
+  isLockDropped,
+  missingLockError,
+} from './ownership.js'
 
-/** A job's work. `signal` is aborted when the lock is lost, or BullMQ cancels the job. */
+/** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
 export type LockedWork<T, R, G extends Guard | null = Guard> = (
   job: Job<Locked<T>, R>,
   guard: G,
   signal: AbortSignal,
 ) => Promise<R>
 
-/** How a job's lock is taken over. */
+/** Options of {@link lockedProcessor}. */
 export interface LockedProcessorOptions {
   /**
-   * The terms of the lease, as for `client.adopt`. With a `waitMs` a job waits so long in its worker for a lock that
-   * somebody else has, in the order in which the jobs have begun, before it is put off.
+   * Lease options, as for `client.adopt`. If the lock is busy, the job waits in its worker for up to `waitMs` before it
+   * is requeued. Waiting jobs get the lock in the order in which they started. `waitMs` defaults to 0.
    */
   readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
   /**
-   * What to do where the ticket has run out, because the job waited longer than the `ttlMs` of its
-   * publication or its last worker died: lock afresh and do the work, or fail the job for good, with an
-   * UnrecoverableError whose `cause` is the NotHeldError; no retry helps then. `acquire` by default.
+   * What to do if the job's lock has expired, because the job waited longer than the publisher's `ttlMs` or its
+   * previous worker crashed.
+   *
+   * - `'acquire'` (default): acquire the lock again and run the job.
+   * - `'fail'`: fail the job without retries, with an `UnrecoverableError` whose `cause` is the `NotHeldError`.
    */
   readonly whenExpired?: 'acquire' | 'fail' | undefined
   /**
@@ -75,9 +95,13 @@ export interface LockedProcessorOptions {
    */
   readonly inspectResult?: boolean | undefined
   /**
-   * What to do with a job that was published without a lock, as those that were in the queue before locks were
-   * introduced, and those of a schedule: `lock` has it lock what `key` names, `fail` fails it. `lock` where there is a
-   * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
+   * What to do with a job that was published without a lock, such as a scheduled job or one that predates your use of
+   * locks.
+   *
+   * - `'lock'`: acquire the lock that `key` returns. This is the default if `key` is set.
+   * - `'fail'`: fail the job. This is the default otherwise.
+   *
+   * To run such jobs without a lock, see {@link UnlockedProcessorOptions}.
    */
   readonly whenUnlocked?: 'lock' | 'fail' | undefined
   /**
@@ -87,16 +111,16 @@ export interface LockedProcessorOptions {
   readonly key?: ((job: Job) => string) | undefined
 }
 
-/** How a job's lock is taken over, in a queue in which some jobs run without one. */
+/** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
 export interface UnlockedProcessorOptions extends Omit<
   LockedProcessorOptions,
   'whenUnlocked' | 'key'
 > {
-  /** A job that was published without a lock is done without one: its work gets `null` for the guard. */
+  /** Runs jobs that were published without a lock, and passes `null` as their guard. */
   readonly whenUnlocked: 'run'
 }
 
-/** A BullMQ processor; it needs all three arguments to be told of a cancelled job. */
+/** A BullMQ processor. BullMQ passes `signal` only to a function that declares all three parameters. */
 export type LockedProcessor<T, R> = (
   job: Job<Locked<T>, R>,
   token?: string,
@@ -112,38 +136,49 @@ const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
   'key',
 ])
 
-/** What to do about a ticket that has run out. */
-const EXPIRED = "; publish with a longer ttlMs, or process with whenExpired: 'acquire'"
+/** Advice that is appended to the error for an expired ticket. */
+const EXPIRED_ADVICE = ". Publish with a longer ttlMs, or process with whenExpired: 'acquire'"
 
-/** What to do about a ticket that has time left. */
-const UNKNOWN =
-  "the lock servers do not know the job's lock, although its time is not up: its worker needs the nodes and the " +
-  'keyPrefix of its publisher; else the lock was given back, or the servers have lost their data'
+/** The explanation for a ticket that the nodes report as expired before its TTL has elapsed. */
+const UNKNOWN_LOCK_ADVICE =
+  "the job's lock has not expired, but the nodes have no record of it. Check that the worker uses the same nodes and " +
+  'keyPrefix as the publisher. Otherwise the lock was released, or the nodes lost their data.'
 
-/** How far the clocks of publisher and worker may be apart. */
-const SKEW_MS = 1_000
+/** The tolerated difference between the clocks of the publisher and the worker. */
+const CLOCK_SKEW_MS = 1_000
 
 /**
- * A processor for `new Worker(queue, processor)` that takes a job's lock over, keeps it renewed while
- * `work` runs, and gives it back.
+ * Creates a processor for `new Worker(queue, processor)`. It takes over each job's lock, renews it while `work` runs,
+ * and then releases it.
  *
- * - Delivered again after the work was done: nothing is done, which the job's log says. The job completes with its
- *   earlier result where BullMQ still has that, else with `undefined`.
- * - Delivered again while another worker is at it: the job is put off and looked at later; where BullMQ counts how
- *   often a job is started (`maxStartedAttempts`), it waits in its worker instead.
- * - Too few nodes answer, or they refuse the login: the job is put off in the same way, and the process warned.
- * - A newer version has published it, with a ticket that this one cannot read: the job is put off in the same way, for a
- *   worker that is upgraded.
- * - The lock is lost while `work` runs: `signal` is aborted, the job's log says so, and the job fails
- *   with LeaseLostError where `work` returns all the same.
- * - The client is closed before or while `work` runs, as when its process shuts down: another worker does the job.
- * - The ticket ran out while the job waited: the lock is taken afresh, unless `whenExpired` is `fail`.
- * - `work` throws: that very error fails the job. Where BullMQ will try again the lock stays with the
- *   job until that try is due, and for the `ttlMs` of its publication after that; else it is given back.
- * - `work` returns a value that is not JSON-serializable: the job completes with `undefined`, and the process warns.
- * - Published without a lock, or with data that was copied from a job with one: what `whenUnlocked` says.
+ * ```ts
+ * const processor = lockedProcessor<Order, void>(client, async (job, guard, signal) => {
+ *   await store.write(job.data, guard.fencingToken, { signal })
+ * })
+ * const worker = new Worker('payments', processor, { connection })
+ * ```
  *
- * @throws {InvalidArgumentError} where an argument or an option is unknown or wrong
+ * Before `work` runs:
+ *
+ * - If an earlier delivery completed the job, `work` is skipped and the job's log records that. The job completes with
+ *   its earlier result if BullMQ still has it, and with `undefined` otherwise.
+ * - If another worker holds the lock, the job is requeued with a delay. If the worker sets `maxStartedAttempts`, the
+ *   job waits in the worker instead, because BullMQ would count each requeue as a start.
+ * - If too few nodes respond or they reject the credentials, the job is requeued and the process emits a warning.
+ * - If the ticket is from a newer version of Quorlock, the job is requeued for an upgraded worker.
+ * - If the lock expired while the job was queued, it is acquired again, unless `whenExpired` is `'fail'`.
+ * - If the job has no lock, or its data was copied from another job, `whenUnlocked` applies.
+ *
+ * While and after `work` runs:
+ *
+ * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
+ *   even if `work` returns normally.
+ * - If the client is closed, as during a shutdown, the job is requeued for another worker.
+ * - If `work` throws, the job fails with that error. If BullMQ will retry the job, the job keeps its lock until the
+ *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
+ * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
+ *
+ * @throws {InvalidArgumentError} if an argument or option is unknown or invalid
  */
 export function lockedProcessor<T extends object, R>(
   client: Client,
@@ -165,7 +200,7 @@ export function lockedProcessor<T extends object, R>(
   rejectGeneratorFunction('work', work)
   checkOptions(options)
   const anyWork = work as LockedWork<T, R, Guard | null>
-  // All three arguments are named, because BullMQ counts them.
+  // BullMQ passes `signal` only to a processor that declares three parameters.
   return async (job, token, signal) => {
     // A wrapper or a subclass may pass on only the job.
     const delivery = { token: token ?? job.token, signal }
@@ -174,7 +209,7 @@ export function lockedProcessor<T extends object, R>(
   }
 }
 
-/** Does the work of one delivery of a job, with its lock. */
+/** Processes one delivery of a job: acquires its lock, runs `work`, and releases the lock or keeps it for a retry. */
 async function deliver<T extends object, R>(
   client: Client,
   work: LockedWork<T, R, Guard | null>,
@@ -184,49 +219,50 @@ async function deliver<T extends object, R>(
 ): Promise<R | undefined> {
   const { token, signal } = delivery
   const resultOptions = { field: 'work', inspectResult: options.inspectResult }
-  const isOwn = hasLock(job, options)
-  if (!isOwn && options.whenUnlocked === 'run') {
-    if (lostLock(job)) throw noLock(job)
+  const carriesLock = hasLock(job, options)
+  if (!carriesLock && options.whenUnlocked === 'run') {
+    if (isLockDropped(job)) throw missingLockError(job)
     const unlocked = (): R | PromiseLike<R> =>
       work(job, null, signal ?? new AbortController().signal)
     return runToCompletion(null, unlocked, resultOptions)
   }
-  const guard = await take(client, job, delivery, options)
+  const guard = await acquireOrRequeue(client, job, delivery, options)
   if (guard === undefined) {
-    // Its ticket has turned out to be another job's.
-    if (isOwn && !hasLock(job, options)) return deliver(client, work, job, delivery, options)
+    // Acquiring showed that the ticket was copied from another job. Start over, as a job without a lock.
+    if (carriesLock && !hasLock(job, options)) return deliver(client, work, job, delivery, options)
     return earlierResult(job)
   }
-  if (isOwn) markKeyed(client, job, keyOf(options))
-  const lock = isOwn ? job.data.quorlock : undefined
-  const watched = signal === undefined ? [guard.signal] : [guard.signal, signal]
-  const lost = (): void => {
-    note(job, `the lock was lost: ${guard.loss ?? 'unknown'}`)
+  if (carriesLock) markKeyed(client, job, keyOf(options))
+  const lock = carriesLock ? job.data.quorlock : undefined
+  const signals = signal === undefined ? [guard.signal] : [guard.signal, signal]
+  const logLoss = (): void => {
+    logToJob(job, `the lock was lost: ${guard.loss ?? 'unknown'}`)
   }
-  guard.signal.addEventListener('abort', lost, { once: true })
+  guard.signal.addEventListener('abort', logLoss, { once: true })
   const run = async (): Promise<R> => {
     try {
-      const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(watched))
-      const done = await runToCompletion(guard, locked, resultOptions)
+      const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(signals))
+      const result = await runToCompletion(guard, locked, resultOptions)
       if (guard.loss !== null) guard.check()
-      return done
+      return result
     } catch (error) {
-      const outcome = lock === undefined ? error : await failed(job, guard, lock, error, options)
-      // The client was closed during the work, as by a shutdown: another worker does it.
-      if (guard.loss === 'closed' && isOrdinary(outcome) && canRequeue(job)) {
+      const outcome =
+        lock === undefined ? error : await handleFailure(job, guard, lock, error, options)
+      // The client was closed during the work, as in a shutdown. Requeue the job for another worker.
+      if (guard.loss === 'closed' && isOrdinaryError(outcome) && canRequeue(job)) {
         await requeue(job, token, retryDelayMs(job, options.busyMs))
       }
       throw outcome
     } finally {
-      guard.signal.removeEventListener('abort', lost)
+      guard.signal.removeEventListener('abort', logLoss)
     }
   }
   return hold(guard, run, { inspectResult: false })
 }
 
 /**
- * True where the job's data has a lock that is for the job. Where the work of another job failed, the copy of its data
- * has no ticket any more: that lock can be taken afresh, unless the options name another one.
+ * Returns true if the job can use the lock in its data. A lock copied from a failed job has no ticket, so it is safe to
+ * acquire by name, unless the `key` option chooses the name.
  */
 function hasLock<T>(job: Job<Locked<T>>, options: Options): boolean {
   if (!isLocked(job.data)) return false
@@ -237,12 +273,12 @@ function keyOf(options: Options): LockedProcessorOptions['key'] {
   return 'key' in options ? options.key : undefined
 }
 
-/** What a job completes with whose work was done by an earlier delivery. */
+/** Returns the result for a job that an earlier delivery has completed, and records the skip in the job's log. */
 function earlierResult<T, R>(job: Job<T, R>): R | undefined {
-  note(job, 'nothing was done, because an earlier delivery of this job has done its work')
-  // In a process of its own it is text.
-  const isHere = (job as Partial<Job>).isCompleted !== undefined
-  return isHere ? (job.returnvalue ?? undefined) : undefined
+  logToJob(job, 'skipped, because an earlier delivery has already completed this job')
+  // A sandboxed job has no `isCompleted`, and its `returnvalue` is still a JSON string.
+  const isInProcess = (job as Partial<Job>).isCompleted !== undefined
+  return isInProcess ? (job.returnvalue ?? undefined) : undefined
 }
 
 function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions): void {
@@ -259,10 +295,11 @@ function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions
     throw invalid('processor.when_unlocked', "must be 'run', 'lock' or 'fail'")
   }
   if (whenUnlocked === 'lock') input.callable('processor.key', key)
-  else if (key !== undefined) throw invalid('processor.key', "is for whenUnlocked: 'lock'")
+  else if (key !== undefined)
+    throw invalid('processor.key', "can only be used with whenUnlocked: 'lock'")
 }
 
-/** One delivery of a job, as BullMQ tells its processor. */
+/** The arguments that BullMQ passes to a processor in addition to the job. */
 interface Delivery {
   readonly token: string | undefined
   readonly signal: AbortSignal | undefined
@@ -270,30 +307,35 @@ interface Delivery {
 
 type Options = LockedProcessorOptions | UnlockedProcessorOptions
 
-/** The job's lock; `undefined` where its work is done already. */
-async function take<T, R>(
+/**
+ * Acquires the job's lock. While the lock is unavailable, requeues the job (by throwing `DelayedError`) or waits in the
+ * worker. Returns `undefined` if the job is already complete.
+ */
+async function acquireOrRequeue<T, R>(
   client: Client,
   job: Job<Locked<T>, R>,
   { token, signal }: Delivery,
   options: Options,
 ): Promise<Guard | undefined> {
   for (let waits = 0; ; waits++) {
-    const guard = await tryTakeCurrent(client, job, options, signal).catch((error: unknown) => {
-      if (!canRequeue(job)) throw error
-      if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
-        const message = `jobs are put off for workers that are upgraded: ${error.message}`
-        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+    const guard = await tryAcquireCurrentKey(client, job, options, signal).catch(
+      (error: unknown) => {
+        if (!canRequeue(job)) throw error
+        if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
+          const message = `requeuing jobs that need a newer version of Quorlock on the worker: ${error.message}`
+          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+          return null
+        }
+        // Do not fail the job: another worker can take it, or the nodes will recover.
+        const isClosed = error instanceof ClientClosedError
+        if (!isClosed && !isNodeFailure(error)) throw error
+        if (!isClosed || !isClosing(job)) {
+          const message = `requeuing jobs because their locks cannot be acquired: ${error.message}`
+          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+        }
         return null
-      }
-      // Another worker has it in a moment, or the nodes answer again: it need not fail.
-      const isClosed = error instanceof ClientClosedError
-      if (!isClosed && !isOfNodes(error)) throw error
-      if (!isClosed || !isClosing(job)) {
-        const message = `jobs are put off because their locks cannot be had: ${error.message}`
-        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
-      }
-      return null
-    })
+      },
+    )
     if (guard !== null) return guard
     if (!canRequeue(job)) {
       throw new LockContendedError(
@@ -303,12 +345,14 @@ async function take<T, R>(
     const delayMs = retryDelayMs(job, options.busyMs, waits)
     if (!countsStarts(job) || isClosing(job)) await requeue(job, token, delayMs)
     await later(delayMs, undefined, { signal })
-    await refresh(job)
+    await reloadData(job)
   }
 }
 
-/** Like {@link tryTake}, but first moves the job to a new lock if an earlier attempt changed its key. */
-async function tryTakeCurrent<T, R>(
+/**
+ * Works like {@link tryAcquireJobLock}, but first moves the job to a new lock if an earlier attempt changed its key.
+ */
+async function tryAcquireCurrentKey<T, R>(
   client: Client,
   job: Job<Locked<T>, R>,
   options: Options,
@@ -318,7 +362,9 @@ async function tryTakeCurrent<T, R>(
   if (key !== undefined && hasLock(job, options) && hasKeyChanged(job, key)) {
     // Only the old ticket shows whether the earlier attempt has completed or is still running.
     const old =
-      job.data.quorlock.ticket === null ? 'none' : await tryTake(client, job, options, signal)
+      job.data.quorlock.ticket === null
+        ? 'none'
+        : await tryAcquireJobLock(client, job, options, signal)
     if (old === undefined || old === null) return old
     try {
       await followKey(job, key)
@@ -326,48 +372,56 @@ async function tryTakeCurrent<T, R>(
       if (old !== 'none') await old[Symbol.asyncDispose]()
     }
   }
-  return tryTake(client, job, options, signal)
+  return tryAcquireJobLock(client, job, options, signal)
 }
 
 /**
- * True where the lock servers did not serve. That passes, also where they refuse a login or a right: passwords are
- * rotated, and whoever mends them must not find that the queue has failed meanwhile.
+ * Returns true if the nodes were unreachable or rejected the request. Rejected credentials and ACL permissions count as
+ * temporary, so that a password rotation does not fail every job in the queue.
  */
-function isOfNodes(error: unknown): error is QuorumUnavailableError | ConfigError {
+function isNodeFailure(error: unknown): error is QuorumUnavailableError | ConfigError {
   if (error instanceof QuorumUnavailableError) return true
   return error instanceof ConfigError && error.outcomes.length > 0
 }
 
-/** Takes over what `ticket` is for, afresh where it has run out and the options do not say otherwise. */
+/**
+ * Adopts `ticket`. If it has expired, acquires the lock again, unless `whenExpired` is `'fail'`. Warns if the nodes do
+ * not know a ticket that should still be valid, which usually means that publisher and worker are configured
+ * differently.
+ */
 async function adopt<T>(
   client: Client,
   job: Job<Locked<T>>,
   ticket: string,
   options: Options,
 ): Promise<Guard> {
-  const terms = { waitMs: 0, ...options.acquire, redeliveryMs: redeliveryMsOf(job) }
+  const adoptOptions = { waitMs: 0, ...options.acquire, redeliveryMs: redeliveryMsOf(job) }
   const relock = job.data.quorlock.failed === true || options.whenExpired !== 'fail'
-  if (!relock || leftMsOf(job, ticket) <= 0) return client.adopt(ticket, { ...terms, relock })
+  if (!relock || expectedRemainingMs(job, ticket) <= 0)
+    return client.adopt(ticket, { ...adoptOptions, relock })
   try {
-    return await client.adopt(ticket, terms)
+    return await client.adopt(ticket, adoptOptions)
   } catch (error) {
     if (!(error instanceof NotHeldError) || error.ticketState !== 'expired') throw error
-    note(job, UNKNOWN)
-    warn(client, 'QUORLOCK_LOCK_UNKNOWN', `a job was locked afresh: ${UNKNOWN}`)
-    return client.adopt(ticket, { ...terms, relock })
+    logToJob(job, UNKNOWN_LOCK_ADVICE)
+    warn(client, 'QUORLOCK_LOCK_UNKNOWN', `acquiring a job's lock again: ${UNKNOWN_LOCK_ADVICE}`)
+    return client.adopt(ticket, { ...adoptOptions, relock })
   }
 }
 
 /**
- * How long the lock of a job that comes for the first time ought to last still. Later it may be gone with a worker.
+ * Returns how many milliseconds the ticket should still be valid. Returns 0 after the first delivery, because the lock
+ * may then have expired with a crashed worker.
  */
-function leftMsOf(job: Job, ticket: string): number {
+function expectedRemainingMs(job: Job, ticket: string): number {
   if (!isFirstDelivery(job)) return 0
-  return job.timestamp + Ticket.decode(ticket).ttlMs - SKEW_MS - Date.now()
+  return job.timestamp + Ticket.decode(ticket).ttlMs - CLOCK_SKEW_MS - Date.now()
 }
 
-/** The job's lock; `undefined` where its work is done already, `null` where somebody else has it. */
-async function tryTake<T, R>(
+/**
+ * Makes one attempt to acquire the job's lock. Returns `null` if it is busy, and `undefined` if the job is complete.
+ */
+async function tryAcquireJobLock<T, R>(
   client: Client,
   job: Job<Locked<T>, R>,
   options: Options,
@@ -375,48 +429,53 @@ async function tryTake<T, R>(
 ): Promise<Guard | undefined | null> {
   const key = keyOf(options)
   if (!hasLock(job, options)) {
-    if (key === undefined) throw noLock(job)
+    if (key === undefined) throw missingLockError(job)
     const name = madeName('processor.key', key(job))
-    return unlessCompleted(job, await takeFree(client.mutex(name), options, signal))
+    return unlessCompleted(job, await acquireUnlessBusy(client.mutex(name), options, signal))
   }
   const lock = job.data.quorlock
-  if (typeof (lock as Partial<JobLock> | null)?.resource !== 'string') throw noLock(job)
+  if (typeof (lock as Partial<JobLock> | null)?.resource !== 'string') throw missingLockError(job)
   const { ticket, failed = false } = lock
   if (ticket !== null) {
     try {
       const guard = await adopt(client, job, ticket, options)
-      bind(job)
-      // From now on it may be done, or be left by a worker that dies.
-      return failed ? await begun(job, guard, ticket) : guard
+      recordOwner(job)
+      // Clear the `failed` flag: from now on, this attempt may complete the work or crash partway.
+      return failed ? await clearFailedFlag(job, guard, ticket) : guard
     } catch (error) {
       if (error instanceof LockContendedError || error instanceof LockTimeoutError) return null
       if (!(error instanceof NotHeldError)) throw error
       if (error.ticketState === 'spent') {
-        if (lock.queue === undefined && isFirstDelivery(job)) await disown(job)
+        if (lock.queue === undefined && isFirstDelivery(job)) await markAsCopied(job)
         return undefined
       }
       if (error.ticketState === 'adopted') return null
-      // Another try would find the same ticket.
-      throw forGood(error, leftMsOf(job, ticket) > 0 ? `${EXPIRED}; ${UNKNOWN}` : EXPIRED)
+      // A retry would find the same expired ticket.
+      throw unrecoverable(
+        error,
+        expectedRemainingMs(job, ticket) > 0
+          ? `${EXPIRED_ADVICE}. Note that ${UNKNOWN_LOCK_ADVICE}`
+          : EXPIRED_ADVICE,
+      )
     }
   }
-  const guard = await unlessCompleted(job, await lockAfresh(client, lock, options, signal))
+  const guard = await unlessCompleted(job, await acquireByName(client, lock, options, signal))
   if (!guard) return guard
-  bind(job)
-  // From now on the job has a ticket again, so that a second delivery can tell that it is done.
-  let again: string
+  recordOwner(job)
+  // Give the job a new ticket and adopt it, so that a second delivery can detect that the job is complete.
+  let newTicket: string
   try {
-    again = await withNewTicket(job, guard)
+    newTicket = await storeNewTicket(job, guard)
   } catch (error) {
     await guard.release().catch(() => undefined)
     throw error
   }
-  return client.adopt(again, { ...options.acquire, redeliveryMs: redeliveryMsOf(job) })
+  return client.adopt(newTicket, { ...options.acquire, redeliveryMs: redeliveryMsOf(job) })
 }
 
 /**
- * `guard`, or `undefined` where the job is done: BullMQ repeats the job of a worker that was silent, and the silent
- * one may wake up after that.
+ * Returns `guard`, or releases it and returns `undefined` if BullMQ reports the job as completed. BullMQ redelivers the
+ * job of a stalled worker, and the stalled worker may resume only after the other one has finished.
  */
 async function unlessCompleted(
   job: { isCompleted?: () => Promise<boolean> },
@@ -424,7 +483,7 @@ async function unlessCompleted(
 ): Promise<Guard | undefined | null> {
   if (guard === null) return null
   try {
-    // A job that runs in a process of its own cannot ask.
+    // A sandboxed job has no `isCompleted`.
     if ((await job.isCompleted?.()) !== true) return guard
   } catch (error) {
     await guard.release().catch(() => undefined)
@@ -434,8 +493,12 @@ async function unlessCompleted(
   return undefined
 }
 
-/** `guard`, once the job does not say any more that its last try failed. */
-async function begun<T, R>(job: Job<Locked<T>, R>, guard: Guard, ticket: string): Promise<Guard> {
+/** Clears the `failed` flag in the job's data and returns `guard`. Abandons the guard if the update fails. */
+async function clearFailedFlag<T, R>(
+  job: Job<Locked<T>, R>,
+  guard: Guard,
+  ticket: string,
+): Promise<Guard> {
   try {
     await saveData(job, withTicket(job.data, ticket))
     return guard
@@ -445,22 +508,22 @@ async function begun<T, R>(job: Job<Locked<T>, R>, guard: Guard, ticket: string)
   }
 }
 
-/** The lock without the ticket; `null` where somebody else has it. */
-async function lockAfresh(
+/** Acquires the job's lock by name, without a ticket. Returns `null` if the lock is busy. */
+async function acquireByName(
   client: Client,
   lock: JobLock,
   options: Options,
   signal: AbortSignal | undefined,
 ): Promise<Guard | null> {
   try {
-    return await takeFree(freshLock(client, lock), options, signal)
+    return await acquireUnlessBusy(lockFromData(client, lock), options, signal)
   } catch (error) {
-    throw error instanceof InvalidArgumentError ? forGood(error) : error
+    throw error instanceof InvalidArgumentError ? unrecoverable(error) : error
   }
 }
 
-/** `lock`, waited for in the worker where the options have a `waitMs`; `null` where somebody else has it. */
-async function takeFree(
+/** Acquires `lock`, waiting in the worker for up to `acquire.waitMs`. Returns `null` if the lock is still busy. */
+async function acquireUnlessBusy(
   lock: Lock<AcquireOptions>,
   { acquire }: Options,
   signal: AbortSignal | undefined,
@@ -474,53 +537,57 @@ async function takeFree(
   }
 }
 
-/** Has the job carry a ticket again, as one that came with its lock; the ticket. */
-async function withNewTicket<T, R>(job: Job<Locked<T>, R>, guard: Guard): Promise<string> {
-  // First without a ticket: handing over uses the old one up, and a worker that dies in between must
-  // not leave a job that looks done.
+/** Detaches `guard`, stores the new ticket in the job's data, and returns the ticket. */
+async function storeNewTicket<T, R>(job: Job<Locked<T>, R>, guard: Guard): Promise<string> {
+  // Remove the old ticket first. Detaching spends it, so a crash between the steps would leave a job that looks
+  // complete.
   await saveData(job, withTicket(job.data, null))
   const ticket = (await guard.detach()).encode()
   await saveData(job, withTicket(job.data, ticket))
   return ticket
 }
 
-/** Leaves the lock with a job whose try ended with `error`. */
-async function keepForNextTry<T, R>(
+/** Detaches `guard` and stores its ticket in the job, so that the lock stays held until the retry in `backoffMs`. */
+async function keepForRetry<T, R>(
   job: Job<Locked<T>, R>,
   guard: Guard,
-  restMs: number,
+  backoffMs: number,
 ): Promise<void> {
-  const wait = Math.max(job.data.quorlock.ttlMs ?? 0, LATE_MS)
-  const ttlMs = Math.min(Math.ceil(restMs) + wait, TICKET_MS_MAX)
+  const wait = Math.max(job.data.quorlock.ttlMs ?? 0, DEFAULT_QUEUE_WAIT_MS)
+  const ttlMs = Math.min(Math.ceil(backoffMs) + wait, TICKET_MS_MAX)
   const ticket = (await guard.detach({ ttlMs })).encode()
   await saveData(job, withTicket(job.data, ticket, true))
 }
 
-/** What the job has to fail with after its work ended with `error`; its lock stays with it if it comes again. */
-async function failed<T, R>(
+/**
+ * Updates the job after its work threw `error`, and keeps its lock if BullMQ will retry. Returns the error that the job
+ * should fail with.
+ */
+async function handleFailure<T, R>(
   job: Job<Locked<T>, R>,
   guard: Guard,
   lock: JobLock,
   error: unknown,
   options: Options,
 ): Promise<unknown> {
-  // The work may have replaced the data, and the lock with it.
+  // The work may have replaced `job.data` and dropped the lock.
   if (!isLocked(job.data) || isCopied(job)) {
     if (typeof job.data !== 'object' || Array.isArray(job.data)) return error
     job.data = { ...(job.data as T), quorlock: lock }
   }
   try {
-    // A release says that the ticket's work is done, so first the job must not have that ticket any more.
+    // Remove the ticket first: once it is spent, a retry that still carried it would be skipped as complete.
     await saveData(job, withTicket(job.data, null))
   } catch {
-    return forGood(error)
+    return unrecoverable(error)
   }
-  // A strategy that throws does so again for BullMQ, which then takes the job for stalled and delivers it once more.
+  // A backoff strategy that throws here will also throw for BullMQ, which then treats the job as stalled and redelivers
+  // it.
   const isKept = guard.isHeld && !hasKeyChanged(job, keyOf(options))
-  const restMs = isKept ? await restAfter(job, error).catch(() => 0) : null
-  if (restMs !== null) {
-    // Where that fails, the next try locks afresh.
-    await keepForNextTry(job, guard, restMs).catch(() => undefined)
+  const backoffMs = isKept ? await retryBackoffMs(job, error).catch(() => 0) : null
+  if (backoffMs !== null) {
+    // If this fails, the retry acquires the lock by name.
+    await keepForRetry(job, guard, backoffMs).catch(() => undefined)
   } else if (lock.permits !== undefined && (guard.isHeld || guard.loss !== null)) {
     // Only the ticket records a semaphore's limit, so a retry needs it. The guard was not released, so it is unspent.
     await saveData(job, withTicket(job.data, lock.ticket, true)).catch(() => undefined)
@@ -528,10 +595,10 @@ async function failed<T, R>(
   return error
 }
 
-/** `error` as one after which BullMQ does not try again; `advice` goes behind its message. */
-function forGood(error: unknown, advice = ''): UnrecoverableError {
+/** Wraps `error` so that BullMQ does not retry the job. `advice` is appended to the message. */
+function unrecoverable(error: unknown, advice = ''): UnrecoverableError {
   const message = error instanceof Error ? error.message : String(error)
-  const last = new UnrecoverableError(message + advice)
-  last.cause = error
-  return last
+  const wrapped = new UnrecoverableError(message + advice)
+  wrapped.cause = error
+  return wrapped
 }

@@ -1,3 +1,10 @@
+/**
+ * Publishes BullMQ jobs that carry a lock.
+ *
+ * The publisher detaches its lock into a ticket (a string with which a worker takes over the lock) and stores the
+ * ticket in `job.data.quorlock`. If the job is not added, the lock is released.
+ */
+
 import { randomUUID } from 'node:crypto'
 
 import type { Job, JobsOptions } from 'bullmq'
@@ -8,48 +15,53 @@ import * as input from '../input.js'
 import type { AcquireOptions } from '../lock.js'
 import type { Mutex } from '../mutex.js'
 import type { Ticket } from '../ticket.js'
-import { check } from './arguments.js'
-import { giveTicketBack, remember } from './giving-back.js'
-import { kindOf, LATE_MS, TICKET_MS_MAX, type Locked } from './locked-data.js'
-import { bind, markedOptions } from './own-lock.js'
+import { checkMethods } from './arguments.js'
+import { releaseTicket, trackPublished } from './removed-jobs.js'
+import { kindOf, DEFAULT_QUEUE_WAIT_MS, TICKET_MS_MAX, type Locked } from './locked-data.js'
+import { recordOwner, markedOptions } from './ownership.js'
 
-/** How a locked job is published. */
+/** Options of {@link addLocked} and {@link addWithGuard}. */
 export interface PublishOptions {
   /**
-   * How long the job may wait for a worker, from when it is due: its `delay` is added, up to 24 h in all. After
-   * that the lock is free although the job still waits: the same work can be scheduled once more, and is then
-   * done by both jobs, one after the other. Make it longer than the longest wait in your queue. The
-   * lease's own ttl by default, 10 s for a job with a delay.
+   * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
+   * total of 24 h. Default: the lease's TTL, or 10 s for a delayed job.
+   *
+   * Set it higher than the longest wait in your queue. After the lock expires, the same work can be published again,
+   * and both jobs then run one after the other.
    */
   readonly ttlMs?: number | undefined
-  /** BullMQ's own options of the job. */
+  /** The job options to pass to BullMQ's `queue.add`. */
   readonly job?: JobsOptions | undefined
 }
 
 const PUBLISH_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'job', 'acquire'])
 
-/** What is needed of a BullMQ queue whose jobs have `Locked<T>` as their data. */
+/** The part of a BullMQ `Queue` that publishing uses. Its jobs have data of type `Locked<T>`. */
 export interface LockedQueue<T> {
   add(name: string, data: Locked<T>, options?: JobsOptions): Promise<Job<Locked<T>>>
-  /** Where the queue has a delay for all its jobs. */
+  /** The queue's default job options. Only `delay` is read. */
   readonly defaultJobOptions?: JobsOptions
   getJob(id: string): Promise<{ readonly data: Partial<Locked<object>> } | undefined>
 }
 
 /**
- * Locks the resource, and publishes a job that carries the lock to whoever processes it. `null`
- * where somebody else has the lock, which is to say that the work is scheduled or under way already:
- * then nothing is published.
+ * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
+ * until the job finishes, provided that a worker starts it within `ttlMs`.
  *
- * `null` also where BullMQ adds nothing, because it knows a job of this `jobId` or `deduplication` id:
- * the lock is given back. BullMQ keeps finished jobs by default, and knows those that failed as well.
+ * ```ts
+ * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
+ * if (job === null) console.log('already queued or running')
+ * ```
  *
- * From here to the end of the work there is no moment in which the resource is free. Where publishing
- * fails the lock is given back; where the publisher dies, it ends with its ttl. Where the job is removed from `queue`
- * before it runs, the lock is given back; for other ways see {@link giveBack}.
+ * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
+ * removing jobs, see {@link giveBack}. If the publisher crashes, the lock expires after its TTL.
  *
- * One publication is one piece of work, so a job that BullMQ repeats cannot carry a lock: let its work lock
- * for itself.
+ * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
+ *
+ * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
+ *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, and those
+ *   count too.
+ * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
 export async function addLocked<T extends object>(
   queue: LockedQueue<T>,
@@ -58,7 +70,7 @@ export async function addLocked<T extends object>(
   data: T,
   options: PublishOptions & { readonly acquire?: AcquireOptions | undefined } = {},
 ): Promise<Job<Locked<T>> | null> {
-  check('mutex', mutex, ['tryAcquire'], 'a lock, as client.mutex(name) makes it')
+  checkMethods('mutex', mutex, ['tryAcquire'], 'a lock such as client.mutex(name)')
   checkJob(queue, name, data)
   checkOptions(options)
   const guard = await mutex.tryAcquire(options.acquire)
@@ -66,8 +78,11 @@ export async function addLocked<T extends object>(
 }
 
 /**
- * Publishes a job that carries a lock that is held already; the guard ends here in any case. `null`
- * where BullMQ adds nothing, as for {@link addLocked}.
+ * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
+ * or is released if publishing fails.
+ *
+ * @returns the job, or `null` if BullMQ already has a job with the same `jobId` or `deduplication` id
+ * @throws {InvalidArgumentError | LeaseLostError | NotHeldError | QuorumUnavailableError}
  */
 export async function addWithGuard<T extends object>(
   queue: LockedQueue<T>,
@@ -76,93 +91,97 @@ export async function addWithGuard<T extends object>(
   data: T,
   options: PublishOptions = {},
 ): Promise<Job<Locked<T>> | null> {
-  check('guard', guard, ['detach'], 'a held lock')
+  checkMethods('guard', guard, ['detach'], 'the Guard of a held lock')
   const kind = kindOf(guard)
-  const ticket = await handOver(guard, queue, options, () => {
+  const ticket = await detachOrRelease(guard, queue, options, () => {
     checkJob(queue, name, data)
   })
   const publication = randomUUID()
-  const waits = options.ttlMs === undefined ? {} : { ttlMs: options.ttlMs }
-  const of = queueOf(queue)
+  const ttlField = options.ttlMs === undefined ? {} : { ttlMs: options.ttlMs }
+  const queueField = queueOf(queue)
   const lock = {
     resource: guard.resource,
     ticket: ticket.encode(),
     publication,
-    ...of,
-    ...waits,
+    ...queueField,
+    ...ttlField,
     ...kind,
   }
-  const terms = of === undefined ? options.job : markedOptions(options.job, publication)
+  const jobOptions =
+    queueField === undefined ? options.job : markedOptions(options.job, publication)
   try {
-    const job = await queue.add(name, { ...data, quorlock: lock }, terms)
-    // BullMQ answers with a job also where it added none. One that is gone was done meanwhile.
+    const job = await queue.add(name, { ...data, quorlock: lock }, jobOptions)
+    // `add` also returns a job if it ignored a duplicate, so read the job back. A missing job has already finished.
     const stored = await queue.getJob(job.id ?? '')
     if (stored === undefined || stored.data.quorlock?.publication === publication) {
-      remember(queue, job.id ?? '', guard.client, ticket)
-      if (of !== undefined) bind(job)
+      trackPublished(queue, job.id ?? '', guard.client, ticket)
+      if (queueField !== undefined) recordOwner(job)
       return job
     }
   } catch (error) {
-    await giveUp(guard, ticket)
+    await releaseUnpublished(guard, ticket)
     throw error
   }
-  await giveUp(guard, ticket)
+  await releaseUnpublished(guard, ticket)
   return null
 }
 
-/** The queue as its jobs know it. Something else that publishes may have another name, or options of its own. */
+/** Returns the name of a real BullMQ queue. A wrapper may have a different name, or may not pass on unknown options. */
 function queueOf(queue: object): { readonly queue: string } | undefined {
   const { name, qualifiedName } = queue as { name?: unknown; qualifiedName?: unknown }
   return typeof name === 'string' && qualifiedName !== undefined ? { queue: name } : undefined
 }
 
 function checkJob(queue: unknown, name: unknown, data: unknown): void {
-  check('queue', queue, ['add', 'getJob'], 'a queue of BullMQ')
+  checkMethods('queue', queue, ['add', 'getJob'], 'a BullMQ Queue')
   input.string('name', name)
   if (typeof data === 'object' && data !== null && !Array.isArray(data)) return
-  throw invalid('data', 'must be an object, which the lock can be added to')
+  throw invalid('data', 'must be an object, because the lock is stored in data.quorlock')
 }
 
-/** Refuses what would be ignored, and what would have many runs share one lock. */
+/** Rejects unknown options, and `repeat`, which would make many runs share one lock. */
 function checkOptions(options: PublishOptions): void {
   const { job, ttlMs } = input.options('publish', options, PUBLISH_OPTIONS)
   input.optionalNumber('publish.ttl_ms', ttlMs)
   if (job !== undefined && 'repeat' in job && job.repeat !== undefined) {
-    throw invalid('publish.job.repeat', 'has one lock for many runs: let the work lock for itself')
+    throw invalid(
+      'publish.job.repeat',
+      'cannot be used, because all runs would share one lock. Acquire the lock in the processor instead.',
+    )
   }
 }
 
-/** The ticket to the guard's lock; where there is none to be had, the lock is given back. */
-async function handOver(
+/** Validates the arguments and detaches `guard` into a ticket. Releases the lock if either step fails. */
+async function detachOrRelease(
   guard: Guard,
   { defaultJobOptions }: Pick<LockedQueue<never>, 'defaultJobOptions'>,
   options: PublishOptions,
-  check: () => void,
+  validate: () => void,
 ): Promise<Ticket> {
   try {
-    check()
+    validate()
     checkOptions(options)
     const delay = options.job?.delay ?? defaultJobOptions?.delay ?? 0
-    return await guard.detach({ ttlMs: ticketMs(delay, options.ttlMs) })
+    return await guard.detach({ ttlMs: ticketTtlMs(delay, options.ttlMs) })
   } catch (error) {
-    // Nobody would release it any more: it would be renewed, and in the way, up to `holdMaxMs`.
+    // The caller no longer owns the guard. Without a release, the lock would be renewed until `holdMaxMs`.
     await guard.release().catch(() => undefined)
     throw error
   }
 }
 
-/** How long the ticket of a job that rests for `delay` first has to be good for. */
-function ticketMs(delay: number, ttlMs: number | undefined): number | undefined {
+/** Returns the ticket TTL for a job that is delayed by `delay` milliseconds. */
+function ticketTtlMs(delay: number, ttlMs: number | undefined): number | undefined {
   if (!(delay > 0)) return ttlMs
-  const wait = ttlMs ?? LATE_MS
-  // Out of bounds without the delay already: that is for the engine to refuse.
+  const wait = ttlMs ?? DEFAULT_QUEUE_WAIT_MS
+  // Do not clamp a `ttlMs` that is too large without the delay: the engine must reject it.
   return Math.max(wait, Math.min(Math.ceil(delay) + wait, TICKET_MS_MAX))
 }
 
 /**
- * Frees a lock whose job was not published; where that fails too, its ttl frees it. Whether the job is in the queue
- * all the same is not known, so its work does not count as done.
+ * Releases the lock of a job that was not published. If that fails too, the lock expires. The job may have reached the
+ * queue despite the error, so its work is not marked as complete.
  */
-async function giveUp(guard: Guard, ticket: Ticket): Promise<void> {
-  await giveTicketBack(guard.client, ticket).catch(() => false)
+async function releaseUnpublished(guard: Guard, ticket: Ticket): Promise<void> {
+  await releaseTicket(guard.client, ticket).catch(() => false)
 }

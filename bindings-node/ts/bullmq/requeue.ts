@@ -1,3 +1,5 @@
+/** Returns a job to its queue with a delay while its lock is unavailable. */
+
 import { DelayedError, type Job } from 'bullmq'
 
 const FIRST_DELAY_MS = 50

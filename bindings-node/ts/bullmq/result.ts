@@ -1,8 +1,10 @@
+/** Prevents a completed job from being retried only because BullMQ cannot serialize its result. */
+
 import { isMainThread } from 'node:worker_threads'
 
 import type { Job } from 'bullmq'
 
-import { note, warn } from './log.js'
+import { logToJob, warn } from './log.js'
 
 /**
  * Returns `result` if BullMQ can store it, and `undefined` otherwise. BullMQ fails and retries a job whose result is not
@@ -19,7 +21,7 @@ export function storable<R>(job: Job, result: R): R | undefined {
     // The error may quote the result, so it is not logged.
     const message =
       'the job completed, but its result was discarded because it is not JSON-serializable'
-    note(job, message)
+    logToJob(job, message)
     warn(
       storable,
       'QUORLOCK_RESULT_DISCARDED',

@@ -1,5 +1,5 @@
 /**
- * Locks that go with BullMQ jobs, for NestJS.
+ * Runs `@nestjs/bullmq` processors under the locks that their jobs carry. See {@link LockedWorkerHost}.
  *
  * @packageDocumentation
  */
@@ -22,18 +22,19 @@ import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
 import { ConfigError } from '../errors.js'
 import type { Guard } from '../guard.js'
-import { clientBeside } from '../nestjs/application.js'
+import { findClientFor } from '../nestjs/application.js'
 import { Holder } from '../nestjs/current-guard.js'
-import { shutdownOf } from '../nestjs/running.js'
+import { shutdownOf } from '../nestjs/shutdown.js'
 import { InjectQuorlock } from '../nestjs/tokens.js'
 import { lockOverrides, underProcessor, unwrapped } from './overrides.js'
 
-/** Where Nest puts the client of a host whose constructor has none. */
+/** The property into which Nest injects the unnamed client. It is used if the constructor received no client. */
 const INJECTED = Symbol('quorlock.host')
 
 /**
- * A `@Processor()` whose jobs come with their lock: it is taken over, renewed, and given back around
- * {@link work}, as {@link lockedProcessor} describes. `currentGuard()` works in all that it calls.
+ * The base class of a `@Processor()` whose jobs carry locks. It takes over each job's lock, renews it while
+ * {@link work} runs, and then releases it. See {@link lockedProcessor} for the details. `currentGuard()` works in any
+ * function that `work` calls.
  *
  * ```ts
  * @Processor('payments')
@@ -43,7 +44,7 @@ const INJECTED = Symbol('quorlock.host')
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
- *     // The job may come again after a worker died here: the key keeps the bank from being paid twice.
+ *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
  *     await this.store.write(job.data, receipt, guard.fencingToken)
  *     return receipt
@@ -51,10 +52,10 @@ const INJECTED = Symbol('quorlock.host')
  * }
  * ```
  *
- * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the lock.
- * If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the
+ * lock. If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
  *
- * When the application shuts down, jobs that run are waited for before the client closes.
+ * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
  */
 export abstract class LockedWorkerHost<T extends object, R>
   extends WorkerHost
@@ -65,8 +66,11 @@ export abstract class LockedWorkerHost<T extends object, R>
   #process: LockedProcessor<T, R> | undefined
 
   /**
-   * @param client the one without a name by default, which Nest injects
-   * @param options with `whenUnlocked: 'run'`, {@link work} gets `null` as the guard of a job without a lock
+   * Creates the processor.
+   *
+   * @param client the client to use. Default: the unnamed client, which Nest injects.
+   * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
+   *   the guard of a job without a lock.
    */
   constructor(client?: Client, options?: LockedProcessorOptions | UnlockedProcessorOptions) {
     super()
@@ -89,10 +93,10 @@ export abstract class LockedWorkerHost<T extends object, R>
     })
   }
 
-  /** Does the work of one job while its lock is held. */
+  /** Processes one job while its lock is held. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
   protected abstract work(job: Job<Locked<T>, R>, guard: Guard, signal: AbortSignal): Promise<R>
 
-  /** Called by BullMQ. */
+  /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
   override async process(
     job: Job<Locked<T>, R>,
     token?: string,
@@ -101,12 +105,12 @@ export abstract class LockedWorkerHost<T extends object, R>
     return underProcessor(() => this.#processor()(job, token, signal))
   }
 
-  /** Has an application that lacks the client fail to start, and not each of its jobs. @internal */
+  /** @internal Builds the processor early, so that a missing client fails the startup instead of every job. */
   onModuleInit(): void {
     this.#processor()
   }
 
-  /** Takes no more jobs, and waits for those that run: for `shutdownMs` at most, then they lose their locks. */
+  /** Stops taking jobs, and waits for running jobs. Jobs that outlast `shutdownMs` lose their locks. */
   async onModuleDestroy(): Promise<void> {
     await this.#worker()?.close()
   }
@@ -117,40 +121,44 @@ export abstract class LockedWorkerHost<T extends object, R>
   }
 
   #processor(): LockedProcessor<T, R> {
-    return (this.#process ??= this.#made())
+    return (this.#process ??= this.#createProcessor())
   }
 
-  #made(): LockedProcessor<T, R> {
+  #createProcessor(): LockedProcessor<T, R> {
     const injected = Reflect.get(this, INJECTED) as Client | undefined
-    const client = this.#client ?? injected ?? clientBeside(this, undefined)
+    const client = this.#client ?? injected ?? findClientFor(this, undefined)
     if (client === undefined) {
-      throw wrong(
+      throw configError(
         this,
-        'has no lock client: import QuorlockModule.forRoot(), or call super(client)',
+        'has no lock client. Import QuorlockModule.forRoot(), or call super(client).',
       )
     }
     if (this.#client === undefined && injected !== undefined && lacksTypes(this.constructor)) {
-      throw wrong(
+      throw configError(
         this,
-        'has a constructor that Nest injects nothing into: set "emitDecoratorMetadata": true in tsconfig.json ' +
-          '(esbuild cannot do that), or name each argument with @Inject()',
+        'has constructor parameters that Nest cannot inject. Set "emitDecoratorMetadata": true in tsconfig.json ' +
+          '(esbuild does not support it), or add @Inject() to each parameter.',
       )
     }
     if (typeof this.work !== 'function') {
-      throw wrong(this, 'has no work() method: move the body of process() into work()', 'work')
+      throw configError(
+        this,
+        'has no work() method. Move the body of process() into work().',
+        'work',
+      )
     }
     rejectGeneratorFunction('work', unwrapped(this.work))
     const work: LockedWork<T, R> = (job, guard, signal) => {
       const run = (): Promise<R> => this.work(job, guard, signal)
-      // Without a lock, where the options have such jobs run.
+      // With `whenUnlocked: 'run'`, a job may have no lock.
       if ((guard as Guard | null) === null) return shutdownOf(client).run(null, run)
       const holder = new Holder(guard)
-      return shutdownOf(client).run(guard.resource, () => holder.within(holder.marked(run)))
+      return shutdownOf(client).run(guard.resource, () => holder.within(holder.withFrameName(run)))
     }
     return lockedProcessor(client, work, this.#options as LockedProcessorOptions)
   }
 
-  /** BullMQ's worker; there is none where it was never started, as in tests. */
+  /** Returns the BullMQ worker, or `undefined` if it was never started, as in unit tests. */
   #worker(): Worker | undefined {
     try {
       return this.worker
@@ -163,7 +171,7 @@ export abstract class LockedWorkerHost<T extends object, R>
 Optional()(LockedWorkerHost.prototype, INJECTED)
 InjectQuorlock()(LockedWorkerHost.prototype, INJECTED)
 
-/** True where a constructor has arguments, and nothing tells Nest what they are. */
+/** Returns true if a constructor has parameters, but no metadata from which Nest could inject them. */
 function lacksTypes(type: object): boolean {
   const keys = ['design:paramtypes', 'self:paramtypes']
   return (
@@ -171,6 +179,6 @@ function lacksTypes(type: object): boolean {
   )
 }
 
-function wrong(host: object, why: string, field = 'client'): ConfigError {
-  return new ConfigError(`${host.constructor.name} ${why}`, { field })
+function configError(host: object, reason: string, field = 'client'): ConfigError {
+  return new ConfigError(`${host.constructor.name} ${reason}`, { field })
 }

@@ -5,7 +5,7 @@ import type { Job } from 'bullmq'
 
 import { isDelivery } from '../bullmq/delivery.js'
 import { isLocked } from '../bullmq/locked-data.js'
-import { note, warn } from '../bullmq/log.js'
+import { logToJob, warn } from '../bullmq/log.js'
 import { storable } from '../bullmq/result.js'
 import { Guard } from '../guard.js'
 
@@ -48,7 +48,7 @@ export function lockOverrides(host: object, lockedProcess: Method, isOptional: b
       const message =
         `${host.constructor.name}.process() completed a job without its lock. ` +
         'Move the code into work(), or call super.process(job, token, signal).'
-      note(job, message)
+      logToJob(job, message)
       warn(host.constructor, 'QUORLOCK_LOCK_BYPASSED', message)
     }
     return storable(job, result)

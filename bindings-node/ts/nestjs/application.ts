@@ -1,3 +1,10 @@
+/**
+ * Owns the clients of one Nest application and closes them when it shuts down.
+ *
+ * All `QuorlockModule.forRoot()` calls share one {@link ClientRegistry}. Clients must close after every module that
+ * uses locks, so two helper modules are placed first and last in Nest's hook order: see {@link BoundaryModule}.
+ */
+
 import type { Server } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
 
@@ -16,53 +23,53 @@ import { logWarnings } from '../warnings.js'
 import { DefaultFilter } from './exception-filter.js'
 import type { QuorlockOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
-import { SHUTDOWN_MS, shutdownOf } from './running.js'
+import { SHUTDOWN_MS, shutdownOf } from './shutdown.js'
 
-/** How often idle connections are closed once the time of a shutdown is up. */
+/** The interval at which idle HTTP connections are closed after `shutdownMs` has elapsed. */
 const DISCONNECT_MS = 20
 
-/** A client that a module asked for. */
-interface Made {
+/** A client and the module options that it was created from. */
+interface Registration {
   readonly name: string | undefined
   readonly options: QuorlockOptions
   readonly isGlobal: boolean
   readonly client: Client
 }
 
-/** Where a module for tests leaves the options of its client, for the clients of this name in the whole application. */
+/** Returns the injection token under which `QuorlockTestingModule` provides its options for the client `name`. */
 export function testToken(name: string | undefined): string {
   return name === undefined ? 'quorlock-test-options' : `quorlock-test-options:${name}`
 }
 
-/** The clients of one application, and how they end with it. */
+/** The clients of one application. */
 @Injectable()
-export class Clients {
+export class ClientRegistry {
   readonly #modules: ModulesContainer
-  readonly #web: HttpAdapterHost
-  readonly #made: Made[] = []
-  #first: End | undefined
-  #isOver = false
+  readonly #adapterHost: HttpAdapterHost
+  readonly #registrations: Registration[] = []
+  #firstBoundary: BoundaryModule | undefined
+  #isClosed = false
 
   constructor(
     @Inject(ModulesContainer) modules: ModulesContainer,
-    @Inject(HttpAdapterHost) web: HttpAdapterHost,
+    @Inject(HttpAdapterHost) adapterHost: HttpAdapterHost,
   ) {
     this.#modules = modules
-    this.#web = web
+    this.#adapterHost = adapterHost
     applications.add(new WeakRef(this))
   }
 
-  /** The client of these options; modules that ask for the same have one together. */
-  of(name: string | undefined, asked: QuorlockOptions, isGlobal: boolean): Client {
-    // In a test the application's own modules lock where the test does, and on no server.
+  /** Returns the client for these options, and creates it if necessary. Modules with equal options share a client. */
+  getOrCreate(name: string | undefined, requested: QuorlockOptions, isGlobal: boolean): Client {
+    // In a test, the testing module's options replace the application's, so that no real server is contacted.
     const test = this.testOptions(name)
-    const options = test === undefined || asked.nodes === test.nodes ? asked : test
-    const same = this.#made.filter((made) => made.name === name)
-    const known = same.find((made) => isDeepStrictEqual(made.options, options))
-    if (known !== undefined) return known.client
-    const other = same.find((made) => made.isGlobal)
+    const options = test === undefined || requested.nodes === test.nodes ? requested : test
+    const same = this.#registrations.filter((entry) => entry.name === name)
+    const existing = same.find((entry) => isDeepStrictEqual(entry.options, options))
+    if (existing !== undefined) return existing.client
+    const other = same.find((entry) => entry.isGlobal)
     if (isGlobal && other !== undefined && test === undefined)
-      warnOfTwo(name, other.options, options)
+      warnAboutDuplicate(name, other.options, options)
     const { nodes, shutdownMs = SHUTDOWN_MS, ...rest } = options
     const client = new Client(nodes, rest)
     logWarnings(client, (message) => {
@@ -71,13 +78,13 @@ export class Clients {
     const shutdown = shutdownOf(client)
     shutdown.limitMs = shutdownMs
     shutdown.onExpired = () => {
-      this.#disconnect()
+      this.#closeIdleConnections()
     }
-    this.#made.push({ name, options, isGlobal, client })
+    this.#registrations.push({ name, options, isGlobal, client })
     return client
   }
 
-  /** What the clients of this name are made of in a test: the options of the module for tests that comes first. */
+  /** Returns the options of the first `QuorlockTestingModule` for the client `name`, if there is one. */
   testOptions(name: string | undefined): QuorlockOptions | undefined {
     const token = testToken(name)
     for (const { providers } of this.#modules.values()) {
@@ -87,58 +94,58 @@ export class Clients {
     return undefined
   }
 
-  /** The client of this name, where there is one only. */
+  /** Returns the client `name`, or `undefined` unless exactly one client has that name. */
   named(name: string | undefined): Client | undefined {
-    const made = this.#made.filter((one) => one.name === name)
-    return made.length === 1 ? made[0]?.client : undefined
+    const entry = this.#registrations.filter((one) => one.name === name)
+    return entry.length === 1 ? entry[0]?.client : undefined
   }
 
-  get isOver(): boolean {
-    return this.#isOver
+  get isClosed(): boolean {
+    return this.#isClosed
   }
 
-  /** True where `instance` is a provider of this application, however it was made. */
+  /** Returns true if `instance` is a provider of this application, including one from `useFactory` or `useValue`. */
   provides(instance: unknown): boolean {
     for (const each of this.#providers()) if (each === instance) return true
     return false
   }
 
-  /** The application begins to end. */
-  begin(): void {
-    // BullMQ's workers end late. What they took until then would find its lock client closed if a request needs
-    // all the time that there is.
+  /** Stops BullMQ workers from taking new jobs, and starts each client's shutdown timer. */
+  beginShutdown(): void {
+    // Nest closes BullMQ workers late. If a slow request consumed all of `shutdownMs`, jobs started in the meantime
+    // would find their client closed.
     for (const instance of this.#providers())
       workerOf(instance)
         ?.close()
         .catch(() => undefined)
-    for (const { client } of this.#made) shutdownOf(client).begin()
+    for (const { client } of this.#registrations) shutdownOf(client).begin()
   }
 
-  /** One end of the order of modules has ended: the clients close with the other one. */
-  async end(end: End): Promise<void> {
-    this.#first ??= end
-    if (this.#first === end) return
-    this.#isOver = true
-    await Promise.all(this.#made.map(({ client }) => shutdownOf(client).end()))
+  /** Handles the shutdown hook of a boundary module. The second boundary to call it closes the clients. */
+  async end(end: BoundaryModule): Promise<void> {
+    this.#firstBoundary ??= end
+    if (this.#firstBoundary === end) return
+    this.#isClosed = true
+    await Promise.all(this.#registrations.map(({ client }) => shutdownOf(client).end()))
   }
 
-  /** Puts the module `type` at an end of the order in which Nest calls hooks. */
-  place(type: unknown, distance: number): void {
+  /** Sets the distance of the module `type`. Nest orders lifecycle hooks by this value. */
+  setDistance(type: unknown, distance: number): void {
     for (const module of this.#modules.values()) {
       if (module.metatype === type) module.distance = distance
     }
   }
 
   /**
-   * Nest waits until the last connection is closed, and a browser keeps one for seconds behind a request that was
-   * answered late.
+   * Keeps closing idle HTTP connections until the shutdown completes. Nest waits for every connection, and a browser
+   * keeps one open for several seconds after a late response.
    */
-  #disconnect(): void {
-    // There is none where the application serves no requests.
-    const { httpAdapter } = this.#web as Partial<HttpAdapterHost>
+  #closeIdleConnections(): void {
+    // An application without an HTTP server has no adapter.
+    const { httpAdapter } = this.#adapterHost as Partial<HttpAdapterHost>
     const server = httpAdapter?.getHttpServer() as Partial<Server> | undefined
     const timer = setInterval(() => {
-      if (this.#isOver) clearInterval(timer)
+      if (this.#isClosed) clearInterval(timer)
       else server?.closeIdleConnections?.()
     }, DISCONNECT_MS)
     timer.unref()
@@ -151,42 +158,46 @@ export class Clients {
   }
 }
 
-/** Two clients that every module can see: Nest gives a module one or the other, by the order of imports. */
-function warnOfTwo(name: string | undefined, one: QuorlockOptions, other: QuorlockOptions): void {
+/** Warns about two global clients with the same name. Nest chooses between them by import order. */
+function warnAboutDuplicate(
+  name: string | undefined,
+  one: QuorlockOptions,
+  other: QuorlockOptions,
+): void {
   const keys = new Set([...Object.keys(one), ...Object.keys(other)]) as Set<keyof QuorlockOptions>
-  // Their names only: nodes have passwords.
+  // Log only the option names, because node URLs contain passwords.
   const differing = [...keys].filter((key) => !isDeepStrictEqual(one[key], other[key]))
-  const clients = name === undefined ? 'clients without a name' : `clients named '${name}'`
+  const clients = name === undefined ? 'unnamed clients' : `clients named '${name}'`
   new Logger('QuorlockModule').warn(
-    `there are two ${clients}, as forRoot() was called with different ${differing.join(', ')}: a module that imports ` +
-      'neither gets one or the other, and they may not see the locks of each other. Call it once, or give the second ' +
-      'client a name of its own, as in forRoot({ name: "reports", … }), or isGlobal: false where it is for one module',
+    `there are two ${clients}, because forRoot() was called with different ${differing.join(', ')}. A module that ` +
+      "imports neither may get either one, and they may not see each other's locks. Call forRoot() once, name the " +
+      'second client with forRoot({ name: "reports", … }), or set isGlobal: false if only one module uses it.',
   )
 }
 
-/** One for each application; what is collected was never closed, as in a test. */
-const applications = new Set<WeakRef<Clients>>()
+/** The registry of each application. The references are weak, because tests often never close their application. */
+const applications = new Set<WeakRef<ClientRegistry>>()
 
-function* running(): Iterable<Clients> {
+function* running(): Iterable<ClientRegistry> {
   for (const reference of applications) {
     const clients = reference.deref()
-    if (clients === undefined || clients.isOver) applications.delete(reference)
+    if (clients === undefined || clients.isClosed) applications.delete(reference)
     else yield clients
   }
 }
 
-/** The client `name` of the application that provides `instance`, although Nest did not make it. */
-export function clientBeside(instance: unknown, name: string | undefined): Client | undefined {
+/** Returns the client `name` of the application that provides `instance`. Use it if Nest injected nothing. */
+export function findClientFor(instance: unknown, name: string | undefined): Client | undefined {
   for (const clients of running()) if (clients.provides(instance)) return clients.named(name)
   return undefined
 }
 
-/** BullMQ's worker behind a `@Processor()`, also where that is made anew for each job. */
+/** Returns the BullMQ worker of a `@Processor()` instance, including a request-scoped one. */
 function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
   let type: unknown = instance
   while (typeof type === 'object' && type !== null) {
     type = Object.getPrototypeOf(type)
-    // By its name: @nestjs/bullmq need not be installed.
+    // Match the class by name, because @nestjs/bullmq is optional.
     if ((type as { constructor?: { name: string } } | null)?.constructor?.name !== 'WorkerHost') {
       continue
     }
@@ -199,24 +210,24 @@ function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
   return undefined
 }
 
-@Module({ providers: [Clients, DefaultFilter, OverrideCheck], exports: [Clients] })
+@Module({ providers: [ClientRegistry, DefaultFilter, OverrideCheck], exports: [ClientRegistry] })
 class ClientsModule {}
 
 /**
- * One end of the order in which Nest goes through the modules of an application. Which of them comes first is not
- * the same in all versions; with one at each end, the first to hear of a shutdown starts its clock, and the last
- * closes the clients, behind whatever uses them.
+ * A module at one end of the order in which Nest calls lifecycle hooks. The direction of that order differs between
+ * Nest versions, so there is one at each end. The first to be called starts the shutdown timer. The last closes the
+ * clients, after every module that uses them.
  */
-abstract class End implements OnModuleDestroy, OnApplicationShutdown {
-  readonly #clients: Clients
+abstract class BoundaryModule implements OnModuleDestroy, OnApplicationShutdown {
+  readonly #clients: ClientRegistry
 
-  constructor(clients: Clients, distance: number) {
+  constructor(clients: ClientRegistry, distance: number) {
     this.#clients = clients
-    clients.place(new.target, distance)
+    clients.setDistance(new.target, distance)
   }
 
   onModuleDestroy(): void {
-    this.#clients.begin()
+    this.#clients.beginShutdown()
   }
 
   onApplicationShutdown(): Promise<void> {
@@ -225,18 +236,18 @@ abstract class End implements OnModuleDestroy, OnApplicationShutdown {
 }
 
 @Module({ imports: [ClientsModule] })
-class NearEnd extends End {
-  constructor(@Inject(Clients) clients: Clients) {
+class NearBoundaryModule extends BoundaryModule {
+  constructor(@Inject(ClientRegistry) clients: ClientRegistry) {
     super(clients, -Infinity)
   }
 }
 
 @Module({ imports: [ClientsModule] })
-class FarEnd extends End {
-  constructor(@Inject(Clients) clients: Clients) {
+class FarBoundaryModule extends BoundaryModule {
+  constructor(@Inject(ClientRegistry) clients: ClientRegistry) {
     super(clients, Infinity)
   }
 }
 
-/** What a module with a client imports. */
-export const APPLICATION = [ClientsModule, NearEnd, FarEnd]
+/** The modules that every `QuorlockModule` imports. */
+export const SHARED_MODULES = [ClientsModule, NearBoundaryModule, FarBoundaryModule]

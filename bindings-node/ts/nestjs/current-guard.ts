@@ -1,59 +1,69 @@
+/**
+ * Tracks which locks the current async call chain holds.
+ *
+ * This provides `currentGuard()`, and lets a nested `@Locked()` call detect that it would wait for its own caller.
+ */
+
 import { AsyncLocalStorage } from 'node:async_hooks'
 
 import type { Client } from '../client.js'
 import { NotHeldError } from '../errors.js'
 import type { Guard } from '../guard.js'
 
-/** The work that led here, the innermost last. */
-const held = new AsyncLocalStorage<readonly Holder[]>()
+/** The locked calls that enclose the current code, innermost last. */
+const enclosingHolders = new AsyncLocalStorage<readonly Holder[]>()
 
-let last = 0
+let lastId = 0
 
 /** A call of a `@Locked()` method. */
-export interface Doer {
+export interface MethodCall {
   readonly self: unknown
   readonly property: string | symbol
   /** The undecorated method. */
   readonly method: unknown
 }
 
-/** Work under a lock. */
+/** A running call or job that holds a lock. */
 export class Holder {
   readonly guard: Guard
   /** The method that holds the lock, used to detect recursion and `super` calls. `undefined` for a job. */
-  readonly doer: Doer | undefined
-  /** The name of the work's function in stacks, which no other has. */
-  readonly mark = `quorlock#${++last}`
-  readonly #led: readonly Holder[]
+  readonly methodCall: MethodCall | undefined
+  /** A unique function name that identifies this call in async stack traces. */
+  readonly frameName = `quorlock#${++lastId}`
+  readonly #chain: readonly Holder[]
 
-  constructor(guard: Guard, doer?: Doer) {
+  constructor(guard: Guard, methodCall?: MethodCall) {
     this.guard = guard
-    this.doer = doer
-    // Work that nobody waits for may start the next of its kind, and so on for ever.
-    const others = (held.getStore() ?? []).filter((holder) => holder.guard.isHeld)
-    this.#led = [...others, this]
+    this.methodCall = methodCall
+    // Drop finished callers. A call that schedules its own successor would otherwise grow the list without limit.
+    const others = (enclosingHolders.getStore() ?? []).filter((holder) => holder.guard.isHeld)
+    this.#chain = [...others, this]
   }
 
-  /** Runs a part of the work, with its guard as the current one. */
-  readonly within = <R>(part: () => R): R => held.run(this.#led, part)
+  /** Runs `part` with this holder's guard as `currentGuard()`. */
+  readonly within = <R>(part: () => R): R => enclosingHolders.run(this.#chain, part)
 
-  /** `work`, to be seen in the stacks of whatever it waits for. */
-  marked<T>(work: () => T | PromiseLike<T>): () => Promise<T> {
-    return Object.defineProperty(async () => await work(), 'name', { value: this.mark })
+  /** Wraps `work` in a function whose unique name appears in the async stack trace of everything that it awaits. */
+  withFrameName<T>(work: () => T | PromiseLike<T>): () => Promise<T> {
+    return Object.defineProperty(async () => await work(), 'name', { value: this.frameName })
   }
 }
 
 /**
- * The guard of the innermost `@Locked()` method or locked job that led here, also in what it calls:
- * its fencing token for every write, its signal for whatever can be aborted.
+ * Returns the guard of the innermost `@Locked()` method or locked job. It also works in any function that they call.
  *
- * @throws {NotHeldError} outside of one
+ * ```ts
+ * const { fencingToken, signal } = currentGuard()
+ * await store.write(order, fencingToken, { signal })
+ * ```
+ *
+ * @throws {NotHeldError} if called outside a `@Locked()` method or locked job
  */
 export function currentGuard(): Guard {
-  const holder = held.getStore()?.at(-1)
+  const holder = enclosingHolders.getStore()?.at(-1)
   if (holder === undefined) {
     throw new NotHeldError(
-      'no lock is held here: call it from a @Locked() method or a locked job',
+      'currentGuard() found no lock. Call it inside a @Locked() method or a locked job.',
       {
         code: 'QUORLOCK_NOT_HELD',
         operation: 'current_guard',
@@ -63,12 +73,12 @@ export function currentGuard(): Guard {
   return holder.guard
 }
 
-/** Locks of one name are apart where their kinds are. */
+/** The type of a lock. Locks of different types are independent, even if they have the same name. */
 export type Kind = 'mutex' | 'semaphore' | 'rwlock'
 
-/** The work that led here and holds one of `names` already. */
+/** Returns the enclosing calls that already hold any of `names`. */
 export function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[] {
-  return (held.getStore() ?? []).filter(({ guard }) => {
+  return (enclosingHolders.getStore() ?? []).filter(({ guard }) => {
     if (guard.client !== client || kindOf(guard) !== kind || !guard.isHeld) return false
     return guard.resources.some((name) => names.includes(name))
   })
@@ -80,17 +90,18 @@ function kindOf(guard: Guard): Kind {
 }
 
 /**
- * True where one of `holders` waits for the caller, who must have been suspended before. V8 tells in the stack who
- * waits for an async function, over any number of them. Where it cannot tell, as with code compiled for targets
- * without async functions, nobody seems to wait.
+ * Returns true if one of `holders` is awaiting the caller, directly or indirectly. It searches V8's async stack trace,
+ * which exists only after the caller has awaited something. Returns false for code compiled without native async
+ * functions.
  */
 export function isAwaitedBy(holders: readonly Holder[]): boolean {
-  const marks = new Set<unknown>(holders.map(({ mark }) => mark))
+  const frameNames = new Set<unknown>(holders.map(({ frameName }) => frameName))
   const { prepareStackTrace, stackTraceLimit } = Error
   const trace: { stack?: unknown } = {}
   try {
     Error.stackTraceLimit = Infinity
-    Error.prepareStackTrace = (_, sites) => sites.some((site) => marks.has(site.getFunctionName()))
+    Error.prepareStackTrace = (_, sites) =>
+      sites.some((site) => frameNames.has(site.getFunctionName()))
     Error.captureStackTrace(trace)
     return trace.stack === true
   } finally {

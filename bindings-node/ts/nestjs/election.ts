@@ -1,3 +1,5 @@
+/** Provides leader elections through Nest's dependency injection. */
+
 import { Inject, type FactoryProvider } from '@nestjs/common'
 
 import type { Client } from '../client.js'
@@ -6,13 +8,13 @@ import { quorlockToken } from './tokens.js'
 
 /** Options of {@link provideElection}. */
 export interface ElectionOptions extends ElectOptions {
-  /** Which client: the one without a name by default. */
+  /** The name of the client to use. Default: the unnamed client. */
   readonly client?: string | undefined
 }
 
 /**
- * A provider that campaigns for the leadership of `name` as long as the application runs; its shutdown
- * hands over to the next instance. {@link InjectElection} gives the `Election`.
+ * Creates a provider that takes part in the leader election `name` while the application runs. On shutdown it resigns,
+ * so that another instance can lead. Inject the `Election` with {@link InjectElection}.
  *
  * ```ts
  * @Injectable()
@@ -33,11 +35,11 @@ export function provideElection(
   name: string,
   options: ElectionOptions = {},
 ): FactoryProvider<Election> {
-  const { client, ...terms } = options
+  const { client, ...electOptions } = options
   return {
     provide: electionToken(name),
     inject: [quorlockToken(client)],
-    useFactory: (campaigner: Client) => campaigner.elect(name, terms),
+    useFactory: (injected: Client) => injected.elect(name, electOptions),
   }
 }
 

@@ -1,3 +1,5 @@
+/** Converts lock errors to HTTP responses, so that a busy lock or an outage is not reported as a 500. */
+
 import {
   Catch,
   ConflictException,

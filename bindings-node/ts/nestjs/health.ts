@@ -1,39 +1,43 @@
+/** Reports a client's health to `@nestjs/terminus`, without depending on that package. */
+
 import { Inject, Injectable } from '@nestjs/common'
 
 import { Client } from '../client.js'
 
-/** One entry of a health check's result, in the shape `@nestjs/terminus` takes. */
+/** A health indicator result in the format that `@nestjs/terminus` expects. */
 export type QuorlockHealthResult = Record<
   string,
   {
     readonly status: 'up' | 'down'
-    /** Votes that make a majority. */
+    /** The number of nodes that form a majority. */
     readonly quorum: number
+    /** The number of configured nodes. */
     readonly nodes: number
+    /** The number of nodes that responded without an error. */
     readonly reachable: number
-    /** What is worth a look, such as a server that may evict locks. */
+    /** Configuration problems, such as an eviction policy that can delete locks. */
     readonly warnings: readonly string[]
   }
 >
 
 /**
- * Tells whether locks can be had: up while a majority of the nodes can be reached.
+ * A health indicator that is up while a majority of the nodes is reachable.
  *
  * ```ts
  * health.check([() => this.quorlock.isHealthy('locks')])
  * ```
  *
- * For a client with a name: `new QuorlockHealthIndicator(client)`.
+ * For a named client, use `new QuorlockHealthIndicator(client)`.
  */
 @Injectable()
 export class QuorlockHealthIndicator {
   constructor(@Inject(Client) private readonly client: Client) {}
 
   /**
-   * The client's health under `key`.
+   * Checks the nodes and returns the result under `key`.
    *
-   * @throws Where locks cannot be had, an error that every version of Terminus reports as `down`, with the
-   * health as its `causes`.
+   * @throws if there is no quorum. Every version of Terminus reports the error as `down`, and its `causes` property
+   *   holds the result.
    */
   async isHealthy(key = 'quorlock'): Promise<QuorlockHealthResult> {
     const { hasQuorum, quorum, nodes, warnings } = await this.client.health()
@@ -48,7 +52,7 @@ export class QuorlockHealthIndicator {
       },
     }
     if (hasQuorum) return result
-    const message = `locks cannot be had: ${reachable} of ${nodes.length} nodes can be reached, ${quorum} are needed`
+    const message = `locks cannot be acquired: ${reachable} of ${nodes.length} nodes are reachable, and the quorum is ${quorum}`
     throw Object.assign(new Error(message), { isHealthCheckError: true, causes: result })
   }
 }

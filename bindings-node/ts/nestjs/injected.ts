@@ -1,81 +1,88 @@
+/** Validates the target of `@Locked()`, and finds the client that Nest injected into its object. */
+
 import { types } from 'node:util'
 
 import { Client } from '../client.js'
 import { ConfigError, invalid } from '../errors.js'
-import { clientBeside } from './application.js'
+import { findClientFor } from './application.js'
 
-/** A method as its decorator sees it. */
-export interface Place {
+/** The prototype and name of a decorated method. */
+export interface MethodLocation {
   readonly target: object
   readonly property: string | symbol
 }
 
 /**
- * The method to be locked.
+ * Returns the decorated method, after checking that it can be locked.
  *
- * @throws {ConfigError} where the compiler makes decorators of another kind than Nest's
- * @throws {InvalidArgumentError} where it is none of an object's methods: it would run without the lock
+ * @throws {ConfigError} if the project uses standard decorators instead of `experimentalDecorators`
+ * @throws {InvalidArgumentError} if the target is not an instance method, or is a synchronous generator
  */
 export function checkMethod<M>(
   target: object,
   property: string | symbol,
   descriptor: { readonly value?: M } | undefined,
 ): M {
-  // The decorators of the language's own standard get a context in the place of the name.
+  // Standard decorators receive a context object instead of the property name.
   if (typeof property === 'object') {
     const message =
-      '@Locked() is a decorator as Nest uses them: set "experimentalDecorators": true in tsconfig.json'
+      '@Locked() does not support standard decorators. Set "experimentalDecorators": true in tsconfig.json'
     throw new ConfigError(message, { code: 'QUORLOCK_INVALID_CONFIG', field: 'locked' })
   }
   const method = descriptor?.value
   if (typeof target === 'function' || typeof method !== 'function') {
-    throw invalid('locked', `is for methods of an object, which ${String(property)} is not`)
+    throw invalid(
+      'locked',
+      `can only decorate instance methods, and ${String(property)} is not one`,
+    )
   }
   if (types.isGeneratorFunction(method) && !types.isAsyncFunction(method)) {
     throw invalid(
       'locked',
-      `cannot wait for a lock in ${String(property)}(): make it an async *method()`,
+      `cannot wait for a lock in the synchronous generator ${String(property)}(). Make it an async *method().`,
     )
   }
   return method
 }
 
 /**
- * The client that Nest has given to `owner`.
+ * Returns the client that Nest injected into `owner`.
  *
- * @throws {ConfigError} telling why it has none
+ * @throws {ConfigError} if `owner` has no usable client
  */
 export function injectedClient(
   owner: object | undefined,
   injected: symbol,
   name: string | undefined,
-  place: Place,
+  location: MethodLocation,
 ): Client {
   if (owner === undefined) {
-    throw notInjected(place, 'it was called without its object: call it as a method, or bind it')
+    throw notInjected(
+      location,
+      'it was called without its object. Call it as a method, or bind it.',
+    )
   }
   const given: unknown = Reflect.get(owner, injected)
   if (given instanceof Client) return given
   if (given !== undefined) {
     throw notInjected(
-      place,
-      `its object has a stand-in for the client, which cannot lock: ${IN_TESTS}`,
+      location,
+      `the injected client is a mock, which cannot lock. ${TESTING_ADVICE}`,
     )
   }
-  // What useFactory or useValue provides gets nothing injected.
-  const client = clientBeside(owner, name)
+  // Nest does not inject properties into objects from `useFactory` or `useValue`.
+  const client = findClientFor(owner, name)
   if (client !== undefined) return client
   throw notInjected(
-    place,
-    'Nest did not make its object, which has no client therefore: make the class itself a provider of a module, and ' +
-      `not an object by "new"; ${IN_TESTS}`,
+    location,
+    'its object has no client, because Nest did not create it. Register the class as a provider instead of ' +
+      `calling "new". ${TESTING_ADVICE}`,
   )
 }
 
-const IN_TESTS =
-  'in a test, import QuorlockTestingModule.forRoot(), whose client locks without a server'
+const TESTING_ADVICE = 'In tests, import QuorlockTestingModule.forRoot(), which needs no server.'
 
-function notInjected({ target, property }: Place, why: string): ConfigError {
-  const message = `${target.constructor.name}.${String(property)} is @Locked(), but ${why}`
+function notInjected({ target, property }: MethodLocation, reason: string): ConfigError {
+  const message = `${target.constructor.name}.${String(property)} is @Locked(), but ${reason}`
   return new ConfigError(message, { code: 'QUORLOCK_INVALID_CONFIG', field: 'locked.client' })
 }

@@ -1,3 +1,11 @@
+/**
+ * Implements the `@Locked()` method decorator.
+ *
+ * The decorator asks Nest to inject the client as a hidden property of the object, and wraps the method. Each call
+ * builds the lock name from its arguments, acquires the lock, and registers with the shutdown tracker so that the
+ * client stays open until the call ends.
+ */
+
 import 'reflect-metadata'
 
 import { types } from 'node:util'
@@ -13,12 +21,12 @@ import { madeName } from '../names.js'
 import type { Mode } from '../reports.js'
 import { Holder, holdersOf } from './current-guard.js'
 import { checkMethod, injectedClient } from './injected.js'
-import { afterHolders, unlessHeldBy } from './nested.js'
+import { acquireNested, tryAcquireNested } from './nested.js'
 import { registerLocked, reenterOverride } from './overrides.js'
-import { shutdownOf } from './running.js'
+import { shutdownOf } from './shutdown.js'
 import { InjectQuorlock } from './tokens.js'
 
-/** A resource's name, or the names of several, made of a method's arguments. */
+/** A lock name, a list of names, or a function that computes either from the method's arguments. */
 export type LockKey<Args extends readonly unknown[]> =
   string | readonly string[] | ((...args: Args) => string | readonly string[])
 
@@ -28,30 +36,34 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
   'signal'
 > {
   /**
-   * The resource: text in which `{0}` is the first argument and `{1.order.id}` a property of the second; no
-   * other braces, and what they name must be there. Or a function of the arguments; text in which an id is missing, as in
-   * `payment:undefined`, is refused, as it would be one lock for everybody. An array of them is held as one lock, as
-   * `client.multi` does.
+   * The name of the lock. An array of names is acquired as one lock, like `client.multi`.
+   *
+   * In a string, `{0}` is replaced with the first argument and `{1.order.id}` with a property of the second. Each value
+   * must be a number or a non-empty string. Other braces are not allowed.
+   *
+   * A function receives the method's arguments. A result such as `payment:undefined` is rejected, because all calls
+   * with a missing id would share one lock.
    */
   readonly key: LockKey<Args>
-  /** So many calls at a time, over all processes: the limit of a semaphore instead of a mutex. */
+  /** Uses a semaphore instead of a mutex, and allows this many concurrent calls across all processes. */
   readonly limit?: number | undefined
-  /** The older name of `limit`. */
+  /** An older alias of `limit`. */
   readonly permits?: number | undefined
-  /** Readers beside each other, a writer alone: how to hold a read/write lock instead of a mutex. */
+  /** Uses a read/write lock in this mode instead of a mutex. Readers run concurrently, and a writer runs alone. */
   readonly mode?: Mode | undefined
-  /** Which client: the one without a name by default. */
+  /** The name of the client to use. Default: the unnamed client. */
   readonly client?: string | undefined
   /**
-   * What to do where somebody else has the lock: wait for it, or do not run the method at all and
-   * resolve with `undefined`. `wait` by default. `skip` keeps runs apart and does not make them one: who comes
-   * right after the other has ended runs again. What is to be done once is for {@link Client.once}.
+   * What to do if the lock is held: `'wait'` for it (default), or `'skip'` the method and resolve with `undefined`.
    *
-   * A method that calls itself is skipped inside of itself. Where another method has the lock and waits for this one,
-   * it would be skipped each time, so the call is refused.
+   * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
+   * something once per period, use {@link Client.once}.
    *
-   * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the
-   * job's crashed worker.
+   * With `'skip'`, a recursive call is skipped. A call that is awaited by a different method holding the same lock
+   * throws `InvalidArgumentError`, because it could never run.
+   *
+   * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the job's
+   * crashed worker.
    */
   readonly whenHeld?: 'wait' | 'skip' | undefined
   /**
@@ -64,17 +76,17 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
 /** How long a stalled job waits for its lock instead of being skipped: 24 h. */
 const STALLED_WAIT_MS = 86_400_000
 
-/** `{0}` or `{1.order.id}`. */
+/** Matches a placeholder such as `{0}` or `{1.order.id}`. */
 const PLACEHOLDER = /\{(\d+)((?:\.[^.{}[\]?\s]+)*)\}/g
 
-/* The arguments and the result of a decorated method are its own business. */
+// A decorated method can have any argument and result types.
 /* eslint-disable @typescript-eslint/no-explicit-any */
-/** A method that can be locked: one that returns a promise. It may have more arguments than its key needs. */
+/** A method that returns a promise or an async generator. It may take more arguments than its key uses. */
 type Method<Args extends readonly any[]> = (
   ...args: [...Args, ...any[]]
 ) => Promise<any> | AsyncGenerator<any>
 
-/** What decorates a {@link Method}. */
+/** A decorator that accepts only a {@link Method}. */
 type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(
   target: object,
   property: string | symbol,
@@ -83,12 +95,12 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(
 /* eslint-enable @typescript-eslint/no-explicit-any */
 
 /**
- * Runs the method under a lock of a client that Nest injects, and gives the lock back whatever comes
- * of it. What the method returns or throws is passed on as it is; where the lock was lost before the
- * method ended, the call rejects with LeaseLostError. {@link currentGuard} gives the guard.
+ * Runs the decorated method under a lock, and releases the lock when the method returns or throws. The method's result
+ * or error is passed through. If the lock was lost before the method returned, the call rejects with `LeaseLostError`.
+ * Use {@link currentGuard} to get the guard.
  *
- * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such as
- * an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such
+ * as an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
  *
  * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *
@@ -96,15 +108,18 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(
  * @Locked({ key: 'payment:{0.id}', ttlMs: 20_000 })
  * async charge(order: Order): Promise<Receipt> {
  *   const { fencingToken, signal } = currentGuard()
- *   …
+ *   return this.bank.charge(order, { fencingToken, signal })
  * }
  * ```
+ *
+ * @param options the options, or only the `key`
+ * @throws {InvalidArgumentError} when the class is defined, if an option is invalid
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export function Locked<Args extends readonly any[]>(
   options: LockedOptions<Args> | string,
 ): MethodOnly<Args> {
-  const given = checked(typeof options === 'string' ? { key: options } : options)
+  const given = validateOptions(typeof options === 'string' ? { key: options } : options)
   const { key, client, whenHeld, limit, mode, inspectResult, ...acquire } = given
   const kind = limit !== undefined ? 'semaphore' : mode !== undefined ? 'rwlock' : 'mutex'
   const injected = Symbol.for(`quorlock.client:${client ?? ''}`)
@@ -122,36 +137,37 @@ export function Locked<Args extends readonly any[]>(
       const names = namesOf(key, args)
       const lock = lockOf(owner, names, given)
       const holders = holdersOf(owner, kind, [names].flat())
-      const doer = { self, property, method }
-      const take = async (): Promise<Guard | null> => {
-        const inherited = await reenterOverride(holders, doer, [names].flat(), mode)
+      const methodCall = { self, property, method }
+      const acquireGuard = async (): Promise<Guard | null> => {
+        const inherited = await reenterOverride(holders, methodCall, [names].flat(), mode)
         if (inherited !== undefined) return inherited
         if (whenHeld === 'skip') {
           if (holders.length === 0 && args.some(isRedelivered)) {
             return lock.acquire({ ...acquire, waitMs: STALLED_WAIT_MS })
           }
-          // A method that calls itself is left out. For any other the holder would wait in vain, each time.
-          const others = holders.filter((holder) => holder.doer?.method !== method)
-          return unlessHeldBy(others.length < (limit ?? 1) ? [] : others, lock, acquire)
+          // Skip a recursive call. Any other caller that holds the lock and awaits this call gets an error, because the
+          // call would always be skipped.
+          const others = holders.filter((holder) => holder.methodCall?.method !== method)
+          return tryAcquireNested(others.length < (limit ?? 1) ? [] : others, lock, acquire)
         }
-        return holders.length > 0 ? afterHolders(holders, lock, acquire) : lock.acquire(acquire)
+        return holders.length > 0 ? acquireNested(holders, lock, acquire) : lock.acquire(acquire)
       }
       const work = (): Promise<unknown> => method.apply(self, args) as Promise<unknown>
       const shutdown = shutdownOf(owner)
       return shutdown.run([names].flat().join(', '), async () => {
-        const guard = await take()
+        const guard = await acquireGuard()
         if (guard === null) return undefined
-        const holder = new Holder(guard, doer)
+        const holder = new Holder(guard, methodCall)
         const field = `${target.constructor.name}.${String(property)}`
-        const done = await hold(guard, holder.marked(work), {
+        const result = await hold(guard, holder.withFrameName(work), {
           field,
           within: holder.within,
           inspectResult,
         })
-        shutdown.keep(guard)
+        shutdown.trackGuard(guard)
         // BullMQ stores the result of a `@Processor()` class's `process` method.
         const [job, token] = args as unknown[]
-        return property === 'process' && isDelivery(job, token) ? storable(job, done) : done
+        return property === 'process' && isDelivery(job, token) ? storable(job, result) : result
       })
     }
     const locked = types.isGeneratorFunction(method)
@@ -162,7 +178,7 @@ export function Locked<Args extends readonly any[]>(
       : async function (this: object | undefined, ...args: [...Args]): Promise<unknown> {
           return underLock(this, args)
         }
-    keepFace(method, locked)
+    copyMetadata(method, locked)
     descriptor.value = locked as unknown as NonNullable<typeof descriptor.value>
     // TypeScript updates the prototype only after the last decorator has run. Until then, an outer decorator that
     // reads `target[property]` instead of `descriptor.value` would wrap the unlocked method.
@@ -183,8 +199,8 @@ const LOCKED_OPTIONS: ReadonlySet<string> = new Set([
   ...ACQUIRE_OPTIONS,
 ])
 
-/** `options` by their present names, refused where the method is written and not with its first call. */
-function checked<Args extends readonly unknown[]>(
+/** Validates `options` and resolves aliases. It runs when the class is defined, so that mistakes fail at startup. */
+function validateOptions<Args extends readonly unknown[]>(
   options: LockedOptions<Args>,
 ): LockedOptions<Args> {
   const given = input.options('locked', options, LOCKED_OPTIONS) as LockedOptions<Args>
@@ -194,7 +210,10 @@ function checked<Args extends readonly unknown[]>(
   input.optionalString('locked.client', client)
   input.optionalNumber(`locked.${input.olderNameOf(given, 'limit') ?? 'limit'}`, limit)
   if (limit !== undefined && mode !== undefined) {
-    throw invalid('locked.mode', 'is of a read/write lock, which has no permits')
+    throw invalid(
+      'locked.mode',
+      'cannot be combined with limit. Set mode for a read/write lock, or limit for a semaphore.',
+    )
   }
   if (!['read', 'write', 'upgradeable', undefined].includes(mode)) {
     throw invalid('locked.mode', "must be 'read', 'write' or 'upgradeable'")
@@ -206,8 +225,8 @@ function checked<Args extends readonly unknown[]>(
   return given
 }
 
-/** Gives `wrapper` the name, the length and the metadata (routes, schedules …) of `method`. */
-function keepFace(method: object, wrapper: object): void {
+/** Copies the name, length and decorator metadata (such as routes and schedules) of `method` to `wrapper`. */
+function copyMetadata(method: object, wrapper: object): void {
   for (const property of ['name', 'length']) {
     const value: unknown = Reflect.get(method, property)
     Object.defineProperty(wrapper, property, { value, configurable: true })
@@ -217,7 +236,7 @@ function keepFace(method: object, wrapper: object): void {
   }
 }
 
-/** The lock that the options ask for. */
+/** Returns the mutex, semaphore, read/write lock or multi-resource lock that the options select. */
 function lockOf(
   client: Client,
   names: string | readonly string[],
@@ -235,25 +254,25 @@ function namesOf<Args extends readonly unknown[]>(
   key: LockKey<Args>,
   args: Args,
 ): string | readonly string[] {
-  if (typeof key === 'string') return filled(key, args)
-  if (typeof key !== 'function') return key.map((one) => filled(one, args))
-  const made = key(...args)
-  if (typeof made === 'string') return madeName('locked.key', made)
-  if (!Array.isArray(made)) throw invalid('locked.key', 'must be a string or an array')
-  return made.map((one) => madeName('locked.key', one))
+  if (typeof key === 'string') return fillTemplate(key, args)
+  if (typeof key !== 'function') return key.map((one) => fillTemplate(one, args))
+  const computed = key(...args)
+  if (typeof computed === 'string') return madeName('locked.key', computed)
+  if (!Array.isArray(computed)) throw invalid('locked.key', 'must be a string or an array')
+  return computed.map((one) => madeName('locked.key', one))
 }
 
-/** Refuses braces that would stay in the name: what was meant to be many locks would be one. */
+/** Rejects braces that are not placeholders. They would stay in the name, and all calls would share one lock. */
 function checkTemplate(template: unknown): void {
   const rest = input.string('locked.key', template).replace(PLACEHOLDER, '')
-  const wrong = /\{[^}]*\}?|\}/.exec(rest)
-  if (wrong === null) return
-  const message = `${wrong[0]} is neither an argument, as {0}, nor a property of one, as {0.order.id}`
-  throw invalid('locked.key', `${message}; use a function for anything else`)
+  const invalidPart = /\{[^}]*\}?|\}/.exec(rest)
+  if (invalidPart === null) return
+  const message = `${invalidPart[0]} is not a valid placeholder. Use {0} for an argument, {0.order.id} for a property`
+  throw invalid('locked.key', `${message}, or a key function.`)
 }
 
-/** `template` with the arguments in their places. */
-function filled(template: string, args: readonly unknown[]): string {
+/** Replaces the placeholders in `template` with values from `args`. */
+function fillTemplate(template: string, args: readonly unknown[]): string {
   return template.replace(PLACEHOLDER, (placeholder, index: string, path: string) => {
     let value: unknown = args[Number(index)]
     for (const property of path.split('.').slice(1)) {
@@ -262,7 +281,10 @@ function filled(template: string, args: readonly unknown[]): string {
     const isNumber =
       typeof value === 'bigint' || (typeof value === 'number' && !Number.isNaN(value))
     if (isNumber || (typeof value === 'string' && value !== '')) return String(value)
-    // "undefined" in a name would be one lock for everybody.
-    throw invalid('locked.key', `${placeholder} is neither text with something in it nor a number`)
+    // All calls with a missing value would share one lock.
+    throw invalid(
+      'locked.key',
+      `the value of ${placeholder} must be a non-empty string or a number`,
+    )
   })
 }

@@ -1,9 +1,11 @@
+/** Defines `QuorlockModule`, which turns module options into an injectable client. */
+
 import { Module, type DynamicModule, type FactoryProvider, type Provider } from '@nestjs/common'
 
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import { optionalNumber } from '../input.js'
-import { APPLICATION, Clients } from './application.js'
+import { SHARED_MODULES, ClientRegistry } from './application.js'
 import { QuorlockHealthIndicator } from './health.js'
 import type {
   QuorlockAsyncOptions,
@@ -14,30 +16,31 @@ import type {
 import { quorlockToken } from './tokens.js'
 
 /**
- * Makes a client and closes it when the application has shut down: behind requests, jobs and the hooks of all other
- * modules. Once `shutdownMs` have passed, every lock is given back, and the signal of its work aborted.
- *
- * Modules that ask for the same options have one client together. For one with other options give it a `name`.
+ * The Nest module that provides a `Client`.
  *
  * ```ts
  * @Module({ imports: [QuorlockModule.forRoot({ nodes: ['redis://a', 'redis://b', 'redis://c'] })] })
  * export class AppModule {}
  * ```
  *
- * Signals end an application in this order only after `app.enableShutdownHooks()`.
+ * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
+ *
+ * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
+ * it releases all remaining locks and aborts their signals. Call `app.enableShutdownHooks()` so that SIGTERM shuts down
+ * in this order.
  */
 @Module({})
 export class QuorlockModule {
-  /** A client with these options. */
+  /** Registers a client with the given options. */
   static forRoot(options: QuorlockOptions & QuorlockNaming): DynamicModule {
     const { name, isGlobal, ...rest } = options
     const provider = { provide: optionsToken(name), useValue: rest }
-    return made({ name, isGlobal }, [provider], [])
+    return dynamicModule({ name, isGlobal }, [provider], [])
   }
 
-  /** A client with options that something injected makes. */
+  /** Registers a client whose options come from a factory, such as one that reads a config service. */
   static forRootAsync(options: QuorlockAsyncOptions): DynamicModule {
-    return made(options, optionsProviders(options), options.imports ?? [])
+    return dynamicModule(options, optionsProviders(options), options.imports ?? [])
   }
 }
 
@@ -52,17 +55,17 @@ function optionsProviders(options: QuorlockAsyncOptions): Provider[] {
   }
   const factory = options.useExisting ?? options.useClass
   if (factory === undefined) {
-    throw invalid('useFactory', 'or useClass or useExisting is needed')
+    throw invalid('useFactory', 'is required unless useClass or useExisting is set')
   }
   const provider: FactoryProvider = {
     provide,
-    useFactory: (made: QuorlockOptionsFactory) => made.createQuorlockOptions(),
+    useFactory: (instance: QuorlockOptionsFactory) => instance.createQuorlockOptions(),
     inject: [factory],
   }
   return options.useExisting === undefined ? [factory, provider] : [provider]
 }
 
-function made(
+function dynamicModule(
   { name, isGlobal }: QuorlockNaming,
   providers: Provider[],
   imports: NonNullable<DynamicModule['imports']>,
@@ -70,28 +73,31 @@ function made(
   const token = quorlockToken(name)
   const client: FactoryProvider = {
     provide: token,
-    useFactory: (clients: Clients, options: QuorlockOptions | undefined) =>
+    useFactory: (clients: ClientRegistry, options: QuorlockOptions | undefined) =>
       clientOf(clients, { name, isGlobal }, options),
-    inject: [Clients, optionsToken(name)],
+    inject: [ClientRegistry, optionsToken(name)],
   }
   const health = name === undefined ? [QuorlockHealthIndicator] : []
   return {
     module: QuorlockModule,
     global: isGlobal ?? true,
-    imports: [...imports, ...APPLICATION],
+    imports: [...imports, ...SHARED_MODULES],
     providers: [...providers, client, ...health],
     exports: [token, ...health],
   }
 }
 
-/** `options` may come from a config service that does not know them. */
+/**
+ * Validates the module's options and returns their client. A factory may return `undefined` if its config is missing.
+ */
 function clientOf(
-  clients: Clients,
+  clients: ClientRegistry,
   { name, isGlobal = true }: QuorlockNaming,
   options: QuorlockOptions | undefined,
 ): Client {
-  if (!options) throw invalid('options', 'the factory gave none: it must return { nodes, … }')
+  if (!options)
+    throw invalid('options', 'the factory returned nothing. It must return { nodes, … }')
   const limitMs = optionalNumber('shutdown_ms', options.shutdownMs)
   if (limitMs !== undefined && !(limitMs >= 0)) throw invalid('shutdown_ms', 'must be 0 or more')
-  return clients.of(name, options, isGlobal)
+  return clients.getOrCreate(name, options, isGlobal)
 }

@@ -1,78 +1,84 @@
+/**
+ * Acquires a lock that an enclosing `@Locked()` call already holds.
+ *
+ * Locks are not reentrant. If the holder awaits the nested call, both would wait until the timeout, so the nested call
+ * fails immediately. If the holder only started it, as with an event or a timer, the nested call waits like any other.
+ */
+
 import { invalid, LockContendedError, LockTimeoutError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import type { AcquireOptions, Lock } from '../lock.js'
 import { isAwaitedBy, type Holder } from './current-guard.js'
 
-/** How often a call looks whether the holder has begun to wait for it. */
-const LOOK_MS = 250
+/** The interval between checks for whether the holder has started to await this call. */
+const POLL_MS = 250
 
 /**
- * Takes a lock that work which led here has: an event, a timer or whatever else was started and is not waited for
- * gets its turn when that work has ended.
+ * Waits until `holders` release the lock, and acquires it.
  *
- * @throws {InvalidArgumentError} where the holder waits for this very call, so that neither would ever end
+ * @throws {InvalidArgumentError} if a holder awaits this call, which would be a deadlock
  */
-export async function afterHolders(
+export async function acquireNested(
   holders: readonly Holder[],
   lock: Lock<AcquireOptions>,
   options: AcquireOptions,
 ): Promise<Guard> {
-  // Whoever waits for this call does so in this turn of the loop, most often.
+  // Yield once: a caller that awaits this call usually does so in the current turn of the event loop.
   await new Promise(setImmediate)
-  refuseItself(holders)
-  const giveUp = new AbortController()
-  const taken = lock.acquire({ ...options, signal: giveUp.signal })
+  throwIfDeadlocked(holders)
+  const controller = new AbortController()
+  const acquiring = lock.acquire({ ...options, signal: controller.signal })
   try {
-    while (!(await isOver(taken))) refuseItself(holders)
-    return await taken
+    while (!(await settlesSoon(acquiring))) throwIfDeadlocked(holders)
+    return await acquiring
   } catch (error) {
-    giveUp.abort()
+    controller.abort()
     if (error instanceof LockTimeoutError || error instanceof LockContendedError) {
       error.message +=
-        '; it is held by the work that started this call, which may be waiting for it'
+        '. The lock is held by the method or job that started this call, which may be waiting for it.'
     }
     throw error
   }
 }
 
 /**
- * Takes a lock if it is free; `null` where it is not.
+ * Acquires the lock without waiting. Returns `null` if it is held.
  *
- * @throws {InvalidArgumentError} where one of `holders` has it and waits for this very call, which would never run
+ * @throws {InvalidArgumentError} if one of `holders` awaits this call, which could then never run
  */
-export async function unlessHeldBy(
+export async function tryAcquireNested(
   holders: readonly Holder[],
   lock: Lock<AcquireOptions>,
   options: AcquireOptions,
 ): Promise<Guard | null> {
   const guard = await lock.tryAcquire(options)
   if (guard !== null || holders.length === 0) return guard
-  // Whoever waits for this call does so in this turn of the loop, most often.
+  // Yield once: a caller that awaits this call usually does so in the current turn of the event loop.
   await new Promise(setImmediate)
-  refuseItself(holders)
+  throwIfDeadlocked(holders)
   return null
 }
 
-function refuseItself(holders: readonly Holder[]): void {
+function throwIfDeadlocked(holders: readonly Holder[]): void {
   if (!isAwaitedBy(holders)) return
   throw invalid(
     'locked.key',
-    'is held by this very call: it would wait for itself; let both call a method without @Locked(), whose ' +
-      'currentGuard() is the lock that is held',
+    'is held by an enclosing call that awaits this one, so it would wait for itself. Move the shared code into a method ' +
+      'without @Locked(), where currentGuard() returns the held lock.',
   )
 }
 
-/** True once `work` has ended; false where it still runs after a moment. */
-async function isOver(work: Promise<unknown>): Promise<boolean> {
+/** Waits for one polling interval at most, and returns true if `work` has settled. */
+async function settlesSoon(work: Promise<unknown>): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined
-  const moment = new Promise<boolean>((resolve) => {
-    timer = setTimeout(resolve, LOOK_MS, false)
+  const timeout = new Promise<boolean>((resolve) => {
+    timer = setTimeout(resolve, POLL_MS, false)
   })
-  const ended = work.then(
+  const settled = work.then(
     () => true,
     () => true,
   )
-  const isEnded = await Promise.race([ended, moment])
+  const isSettled = await Promise.race([settled, timeout])
   clearTimeout(timer)
-  return isEnded
+  return isSettled
 }

@@ -1,40 +1,50 @@
+/** Declares the options of `QuorlockModule`. */
+
 import type { ModuleMetadata, Type } from '@nestjs/common'
 
 import type { ClientOptions } from '../client.js'
 
-/** What makes a client: its nodes, its options, and how long a shutdown waits for its locks. */
+/** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
   /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
   readonly nodes: readonly string[]
   /**
-   * How long `@Locked()` methods and locked jobs may still run once the application shuts down: 5 s by default. Then
-   * their locks are given back and their signals aborted; a second later their callers go on with LeaseLostError.
+   * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
+   * 5,000.
+   *
+   * After that, their locks are released and their signals are aborted. Calls that are still running one second later
+   * reject with `LeaseLostError`.
    */
   readonly shutdownMs?: number | undefined
 }
 
-/** Which client a module makes, and who sees it. */
+/** The name and visibility of a module's client. */
 export interface QuorlockNaming {
-  /** The client's name for `@InjectQuorlock(name)`; the client without a name by default. */
+  /** The name to pass to `@InjectQuorlock(name)`. Omit it for the default, unnamed client. */
   readonly name?: string | undefined
-  /** Whether every module can inject the client: yes by default. */
+  /** Whether every module can inject the client without importing this module. Default: `true`. */
   readonly isGlobal?: boolean | undefined
 }
 
-/** Makes the options of a client, for `useClass` and `useExisting`. */
+/** A provider that creates the module's options, for `useClass` and `useExisting`. */
 export interface QuorlockOptionsFactory {
+  /** Returns the options. Nest calls it once, at startup. */
   createQuorlockOptions(): QuorlockOptions | Promise<QuorlockOptions>
 }
 
-/** Options that are made by something injected, such as a config service. */
+/** Options of `QuorlockModule.forRootAsync`. Set one of `useFactory`, `useClass` and `useExisting`. */
 export interface QuorlockAsyncOptions extends QuorlockNaming, Pick<ModuleMetadata, 'imports'> {
-  // The arguments are what `inject` names, which no type can follow.
+  /** Returns the options. It receives the providers listed in `inject`. */
+  // The argument types depend on `inject`, which TypeScript cannot express.
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   readonly useFactory?: (...injected: any[]) => QuorlockOptions | Promise<QuorlockOptions>
+  /** The providers to pass to `useFactory`. */
   readonly inject?: Extract<
     NonNullable<ModuleMetadata['providers']>[number],
     { inject?: unknown }
   >['inject']
+  /** A factory class that this module instantiates. */
   readonly useClass?: Type<QuorlockOptionsFactory>
+  /** A factory that an imported module already provides. */
   readonly useExisting?: Type<QuorlockOptionsFactory>
 }

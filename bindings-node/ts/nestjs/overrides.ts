@@ -4,7 +4,7 @@ import { ModulesContainer } from '@nestjs/core'
 
 import type { Guard } from '../guard.js'
 import type { Mode } from '../reports.js'
-import { isAwaitedBy, type Doer, type Holder } from './current-guard.js'
+import { isAwaitedBy, type MethodCall, type Holder } from './current-guard.js'
 
 /** The names of the `@Locked()` methods that each prototype declares. */
 const lockedMethods = new WeakMap<object, Set<string | symbol>>()
@@ -20,18 +20,22 @@ export function registerLocked(prototype: object, property: string | symbol): vo
  */
 export async function reenterOverride(
   holders: readonly Holder[],
-  call: Doer,
+  call: MethodCall,
   names: readonly string[],
   mode: Mode | undefined,
 ): Promise<Guard | undefined> {
-  const override = holders.findLast(({ doer, guard }) => {
-    if (doer === undefined || doer.self !== call.self || doer.property !== call.property)
+  const override = holders.findLast(({ methodCall, guard }) => {
+    if (
+      methodCall === undefined ||
+      methodCall.self !== call.self ||
+      methodCall.property !== call.property
+    )
       return false
     const isStrongEnough = guard.mode === 'write' || guard.mode === (mode ?? null)
     return isStrongEnough && names.every((name) => guard.resources.includes(name))
   })
   // If the same method is already running, this call is recursive.
-  const isRecursive = holders.some(({ doer }) => doer?.method === call.method)
+  const isRecursive = holders.some(({ methodCall }) => methodCall?.method === call.method)
   if (override === undefined || isRecursive) return undefined
   await new Promise(setImmediate)
   return isAwaitedBy([override]) ? override.guard.reenter() : undefined

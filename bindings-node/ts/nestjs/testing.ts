@@ -1,16 +1,18 @@
+/** Provides an in-memory client for tests of Nest applications. */
+
 import { Module, type DynamicModule } from '@nestjs/common'
 
 import type { ClientOptions } from '../client.js'
-import { Clients, testToken } from './application.js'
+import { ClientRegistry, testToken } from './application.js'
 import { QuorlockModule } from './module.js'
 import type { QuorlockNaming } from './options.js'
 
-let last = 0
+let lastId = 0
 
 /**
- * For tests: a client on an embedded node of its own, so that no server is needed and no test sees
- * another's locks. The whole application locks there, also modules that import {@link QuorlockModule} with the nodes of
- * your servers. Everything else is as with that.
+ * A replacement for {@link QuorlockModule} in tests. Its client uses a new in-memory node, so tests need no server and
+ * do not see each other's locks. It also overrides the nodes of every `QuorlockModule` with the same `name` in the
+ * application.
  *
  * ```ts
  * const app = await Test.createTestingModule({
@@ -18,23 +20,24 @@ let last = 0
  * }).compile()
  * ```
  *
- * A client with a name has a module of its own: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
+ * Import it once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
  */
 @Module({})
 export class QuorlockTestingModule {
+  /** Registers an in-memory client with the given options. */
   static forRoot(options: ClientOptions & QuorlockNaming = {}): DynamicModule {
-    const nodes = [`memory://quorlock-testing-${process.pid}-${++last}`]
+    const nodes = [`memory://quorlock-testing-${process.pid}-${++lastId}`]
     const { name, isGlobal, ...rest } = options
     const module = QuorlockModule.forRootAsync({
       name,
       isGlobal,
-      inject: [Clients],
-      useFactory: (clients: Clients) => ({
+      inject: [ClientRegistry],
+      useFactory: (clients: ClientRegistry) => ({
         ...rest,
         nodes: clients.testOptions(name)?.nodes ?? nodes,
       }),
     })
-    const found = { provide: testToken(name), useValue: { ...rest, nodes } }
-    return { ...module, providers: [...(module.providers ?? []), found] }
+    const optionsProvider = { provide: testToken(name), useValue: { ...rest, nodes } }
+    return { ...module, providers: [...(module.providers ?? []), optionsProvider] }
   }
 }
