@@ -1,7 +1,7 @@
 /** Builds Quorlock's node URLs from the parts that a Redis client is configured with. */
 import type { CredentialsProvider } from '../credentials.js'
 import { invalid, type QuorlockError } from '../errors.js'
-import type { Trust } from './tls.js'
+import type { TlsSettings } from './tls.js'
 
 /** The options of a Redis client. They come from JavaScript, so no type is assumed. */
 export type Options = Readonly<Record<string, unknown>>
@@ -11,7 +11,7 @@ export interface Connection {
   readonly url: string
   readonly keyPrefix: string
   /** `undefined` for a connection without TLS, and for a client that was given as a URL. */
-  readonly trust?: Trust | undefined
+  readonly trust?: TlsSettings | undefined
   readonly connectTimeoutMs?: number | undefined
   readonly commandTimeoutMs?: number | undefined
   readonly credentials?: CredentialsProvider | undefined
@@ -25,12 +25,12 @@ export interface Server {
   readonly user: unknown
   readonly password: unknown
   readonly db: unknown
-  readonly trust: Trust | undefined
+  readonly trust: TlsSettings | undefined
 }
 
 /** Returns the error for a setting that Quorlock's connections cannot apply. Never includes the value. */
-export function unsupported(field: string, setting: string, why: string): QuorlockError {
-  return invalid(field, `the setting ${setting} is not supported: ${why}`)
+export function unsupported(field: string, setting: string, reason: string): QuorlockError {
+  return invalid(field, `the setting ${setting} is not supported: ${reason}`)
 }
 
 /** Throws for the first of `reasons` that is set in `options`. `path` precedes its name in the message. */
@@ -40,8 +40,8 @@ export function rejectSettings(
   options: Options,
   reasons: Readonly<Record<string, string>>,
 ): void {
-  for (const [name, why] of Object.entries(reasons)) {
-    if (isSet(options[name])) throw unsupported(field, path + name, why)
+  for (const [name, reason] of Object.entries(reasons)) {
+    if (isSet(options[name])) throw unsupported(field, path + name, reason)
   }
 }
 
@@ -78,7 +78,7 @@ export function serverUrl(field: string, server: Server): string {
   const db = databaseOf(field, server.db)
   const path = textOf(field, 'path', server.path)
   if (path === '') {
-    const authority = loginOf(field, server) + hostOf(field, server, 6379)
+    const authority = userInfoOf(field, server) + hostOf(field, server, 6379)
     const query = queryOf({ tls_server_name: trust?.serverName })
     return `${schemeOf(trust)}://${authority}/${db}${query}`
   }
@@ -91,7 +91,7 @@ export function serverUrl(field: string, server: Server): string {
   return `unix://${path.split('/').map(encodeURIComponent).join('/')}${query}`
 }
 
-export function schemeOf(trust: Trust | undefined): string {
+export function schemeOf(trust: TlsSettings | undefined): string {
   return trust === undefined ? 'redis' : 'rediss'
 }
 
@@ -118,7 +118,7 @@ export function hostOf(
 }
 
 /** Returns `user:password@`, or `''` if there are no credentials. */
-export function loginOf(field: string, login: Pick<Server, 'user' | 'password'>): string {
+export function userInfoOf(field: string, login: Pick<Server, 'user' | 'password'>): string {
   const user = encodeURIComponent(textOf(field, 'username', login.user))
   const password = encodeURIComponent(textOf(field, 'password', login.password))
   if (password === '' && (user === '' || user === 'default')) return ''

@@ -30,7 +30,7 @@ const KNOWN: ReadonlySet<string> = new Set(Object.keys(DEFAULTS))
 const WAIT_MAX_MS = 7 * 24 * 60 * 60 * 1000
 
 /** @internal Returns `defaults`, overridden by the `settings` that are set. */
-export function merged(defaults: Settings, settings?: Partial<Settings> | null): Settings {
+export function mergeSettings(defaults: Settings, settings?: Partial<Settings> | null): Settings {
   const given = Object.entries<unknown>(input.options('settings', settings ?? undefined, KNOWN))
   const set = given
     .filter(([, value]) => value !== undefined && value !== null)
@@ -50,7 +50,7 @@ export function waitOf({ retryCount, retryDelay }: Settings): number {
 export function numberOf(field: string, value: unknown): number {
   const isText = typeof value === 'string' && value.trim() !== ''
   const number = isText ? Number(value) : input.number(field, value)
-  if (Number.isNaN(number)) throw invalid(field, 'must be a number, is NaN')
+  if (Number.isNaN(number)) throw invalid(field, 'must be a number, but is NaN')
   return number
 }
 

@@ -61,7 +61,7 @@ export async function evaluate(
 }
 
 /** @internal Settles like `reply`, or rejects after `limitMs`. */
-export async function within<T>(limitMs: number, reply: Promise<T>): Promise<T> {
+export async function withTimeout<T>(limitMs: number, reply: Promise<T>): Promise<T> {
   let timer: NodeJS.Timeout | undefined
   const timeout = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {

@@ -4,7 +4,7 @@
  * node-redis keeps the number in a private field, so the server is queried before each acquisition.
  */
 import type { Options } from './address.js'
-import { isReady, send, within } from './clients.js'
+import { isReady, send, withTimeout } from './clients.js'
 
 const FIRST_REPLY_MS = 5_000
 /** The limit if there is an earlier reply to fall back on. */
@@ -42,16 +42,16 @@ export async function refreshDatabase(client: Options): Promise<boolean> {
       },
     )
     .finally(() => (selection.isStalled = false))
-  await within(isKnown ? LATER_REPLY_MS : FIRST_REPLY_MS, query).catch(() => {
+  await withTimeout(isKnown ? LATER_REPLY_MS : FIRST_REPLY_MS, query).catch(() => {
     selection.isStalled = true
   })
   return selection.db !== undefined
 }
 
 /** Resolves to true if the client reads `value` at `key`, which shows that it uses the lock's database. */
-export async function seesLock(client: Options, key: string, value: string): Promise<boolean> {
+export async function canReadLock(client: Options, key: string, value: string): Promise<boolean> {
   if (!isReady(client) || selections.get(client)?.isStalled === true) return false
-  const reply = within(FIRST_REPLY_MS, send(client, ['GET', key]))
+  const reply = withTimeout(FIRST_REPLY_MS, send(client, ['GET', key]))
   return reply.then(
     (found) => String(found) === value,
     () => false,

@@ -1,9 +1,15 @@
-/** Shares one engine between all `Redlock` objects with the same servers and options. */
+/**
+ * Shares one engine (a Quorlock client and its connections) between all `Redlock` objects with the same servers and
+ * options.
+ *
+ * Applications often create a `Redlock` per request and never call `quit()`, so idle engines are held weakly and
+ * limited in number.
+ */
 import { Client, type ClientOptions } from '../client.js'
 import type { Lease } from './lease.js'
 import type { Nodes } from './nodes.js'
 
-/** The most idle engines that stay open. An engine that was closed is reopened by the next call that needs it. */
+/** The maximum number of idle engines that stay open. A closed engine is reopened by the next call that needs it. */
 const IDLE_MAX = 16
 /** How long an engine is protected from garbage collection after its last use. */
 const LINGER_MS = 30_000
@@ -78,7 +84,9 @@ export function engineFor({ urls, options }: Nodes, previous: Engine | undefined
   return engine
 }
 
-/** In a Worker, a connection belongs to the request that opened it and cannot be shared. */
+/**
+ * Returns true in a Cloudflare Worker. There, a connection belongs to the request that opened it and cannot be shared.
+ */
 function isCloudflareWorker(): boolean {
   const { navigator } = globalThis as { navigator?: { userAgent?: string } }
   return navigator?.userAgent === 'Cloudflare-Workers'

@@ -1,3 +1,5 @@
+/** Reproduces the error and result types of redlock 4 and 5, which report each server's reply as a vote. */
+
 import type { NodeOutcome } from '../reports.js'
 import type { RedisClient } from './clients.js'
 
@@ -67,21 +69,24 @@ export function failureOf(
 /** @internal Returns the statistics of one attempt. `objections[i]` is the vote against of `clients[i]`, if any. */
 export function statsOf(
   clients: readonly RedisClient[],
-  objections: readonly (Error | undefined)[] = [],
+  votes: readonly (Error | undefined)[] = [],
 ): ExecutionStats {
   const votesFor = new Set<RedisClient>()
   const votesAgainst = new Map<RedisClient, Error>()
   clients.forEach((client, index) => {
-    const objection = objections[index]
-    if (objection === undefined) votesFor.add(client)
-    else votesAgainst.set(client, objection)
+    const vote = votes[index]
+    if (vote === undefined) votesFor.add(client)
+    else votesAgainst.set(client, vote)
   })
   const quorumSize = Math.floor(clients.length / 2) + 1
   return { membershipSize: clients.length, quorumSize, votesFor, votesAgainst }
 }
 
 /** @internal Returns a node's vote against. There is no outcome if the engine did not have to ask the node. */
-export function objectionOf(outcome: NodeOutcome | undefined, message: string): Error | undefined {
+export function voteAgainstOf(
+  outcome: NodeOutcome | undefined,
+  message: string,
+): Error | undefined {
   if (outcome?.status === 'granted') return undefined
   if (outcome?.status !== 'faulted') return new ResourceLockedError(message)
   return new Error(`${outcome.node}: ${outcome.detail ?? 'no response'}`)

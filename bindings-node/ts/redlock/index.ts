@@ -9,7 +9,7 @@ import type { ClientOptions } from '../client.js'
 import { invalid, LeaseLostError } from '../errors.js'
 import * as input from '../input.js'
 import { hold } from '../lock.js'
-import { DEFAULTS, merged, namesOf, numberOf, type Settings } from './arguments.js'
+import { DEFAULTS, mergeSettings, namesOf, numberOf, type Settings } from './arguments.js'
 import { callbackOf, disposerOf, withCallback, type Callback, type Disposer } from './callbacks.js'
 import type { RedisClient } from './clients.js'
 import {
@@ -29,9 +29,13 @@ export type { Callback, Disposer } from './callbacks.js'
 export type { RedisClient } from './clients.js'
 export type { ExecutionResult, ExecutionStats } from './errors.js'
 
-/** Aborted if the lock is lost. `error` has the reason. */
+/**
+ * The signal that {@link Redlock.using} passes to its routine. It is aborted if the lock is lost, and `error` is the
+ * reason.
+ */
 export type RedlockAbortSignal = AbortSignal & { readonly error?: Error }
 
+/** The function that {@link Redlock.using} runs under the lock. */
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>
 
 /**
@@ -48,17 +52,21 @@ export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>
  * ```
  */
 export class Redlock extends EventEmitter {
-  /** The location of {@link Lock} in redlock 4. */
+  /** The {@link Lock} class, which redlock 4 exposes as a static property. */
   static readonly Lock = Lock
   /** The name of {@link ExecutionError} in redlock 4. */
   static readonly LockError = ExecutionError
+  /** The Redis clients that were passed to the constructor. */
   readonly clients: Set<RedisClient>
+  /** The default settings of this object's calls. */
   readonly settings: Settings
   readonly #session: Session
 
   /**
+   * Creates a `Redlock` and starts to connect in the background.
+   *
    * @param clients one ioredis client, node-redis client or URL for each server. Quorlock reads their settings and
-   * opens its own connections, which all `Redlock` objects with the same servers and options share.
+   *   opens its own connections, which all `Redlock` objects with the same servers and options share.
    * @param settings redlock's settings, and `quorlock` with options for Quorlock's client
    * @throws {InvalidArgumentError} if a client has a setting that Quorlock cannot apply
    */
@@ -81,7 +89,7 @@ export class Redlock extends EventEmitter {
     }
     this.clients = new Set(clients)
     if (this.clients.size === 0) throw invalid('clients', 'must contain at least one client')
-    this.settings = merged(DEFAULTS, own)
+    this.settings = mergeSettings(DEFAULTS, own)
     this.#session = new Session(this, [...this.clients], { ...quorlock })
     sessions.set(this, this.#session)
   }
@@ -102,23 +110,23 @@ export class Redlock extends EventEmitter {
     settings?: Partial<Settings> | Callback<Lock>,
     callback?: Callback<Lock>,
   ): Promise<Lock> {
-    const [given, done] = lastOf(settings, callback)
+    const [given, done] = splitCallback(settings, callback)
     // Both versions have this method. Only redlock 4 takes a single resource or a callback.
     const version = Array.isArray(resources) && done === undefined ? 5 : 4
     return withCallback(this.#acquire(version, resources, duration, given), done)
   }
 
-  /** The name of {@link Redlock.acquire} in redlock 4. */
+  /** Acquires a lock like {@link Redlock.acquire}, with the interface of redlock 4. */
   lock(
     resources: string | readonly string[],
     duration: number,
     callback?: Partial<Settings> | Callback<Lock>,
   ): Promise<Lock> {
-    const [given, done] = lastOf(callback)
+    const [given, done] = splitCallback(callback)
     return withCallback(this.#acquire(4, resources, duration, given), done)
   }
 
-  /** An alias of {@link Redlock.lockWithOptions}. */
+  /** Acquires a lock with settings for this call only. An alias of {@link Redlock.lockWithOptions}. */
   acquireWithOptions(
     resources: string | readonly string[],
     duration: number,
@@ -128,14 +136,14 @@ export class Redlock extends EventEmitter {
     return this.lockWithOptions(resources, duration, settings, callback)
   }
 
-  /** {@link Redlock.lock} with settings for this call. */
+  /** Acquires a lock like {@link Redlock.lock}, with settings for this call only. */
   lockWithOptions(
     resources: string | readonly string[],
     duration: number,
     settings: Partial<Settings>,
     callback?: Callback<Lock>,
   ): Promise<Lock> {
-    const [given, done] = lastOf(settings, callback)
+    const [given, done] = splitCallback(settings, callback)
     return withCallback(this.#acquire(4, resources, duration, given), done)
   }
 
@@ -155,12 +163,12 @@ export class Redlock extends EventEmitter {
 
   /** Releases `lock`. See {@link Lock.release}. */
   release(lock: Lock, settings?: Partial<Settings> | Callback): Promise<ExecutionResult> {
-    const [given, done] = lastOf(settings)
+    const [given, done] = splitCallback(settings)
     const release = async (): Promise<ExecutionResult> => this.#restored(lock).releaseWith(given)
     return withCallback(release(), done, false)
   }
 
-  /** The name of {@link Redlock.release} in redlock 4. */
+  /** Releases `lock` like {@link Redlock.release}, with the interface of redlock 4. */
   unlock(lock: Lock, callback?: Callback): Promise<ExecutionResult> {
     const unlock = async (): Promise<ExecutionResult> => this.#restored(lock).unlock()
     return withCallback(unlock(), callbackOf(callback), false)
@@ -172,7 +180,7 @@ export class Redlock extends EventEmitter {
     duration: number,
     settings?: Partial<Settings> | Callback<Lock>,
   ): Promise<Lock> {
-    const [given, done] = lastOf(settings)
+    const [given, done] = splitCallback(settings)
     const extend = async (): Promise<Lock> => {
       const extended = await this.#restored(lock).extendWith(duration, given)
       lock.expiration = extended.expiration
@@ -201,7 +209,7 @@ export class Redlock extends EventEmitter {
   ): Promise<T> {
     const [settings, given] = typeof first === 'function' ? [undefined, first] : [first, second]
     const routine = input.callable('routine', given)
-    const call = { version: 5, settings: merged(this.settings, settings) } as const
+    const call = { version: 5, settings: mergeSettings(this.settings, settings) } as const
     const ttlMs = numberOf('duration', duration)
     const lease = await this.#session.acquire(call, namesOf(resources), ttlMs, true)
     const { guard, interruption } = lease
@@ -253,7 +261,7 @@ export class Redlock extends EventEmitter {
     duration: number,
     given: Partial<Settings> | undefined,
   ): Promise<Lock> {
-    const settings = merged(this.settings, given)
+    const settings = mergeSettings(this.settings, given)
     const ttlMs = numberOf('duration', duration)
     const started = performance.now()
     const lease = await this.#session.acquire(
@@ -291,7 +299,7 @@ const entry: unknown = Object.assign(Redlock, exports)
 module.exports = Object.defineProperty(entry, '__esModule', { value: true })
 
 /** Returns the settings and the callback. In redlock 4 the callback is in the position of the settings. */
-function lastOf<T>(
+function splitCallback<T>(
   settings: Partial<Settings> | Callback<T> | undefined,
   callback?: Callback<T>,
 ): [Partial<Settings> | undefined, Callback<T> | undefined] {

@@ -6,7 +6,7 @@ import {
   databaseOf,
   hostOf,
   isSet,
-  loginOf,
+  userInfoOf,
   optionsOf,
   queryOf,
   rejectSettings,
@@ -18,7 +18,7 @@ import {
   type Connection,
   type Options,
 } from './address.js'
-import { tlsOptionsOf, trustOf, type Trust } from './tls.js'
+import { tlsOptionsOf, tlsSettingsOf, type TlsSettings } from './tls.js'
 
 const DEFAULT_CONNECT_TIMEOUT_MS = 10_000
 
@@ -36,7 +36,7 @@ export function ioredisConnection(field: string, client: Options): Connection {
     keyPrefix: textOf(field, 'keyPrefix', options.keyPrefix),
   }
   if (isSet(options.sentinels)) return { ...shared, ...sentinelOf(field, options, db) }
-  const trust = trustOf(field, 'tls', options.tls)
+  const trust = tlsSettingsOf(field, 'tls', options.tls)
   // ioredis lets the TLS options override the address.
   const { host, port, path } = { ...options, ...optionsOf(options.tls) }
   const login = { user: options.username, password: options.password }
@@ -60,11 +60,11 @@ export function clusterConnection(field: string, client: Options): Connection {
   if (first === undefined) throw invalid(field, 'the cluster has no startup nodes')
   checkDnsLookup(field, options.dnsLookup, textOf(field, 'host', first.host))
   const [access, ...others] = seeds.map((seed) => ({
-    login: loginOf(field, {
+    login: userInfoOf(field, {
       user: seed.username ?? common.username,
       password: seed.password ?? common.password,
     }),
-    trust: trustOf(field, 'redisOptions.tls', seed.tls ?? common.tls),
+    trust: tlsSettingsOf(field, 'redisOptions.tls', seed.tls ?? common.tls),
   }))
   if (others.some((other) => JSON.stringify(other) !== JSON.stringify(access))) {
     const why = 'set username, password and tls once, in redisOptions'
@@ -94,13 +94,17 @@ function sentinelOf(
   field: string,
   options: Options,
   selected: unknown,
-): { url: string; trust: Trust | undefined } {
+): { url: string; trust: TlsSettings | undefined } {
   rejectSettings(field, '', options, NAT_MAP)
   if ((options.role ?? 'master') !== 'master') {
     throw unsupported(field, 'role', "locks are written to the primary. Use role: 'master'")
   }
-  const primary = trustOf(field, 'tls', options.enableTLSForSentinelMode ? options.tls : undefined)
-  const sentinel = trustOf(field, 'sentinelTLS', options.sentinelTLS)
+  const primary = tlsSettingsOf(
+    field,
+    'tls',
+    options.enableTLSForSentinelMode ? options.tls : undefined,
+  )
+  const sentinel = tlsSettingsOf(field, 'sentinelTLS', options.sentinelTLS)
   if ((primary === undefined) !== (sentinel === undefined) || (options.tls && !primary)) {
     const why = 'set all of tls, enableTLSForSentinelMode and sentinelTLS, or none of them'
     throw unsupported(field, 'of TLS for only the primary or only the sentinels', why)
@@ -115,7 +119,7 @@ function sentinelOf(
     tls_server_name: primary?.serverName,
     sentinel_tls_server_name: sentinel?.serverName,
   })
-  const login = loginOf(field, { user: options.username, password: options.password })
+  const login = userInfoOf(field, { user: options.username, password: options.password })
   const hosts = [options.sentinels].flat().map((one) => hostOf(field, optionsOf(one), 26379))
   const name = encodeURIComponent(textOf(field, 'name', options.name) || 'mymaster')
   return { url: `${schemeOf(trust)}+sentinel://${login}${hosts.join(',')}/${name}${query}`, trust }

@@ -1,3 +1,11 @@
+/**
+ * Adapts a Quorlock guard to the lifetime of a redlock lock.
+ *
+ * A redlock lock lasts until its expiration even if the application drops it, whereas a guard is released when it is
+ * garbage-collected. A `Lease` keeps the guard alive for that long. It also lets `quit()` and restored locks find the
+ * guard.
+ */
+
 import type { Guard } from '../guard.js'
 import type { Released } from '../reports.js'
 import type { Engine } from './engines.js'
@@ -6,7 +14,7 @@ import type { Nodes } from './nodes.js'
 /** How often to check whether a lock that `using` kept for its result has been released. */
 const KEPT_POLL_MS = 1_000
 
-/** A lock that an engine holds for one `Redlock`. It is registered with both until it ends. */
+/** A lock held for one `Redlock`. It is registered with its engine and its session until it is released or expires. */
 export class Lease {
   readonly value: string
   /** Controls the signal that `using` passes to its routine. */
@@ -33,7 +41,7 @@ export class Lease {
     engine.leases.set(this.value, this)
   }
 
-  /** Ends the lock after `duration` ms at most, and returns that time as a timestamp. */
+  /** Schedules the lock's release in at most `duration` ms, and returns that time as a timestamp. */
   expireAfter(duration: number): number {
     clearTimeout(this.#timer)
     const leftMs = Math.min(this.guard.remainingMs, duration)
@@ -69,9 +77,9 @@ export class Lease {
   async interrupt(reason: Error): Promise<void> {
     this.#wasHeld ??= false
     this.interruption.abort(reason)
-    // A release would not stop the result, which would then continue without its lock.
+    // Releasing would not stop the stream, which would then continue without its lock.
     if (this.#isKept) return
-    // `release` rejects only for a guard that was handed over, which no longer holds the lock.
+    // `release` rejects only for a detached guard, which no longer holds the lock.
     await this.release().catch(() => undefined)
   }
 

@@ -1,9 +1,17 @@
+/**
+ * Implements redlock's `Lock` class.
+ *
+ * A lock that this process acquired is released and extended through Quorlock's engine (see `lease.ts`). redlock also
+ * lets another process rebuild a lock from its resources and value. Such a restored lock has no engine, so it is
+ * updated with scripts through the application's Redis clients (see `stored.ts`).
+ */
+
 import { setTimeout as delay } from 'node:timers/promises'
 
 import { invalid, LeaseLostError, QuorumUnavailableError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
-import { merged, namesOf, numberOf, waitOf, type Settings } from './arguments.js'
+import { mergeSettings, namesOf, numberOf, waitOf, type Settings } from './arguments.js'
 import { callbackOf, withCallback, type Callback } from './callbacks.js'
 import {
   attemptsOf,
@@ -25,10 +33,11 @@ const DRIFT_MS = 2
 
 /** A lock that was acquired. It expires at `expiration` unless it is extended. */
 export class Lock {
+  /** The names of the locked resources. */
   readonly resources: string[]
-  /** A number if the lock was acquired through the interface of redlock 4. */
+  /** The attempts that the acquisition took. With the interface of redlock 4, this is a number. */
   readonly attempts: ExecutionResult['attempts']
-  /** Set only if the lock was acquired through the interface of redlock 4. */
+  /** The number of unused retries. It is set only if the lock was acquired through the interface of redlock 4. */
   readonly attemptsRemaining: number | undefined
   /** When the lock expires, comparable to `Date.now()`. 0 after a release. */
   expiration: number
@@ -74,6 +83,7 @@ export class Lock {
     this.#lease = session.leaseOf(this.#names, this.#value)
   }
 
+  /** The `Redlock` that this lock belongs to. */
   get redlock(): Redlock {
     return this.#redlock
   }
@@ -108,7 +118,7 @@ export class Lock {
     return withCallback(this.releaseWith(undefined), callbackOf(callback), false)
   }
 
-  /** The name of {@link Lock.release} in redlock 4. */
+  /** Releases the lock like {@link Lock.release}, with the interface of redlock 4. */
   unlock(callback?: Callback): Promise<ExecutionResult> {
     return withCallback(this.releaseWith(undefined, 4), callbackOf(callback), false)
   }
@@ -133,7 +143,11 @@ export class Lock {
     given: Partial<Settings> | undefined,
     version = this.#version,
   ): Promise<ExecutionResult> {
-    const call = { version, settings: merged(this.#redlock.settings, given), isRelease: true }
+    const call = {
+      version,
+      settings: mergeSettings(this.#redlock.settings, given),
+      isRelease: true,
+    }
     const { clients } = this.#session
     const lease = this.#lease
     this.expiration = 0
@@ -142,8 +156,8 @@ export class Lock {
     })
     if (released?.result === 'unknown') {
       const message = 'too few servers confirmed the release. The lock will expire'
-      const objections = clients.map(() => new Error(message))
-      throw this.#session.failure(call, message, statsOf(clients, objections))
+      const votesAgainst = clients.map(() => new Error(message))
+      throw this.#session.failure(call, message, statsOf(clients, votesAgainst))
     }
     const isDone = released !== undefined && released.result !== 'already_expired'
     const stats = isDone ? statsOf(clients) : await this.#updateStored()
@@ -155,7 +169,7 @@ export class Lock {
   /** @internal */
   async extendWith(duration: number, given: Partial<Settings> | undefined): Promise<this> {
     const ttlMs = numberOf('duration', duration)
-    const call = { version: this.#version, settings: merged(this.#redlock.settings, given) }
+    const call = { version: this.#version, settings: mergeSettings(this.#redlock.settings, given) }
     if (this.expiration < Date.now()) {
       const message = 'cannot extend the lock: it has already expired'
       throw failureOf(call.version, message, 0, statsOf(this.#session.clients))
@@ -215,8 +229,8 @@ export class Lock {
       return updateStored(clients, { keys, value: this.#value, isLost }, duration)
     }
     if (isLost) {
-      const objections = clients.map(() => new ResourceLockedError('the lock is no longer held'))
-      return statsOf(clients, objections)
+      const votesAgainst = clients.map(() => new ResourceLockedError('the lock is no longer held'))
+      return statsOf(clients, votesAgainst)
     }
     throw invalid(
       'redlock',

@@ -11,7 +11,7 @@ import {
   type Connection,
   type Options,
 } from './address.js'
-import { trustOf, UNSUPPORTED_SOCKET } from './tls.js'
+import { tlsSettingsOf, UNSUPPORTED_SOCKET } from './tls.js'
 
 /** Returns the settings of a client of version 4 or later. `selected` is its current database, if that is known. */
 export function nodeRedisConnection(
@@ -25,7 +25,7 @@ export function nodeRedisConnection(
     prefix: 'node-redis 4 and later ignore it. Remove it, or use keyPrefix in all processes',
   })
   rejectSettings(field, 'socket.', socket, UNSUPPORTED_SOCKET)
-  const trust = trustOf(field, 'socket', socket.tls === true && socket)
+  const trust = tlsSettingsOf(field, 'socket', socket.tls === true && socket)
   const { host, port, path } = socket
   const login = { user: options.username, password: options.password }
   const db = selected ?? options.database
@@ -50,7 +50,7 @@ export function nodeRedis3Connection(field: string, client: Options): Connection
     stream: 'Quorlock opens its own sockets. Pass a URL instead of this client',
     rename_commands: 'Quorlock sends commands by their standard names',
   })
-  const trust = trustOf(field, 'tls', options.tls)
+  const trust = tlsSettingsOf(field, 'tls', options.tls)
   const { host, port, path } = { ...options, ...optionsOf(client.connection_options) }
   const user = client.auth_user ?? options.user
   const password = client.auth_pass ?? options.password
@@ -62,7 +62,9 @@ export function nodeRedis3Connection(field: string, client: Options): Connection
   }
 }
 
-/** Returns the database of the last `select()` without a reply. redlock's commands would be queued after it. */
+/**
+ * Returns the database of the last `select()` that is still awaiting its reply. redlock's commands would run after it.
+ */
 function pendingSelect(client: Options): unknown {
   const queues = [client.command_queue, client.offline_queue] as (
     { toArray?: () => { command: string; args: unknown[] }[] } | undefined

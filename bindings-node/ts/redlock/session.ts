@@ -1,3 +1,10 @@
+/**
+ * Connects one `Redlock` object to the engine (a shared Quorlock client, see `engines.ts`) for its servers.
+ *
+ * The session tracks the object's own calls and locks, so that `quit()` does not affect other objects that share the
+ * engine. It also converts Quorlock's errors into redlock's.
+ */
+
 import { setMaxListeners, type EventEmitter } from 'node:events'
 
 import type { ClientOptions } from '../client.js'
@@ -5,11 +12,11 @@ import { ClientClosedError, invalid, QuorlockError } from '../errors.js'
 import { optionsOf } from './address.js'
 import { waitOf, type Settings } from './arguments.js'
 import { libraryOf, type RedisClient } from './clients.js'
-import { refreshDatabase, seesLock } from './database.js'
+import { refreshDatabase, canReadLock } from './database.js'
 import { engineFor, type Engine } from './engines.js'
 import {
   failureOf,
-  objectionOf,
+  voteAgainstOf,
   ResourceLockedError,
   statsOf,
   type ExecutionError,
@@ -20,7 +27,7 @@ import { Lease } from './lease.js'
 import { checkCredentials } from './node-redis.js'
 import { nodesOf } from './nodes.js'
 
-/** What determines the form of a call's error. */
+/** The details of a call that determine the shape of its error. */
 export interface Call {
   readonly version: Version
   readonly settings: Settings
@@ -83,7 +90,7 @@ export class Session {
     return resources.map((name) => outer + name)
   }
 
-  /** Emits the votes against, and returns the error of a call that reached no quorum. */
+  /** Emits an event for each server that voted against, and returns the error for a call that reached no quorum. */
   failure(call: Call, message: string, stats: ExecutionStats, cause?: unknown): ExecutionError {
     for (const vote of stats.votesAgainst.values()) {
       if (this.#emitter.listenerCount('error') > 0) this.#emitter.emit('error', vote)
@@ -107,8 +114,8 @@ export class Session {
     }
     if (error.field !== null) return error
     const outcomes = nodes.urls.map((url) => error.outcomes[engine.urls.indexOf(url)])
-    const objections = outcomes.map((outcome) => objectionOf(outcome, error.message))
-    return this.failure(call, error.message, statsOf(this.clients, objections), error)
+    const votesAgainst = outcomes.map((outcome) => voteAgainstOf(outcome, error.message))
+    return this.failure(call, error.message, statsOf(this.clients, votesAgainst), error)
   }
 
   /** Cancels this session's calls and releases its locks. Closes its engines unless another session is using them. */
@@ -165,8 +172,8 @@ export class Session {
   #checkOpen({ version }: Call): void {
     const reason = this.#closing.signal.reason as Error | undefined
     if (reason === undefined) return
-    const objections = this.clients.map(() => reason)
-    throw failureOf(version, reason.message, 1, statsOf(this.clients, objections), reason)
+    const votesAgainst = this.clients.map(() => reason)
+    throw failureOf(version, reason.message, 1, statsOf(this.clients, votesAgainst), reason)
   }
 
   /** Queries the databases of the node-redis clients. Returns the clients whose database is unknown. */
@@ -185,12 +192,14 @@ export class Session {
   async #verifyDatabases(lease: Lease, unverified: readonly RedisClient[]): Promise<void> {
     const { nodes, names, value } = lease
     const key = (nodes.options.keyPrefix ?? '') + (names[0] ?? '')
-    const seen = await Promise.all(unverified.map((one) => seesLock(optionsOf(one), key, value)))
-    const blind = unverified.filter((_, index) => seen[index] === false)
-    if (this.clients.length - blind.length > this.clients.length / 2) return
+    const canRead = await Promise.all(
+      unverified.map((one) => canReadLock(optionsOf(one), key, value)),
+    )
+    const unconfirmed = unverified.filter((_, index) => canRead[index] === false)
+    if (this.clients.length - unconfirmed.length > this.clients.length / 2) return
     await lease.release()
     throw invalid(
-      `clients[${this.clients.findIndex((client) => blind.includes(client))}]`,
+      `clients[${this.clients.findIndex((client) => unconfirmed.includes(client))}]`,
       'cannot determine the selected database: CLIENT INFO failed, and the client cannot read the lock. ' +
         'Check its connection, and set the database option instead of calling select()',
     )

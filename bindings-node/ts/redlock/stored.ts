@@ -5,7 +5,7 @@
  * also work on locks that redlock acquired.
  */
 import { optionsOf } from './address.js'
-import { evaluate, isReady, within, type RedisClient } from './clients.js'
+import { evaluate, isReady, withTimeout, type RedisClient } from './clients.js'
 import { ResourceLockedError, statsOf, type ExecutionStats } from './errors.js'
 
 const REPLY_MS = 5_000
@@ -52,15 +52,15 @@ export async function updateStored(
   const extended = value.startsWith('q1.') ? `${value}+` : value
   const values = [isLost ? extended : value, extended, String(duration ?? '')]
   const script = duration === undefined ? RELEASE : EXTEND
-  const objections = clients.map(async (client) => {
+  const votesAgainst = clients.map(async (client) => {
     if (isLost && !isReady(client)) return new Error('the Redis client is not connected')
     try {
-      const count = Number(await within(REPLY_MS, evaluate(client, script, keys, values)))
+      const count = Number(await withTimeout(REPLY_MS, evaluate(client, script, keys, values)))
       if (count === keys.length) return undefined
       return new ResourceLockedError(`${count} of ${keys.length} resources have this lock's value`)
     } catch (error) {
       return error as Error
     }
   })
-  return statsOf(clients, await Promise.all(objections))
+  return statsOf(clients, await Promise.all(votesAgainst))
 }

@@ -7,7 +7,7 @@ import { invalid } from '../errors.js'
 import { optionsOf, rejectSettings, textOf, unsupported, type Options } from './address.js'
 
 /** The TLS settings of one connection. Certificates and keys are PEM, or `''` if they are not set. */
-export interface Trust {
+export interface TlsSettings {
   readonly ca: string
   readonly cert: string
   readonly key: string
@@ -48,7 +48,7 @@ const UNSUPPORTED_TLS = {
 }
 
 /** Returns the settings in `tls`, or `undefined` if TLS is off. `path` is the option's name, such as `tls`. */
-export function trustOf(field: string, path: string, tls: unknown): Trust | undefined {
+export function tlsSettingsOf(field: string, path: string, tls: unknown): TlsSettings | undefined {
   if (!tls) return undefined
   const options = optionsOf(tls)
   rejectSettings(field, `${path}.`, options, UNSUPPORTED_TLS)
@@ -59,8 +59,8 @@ export function trustOf(field: string, path: string, tls: unknown): Trust | unde
   const rejectUnauthorized = options.rejectUnauthorized !== false
   const check = options.checkServerIdentity ?? checkServerIdentity
   if (rejectUnauthorized && check !== checkServerIdentity) {
-    const why = `set ${path}.servername to the name in the server's certificate instead`
-    throw unsupported(field, `${path}.checkServerIdentity`, why)
+    const reason = `set ${path}.servername to the name in the server's certificate instead`
+    throw unsupported(field, `${path}.checkServerIdentity`, reason)
   }
   return {
     ca: pemOf(field, `${path}.ca`, options.ca),
@@ -72,7 +72,7 @@ export function trustOf(field: string, path: string, tls: unknown): Trust | unde
 }
 
 /** Returns the engine's TLS options. An engine has one set of them for all of its connections. */
-export function tlsOptionsOf(trusts: readonly Trust[]): ClientOptions {
+export function tlsOptionsOf(trusts: readonly TlsSettings[]): ClientOptions {
   const [first] = trusts
   if (first === undefined) return {}
   for (const name of ['cert', 'key', 'rejectUnauthorized'] as const) {
@@ -80,9 +80,9 @@ export function tlsOptionsOf(trusts: readonly Trust[]): ClientOptions {
       throw invalid('clients', `the TLS setting ${name} must be the same for all servers`)
     }
   }
-  const authorities = new Set(trusts.map(({ ca }) => ca).filter((ca) => ca !== ''))
+  const caCerts = new Set(trusts.map(({ ca }) => ca).filter((ca) => ca !== ''))
   return {
-    tlsCaPem: [...authorities].sort().join('\n') || undefined,
+    tlsCaPem: [...caCerts].sort().join('\n') || undefined,
     tlsCertPem: first.cert || undefined,
     tlsKeyPem: first.key || undefined,
     tlsVerify: first.rejectUnauthorized,
