@@ -1,31 +1,36 @@
-// Finds the native module: the one beside this file where it was built here, else that of the package for this system.
-// Where there is none, the engine is WebAssembly. Copied to native/, with the ways to load them.
+// Selects and loads the engine. The build copies this directory to native/.
+//
+// It tries a locally built addon next to this file, then the `@quorlock/native-*` package for this platform, and then
+// WebAssembly. The variable QUORLOCK_ENGINE forces `native` or `webassembly`. `#load` resolves to `plain.js`,
+// `bundled.mjs` or `workerd.mjs`, depending on the conditions in package.json.
 const { isMainThread } = require('node:worker_threads')
 
 const { arch, env, platform, report } = process
 const load = require('#load')
 const { optionalDependencies = {}, version } = require('../package.json')
 
-/** On Linux by the C library of this very process: a system may have both. */
+/**
+ * Returns a platform name such as `linux-x64-gnu`. It checks this process's C library, because a system may have both.
+ */
 function system() {
   if (platform !== 'linux') return `${platform}-${arch}`
   const before = report.excludeNetwork
-  // Else it would look names up for every open connection.
+  // Otherwise the report would do a DNS lookup for every open connection.
   report.excludeNetwork = true
   const { glibcVersionRuntime } = report.getReport().header
   report.excludeNetwork = before
   return `linux-${arch}-${glibcVersionRuntime ? 'gnu' : 'musl'}`
 }
 
-/** The name of the package for this system, if there is one. */
-function wanted() {
+/** Returns the name of the native package for this platform, or `undefined` if none is published. */
+function nativePackage() {
   const name = `@quorlock/native-${system()}`
   return name in optionalDependencies ? name : undefined
 }
 
-function isThere() {
+function hasNativePackage() {
   try {
-    return wanted() !== undefined
+    return nativePackage() !== undefined
   } catch {
     return false
   }
@@ -37,35 +42,34 @@ function native() {
   } catch (error) {
     if (error.code !== 'MODULE_NOT_FOUND') throw error
   }
-  const name = wanted()
+  const name = nativePackage()
   if (name === undefined) {
     throw new Error(
-      `quorlock has no package for ${system()}: install it from its sources, as docs/install.md says`,
+      `quorlock has no package for ${system()}: build it from source as described in docs/install.md`,
     )
   }
   try {
     return load.packaged(system(), version)
   } catch (cause) {
-    const why =
+    const reason =
       cause.code === 'MODULE_NOT_FOUND'
-        ? `is not installed. Optional dependencies may have been left out, or node_modules or the lock file come from ` +
-          `another system: npm install ${name}@${version}, or add it with pnpm, Yarn or Bun`
+        ? `is not installed. Optional dependencies may have been omitted, or node_modules or the lock file may come from ` +
+          `another platform. Run npm install ${name}@${version}, or add it with pnpm, Yarn or Bun`
         : `cannot be loaded: ${cause.message}`
-    throw new Error(`quorlock needs the package ${name}, which ${why}`, { cause })
+    throw new Error(`quorlock needs the package ${name}, which ${reason}`, { cause })
   }
 }
 
-/** The engine as WebAssembly in place of the native one, which cannot be had because of `error`. */
-function instead(error) {
+/** Loads WebAssembly because the native addon failed to load with `error`. Rethrows `error` if that fails too. */
+function fallBackToWebAssembly(error) {
   let module
   try {
     module = load.webassembly()
   } catch {
     throw error
   }
-  // Where there is no package nobody can do anything about it, nor where the system may not be looked at. Once is enough
-  // for all threads.
-  if (isMainThread && isThere()) {
+  // Warn only if the user can fix it by installing a package, and only on the main thread to avoid duplicates.
+  if (isMainThread && hasNativePackage()) {
     process.emitWarning(`${error.message}. Until then it runs as WebAssembly, which is slower`, {
       type: 'QuorlockWarning',
       code: 'QUORLOCK_WEBASSEMBLY',
@@ -74,8 +78,8 @@ function instead(error) {
   return module
 }
 
-/** The engine that the environment names, where the program may look. */
-function asked() {
+/** Returns QUORLOCK_ENGINE, or `undefined` if it is unset or the process lacks permission to read it. */
+function requestedEngine() {
   try {
     return env.QUORLOCK_ENGINE?.trim().toLowerCase()
   } catch {
@@ -83,14 +87,14 @@ function asked() {
   }
 }
 
-function chosen() {
-  switch (asked()) {
+function selectEngine() {
+  switch (requestedEngine()) {
     case undefined:
     case '':
       try {
         return native()
       } catch (error) {
-        return instead(error)
+        return fallBackToWebAssembly(error)
       }
     case 'native':
       return native()
@@ -101,4 +105,4 @@ function chosen() {
   }
 }
 
-module.exports = load.only?.() ?? chosen()
+module.exports = load.only?.() ?? selectEngine()

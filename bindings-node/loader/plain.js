@@ -1,5 +1,5 @@
-// Loads the native module where nothing is bundled. Each package is named in a `require` of its own, for tools that list
-// the files which a program needs.
+// Loads the native addon in unbundled code. Each package has a literal `require`, so that tools which trace a program's
+// files can find it.
 const packages = {
   'darwin-arm64': () => require('@quorlock/native-darwin-arm64'),
   'darwin-x64': () => require('@quorlock/native-darwin-x64'),

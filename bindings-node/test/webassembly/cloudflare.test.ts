@@ -125,7 +125,7 @@ test('a Durable Object renews its lock between requests', async () => {
 
 test('a client at module scope is refused with advice, and tickets are checked there', async () => {
   const [made, read] = await step<[string, string]>('moduleScope')
-  assert.match(made, /^ConfigError: .*module scope: make the client inside the handler/)
+  assert.match(made, /^ConfigError: .*module scope\. Create the client inside the handler/)
   assert.match(read, /^InvalidArgumentError: .*ticket/)
 })
 

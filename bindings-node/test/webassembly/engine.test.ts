@@ -100,7 +100,7 @@ test('where the engine fails its locks are lost, its calls fail, and new clients
   assert.throws(() => {
     guard.check()
   }, LeaseLostError)
-  await assert.rejects(guard.release(), /the engine has ended/)
+  await assert.rejects(guard.release(), /the engine has stopped/)
   const next = new Client(memory())
   assert.equal(await next.mutex('a').using(() => guard.isHeld), false)
   await next.close()

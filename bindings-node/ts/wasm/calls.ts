@@ -1,10 +1,14 @@
-/** A call in JSON. */
-export function written(number: number, method: string, given: unknown[]): string {
-  return JSON.stringify([number, method, ...given.map(numbersOf)])
+/** Serializes calls to the WebAssembly engine, which receives them as JSON. */
+
+/**
+ * Encodes a call as `[handle, method, ...args]`. `handle` identifies an object in the engine, or is 0 for a function.
+ */
+export function encodeCall(handle: number, method: string, args: unknown[]): string {
+  return JSON.stringify([handle, method, ...args.map(encodeNonFinite)])
 }
 
-/** `value` with words for numbers that JSON has none for. */
-function numbersOf(value: unknown): unknown {
+/** Converts `NaN` and the infinities to strings. JSON would turn them into `null`, which the engine treats as unset. */
+function encodeNonFinite(value: unknown): unknown {
   if (typeof value === 'number') return Number.isFinite(value) ? value : String(value)
   if (
     typeof value !== 'object' ||
@@ -13,8 +17,9 @@ function numbersOf(value: unknown): unknown {
   ) {
     return value
   }
-  const isOdd = (field: unknown): boolean => typeof field === 'number' && !Number.isFinite(field)
+  const isNonFinite = (field: unknown): boolean =>
+    typeof field === 'number' && !Number.isFinite(field)
   const fields = Object.entries(value)
-  if (!fields.some(([, field]) => isOdd(field))) return value
-  return Object.fromEntries(fields.map(([key, field]) => [key, numbersOf(field)]))
+  if (!fields.some(([, field]) => isNonFinite(field))) return value
+  return Object.fromEntries(fields.map(([key, field]) => [key, encodeNonFinite(field)]))
 }

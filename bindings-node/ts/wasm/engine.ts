@@ -1,3 +1,11 @@
+/**
+ * Instantiates the Rust engine as a WebAssembly module and drives it from the current thread's event loop.
+ *
+ * The module cannot block. Instead, JavaScript calls its `turn` export, which runs the engine's ready tasks and reports
+ * how long it would sleep. A turn is scheduled after each call, after each socket event, and when that sleep ends.
+ * Calls and results cross the boundary as JSON. The Rust side is `src/wasm/mod.rs`.
+ */
+
 import type { Exports, Host, Network, Timers } from './host.js'
 import { wasi } from './wasi.js'
 import { webAssembly } from './webassembly.js'
@@ -5,10 +13,10 @@ import { webAssembly } from './webassembly.js'
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
-/** The longest that a timer of JavaScript can wait. */
+/** The maximum delay that `setTimeout` supports. */
 const PAUSE_MAX_MS = 2 ** 31 - 1
 
-/** The module's exports, beside those for sockets. */
+/** The module's exports, in addition to the socket callbacks. */
 interface EngineExports extends Exports {
   _initialize?(): void
   begin(process: number, length: number): void
@@ -17,42 +25,42 @@ interface EngineExports extends Exports {
   turn(): void
 }
 
-/** How a method answers: at once, never, or later to the call whose number is the argument at this index. */
-export type Answered = 'now' | 'never' | number
+/**
+ * How a method returns its result: synchronously (`'now'`), not at all (`'never'`), or asynchronously. For an
+ * asynchronous method, the number is the index of the argument that holds the call id.
+ */
+export type ResultMode = 'now' | 'never' | number
 
-/** The methods of the module's classes. */
-export type Classes = Readonly<Record<string, Readonly<Record<string, Answered>>>>
+/** The methods of each class that the module exports. */
+export type Classes = Readonly<Record<string, Readonly<Record<string, ResultMode>>>>
 
-/** What a module begins with: its bridge, and the methods of its classes. */
-export interface Begun {
+/** What a module reports at startup: the handle of its bridge object, and the methods of its classes. */
+export interface ModuleInfo {
   readonly bridge: { readonly $: number }
   readonly classes: Classes
 }
 
-/**
- * The engine as WebAssembly, on this thread. It has a turn after each call, when something came from a server, and when
- * it is time for what it waits for.
- */
+/** One instance of the WebAssembly module. */
 export class Engine {
-  readonly begun: Begun
+  readonly info: ModuleInfo
   readonly network: Network
   readonly #timers: Timers
   readonly #exports: EngineExports
-  readonly #tell: (answers: string) => void
-  /** What the module has told last. */
-  #told = ''
-  #isDue = false
-  #clearAlarm: (() => void) | undefined
-  #alarmAt = Infinity
-  /** How long the engine believes to sleep; less than 0 where it has more to do. */
+  readonly #deliver: (batch: string) => void
+  /** The last string that the module passed to its `reply` import. */
+  #output = ''
+  #isTurnScheduled = false
+  #cancelTimer: (() => void) | undefined
+  #timerAt = Infinity
+  /** How long the engine asked to sleep in its last turn. Negative if it has more work to do. */
   #pauseMs = -1
 
-  /** Answers and news go to `tell`, as `dispatch` takes them and in JSON. */
-  constructor(module: object, host: Host, tell: (answers: string) => void) {
-    this.#tell = tell
+  /** Starts the module. `deliver` receives each batch of asynchronous results and events, as JSON. */
+  constructor(module: object, host: Host, deliver: (batch: string) => void) {
+    this.#deliver = deliver
     this.#timers = host.timers
     this.network = host.network(() => {
-      this.#soon()
+      this.#scheduleTurn()
     })
     const system = wasi(host, (pauseMs) => {
       this.#pauseMs = pauseMs
@@ -60,81 +68,85 @@ export class Engine {
     const imports = {
       ...this.network.imports,
       reply: (at: number, length: number): void => {
-        this.#told = decoder.decode(new Uint8Array(this.#exports.memory.buffer, at, length))
+        this.#output = decoder.decode(new Uint8Array(this.#exports.memory.buffer, at, length))
       },
     }
     const { Instance } = webAssembly()
     const instance = new Instance(module, { ...system.imports, host: imports })
     this.#exports = instance.exports as unknown as EngineExports
-    system.serve(this.#exports.memory)
-    this.network.serve(this.#exports)
+    system.attach(this.#exports.memory)
+    this.network.attach(this.#exports)
     this.#exports._initialize?.()
-    this.#exports.begin(host.place.process, this.#put(host.place.machine))
-    const bridge = JSON.parse(this.#told) as Begun['bridge']
+    this.#exports.begin(host.identity.process, this.#writeInput(host.identity.machine))
+    const bridge = JSON.parse(this.#output) as ModuleInfo['bridge']
     this.#exports.describe()
-    this.begun = { bridge, classes: JSON.parse(this.#told) as Classes }
+    this.info = { bridge, classes: JSON.parse(this.#output) as Classes }
   }
 
-  /** Makes the calls in `calls`, in JSON. What the last one returns, in JSON as well. */
+  /**
+   * Runs a JSON array of calls, and returns the result of the last call as JSON. Throws `TypeError` for a malformed
+   * call.
+   */
   call(calls: string): string {
-    const isDone = this.#exports.call(this.#put(calls)) === 1
-    const told = this.#told
-    this.#soon()
-    if (!isDone) throw new TypeError(told)
-    return told
+    const isOk = this.#exports.call(this.#writeInput(calls)) === 1
+    const output = this.#output
+    this.#scheduleTurn()
+    if (!isOk) throw new TypeError(output)
+    return output
   }
 
-  /** Makes calls that return nothing, and has their commands sent without waiting for the event loop. */
+  /** Runs calls without results and then a turn, so that their commands are sent without waiting for the event loop. */
   callAndTurn(calls: string): void {
-    this.#isDue = true
+    this.#isTurnScheduled = true
     this.call(calls)
     this.turn()
   }
 
-  /** Gives the engine its turn now. */
+  /** Runs the engine's ready tasks, schedules the next turn, and delivers any results. */
   turn(): void {
-    this.#isDue = false
-    this.#told = ''
+    this.#isTurnScheduled = false
+    this.#output = ''
     this.#pauseMs = -1
     this.#exports.turn()
-    if (this.#pauseMs < 0) this.#soon()
+    if (this.#pauseMs < 0) this.#scheduleTurn()
     else this.#wakeAfter(this.#pauseMs)
-    if (this.#told !== '') this.#tell(this.#told)
+    if (this.#output !== '') this.#deliver(this.#output)
   }
 
-  /** Clears the timer, so that the engine has no turn before the next call. */
+  /** Cancels the wake-up timer, so that the engine is idle until the next call. */
   sleep(): void {
-    this.#clearAlarm?.()
-    this.#alarmAt = Infinity
+    this.#cancelTimer?.()
+    this.#timerAt = Infinity
   }
 
-  /** Gives the engine its turn once everything has come that is there. */
-  #soon(): void {
-    if (this.#isDue) return
-    this.#isDue = true
+  /** Schedules a turn after the pending I/O events, so that one turn handles all of them. */
+  #scheduleTurn(): void {
+    if (this.#isTurnScheduled) return
+    this.#isTurnScheduled = true
     this.#timers.soon(() => {
-      if (this.#isDue) this.turn()
+      if (this.#isTurnScheduled) this.turn()
     })
   }
 
   #wakeAfter(pauseMs: number): void {
     const at = performance.now() + pauseMs
-    // One that rings too early does no harm; to set it anew each time costs more.
-    if (at >= this.#alarmAt) return
-    this.#clearAlarm?.()
-    this.#alarmAt = at
-    const ring = (): void => {
-      this.#alarmAt = Infinity
+    // Keep an earlier timer. An extra turn is harmless and cheaper than resetting the timer every time.
+    if (at >= this.#timerAt) return
+    this.#cancelTimer?.()
+    this.#timerAt = at
+    const onTimer = (): void => {
+      this.#timerAt = Infinity
       this.turn()
     }
-    this.#clearAlarm = this.#timers.after(Math.min(Math.ceil(pauseMs), PAUSE_MAX_MS), ring)
+    this.#cancelTimer = this.#timers.after(Math.min(Math.ceil(pauseMs), PAUSE_MAX_MS), onTimer)
   }
 
-  /** Puts `text` where the module reads it, and tells how long it is there. */
-  #put(text: string): number {
-    // No letter of UTF-16 takes more than three bytes.
-    const most = text.length * 3
-    const at = this.#exports.room(most)
-    return encoder.encodeInto(text, new Uint8Array(this.#exports.memory.buffer, at, most)).written
+  /** Copies `text` into the module's input buffer, and returns its length in bytes. */
+  #writeInput(text: string): number {
+    // A UTF-16 code unit takes at most three bytes in UTF-8.
+    const maxBytes = text.length * 3
+    const at = this.#exports.room(maxBytes)
+    return encoder.encodeInto(text, new Uint8Array(this.#exports.memory.buffer, at, maxBytes))
+      .written
   }
 }

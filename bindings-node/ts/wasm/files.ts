@@ -1,3 +1,9 @@
+/**
+ * Implements the read-only file functions of WASI, with which the engine reads certificates and password files.
+ *
+ * The offsets and constants are defined by WASI preview 1.
+ */
+
 import { closeSync, fstatSync, openSync, readSync, statSync, type Stats } from 'node:fs'
 
 import type { Memory } from './webassembly.js'
@@ -6,7 +12,7 @@ const SUCCESS = 0
 const BAD_FILE = 8
 const IO_ERROR = 29
 
-/** WASI's numbers for what Node says. */
+/** The WASI error number for each Node.js error code. */
 const ERRORS: Readonly<Record<string, number>> = {
   EACCES: 2,
   EISDIR: 31,
@@ -15,30 +21,27 @@ const ERRORS: Readonly<Record<string, number>> = {
   EPERM: 63,
 }
 
-/** The one folder that is open from the start, with all files in it. */
+/** The descriptor of the only preopened directory, which is the file system root. */
 const ROOT = 3
 const ROOT_PATH = '/'
 
-/** What stands before a path below the root: nothing where it begins with a drive. */
-const BEFORE_PATH = process.platform === 'win32' ? '' : ROOT_PATH
+/** The prefix that makes a WASI path absolute. On Windows the path already starts with a drive letter. */
+const PATH_PREFIX = process.platform === 'win32' ? '' : ROOT_PATH
 
-const FOLDER = 3
+const DIRECTORY = 3
 const REGULAR_FILE = 4
 const OTHER = 0
 
-type Functions = Readonly<Record<string, (...given: number[]) => number>>
+type Functions = Readonly<Record<string, (...args: number[]) => number>>
 
-/**
- * The functions of WASI that read files, such as certificates: nothing is written. `at` is a view of the memory, and
- * `memory` the memory itself.
- */
-export function files(at: () => DataView, memory: () => Memory): Functions {
+/** Returns the WASI imports. `view` and `memory` are getters, because the module's memory moves when it grows. */
+export function files(view: () => DataView, memory: () => Memory): Functions {
   const decoder = new TextDecoder()
   const bytes = (from: number, length: number): Uint8Array =>
     new Uint8Array(memory().buffer, from, length)
   const pathOf = (from: number, length: number): string =>
-    BEFORE_PATH + decoder.decode(bytes(from, length))
-  const tried = (work: () => void): number => {
+    PATH_PREFIX + decoder.decode(bytes(from, length))
+  const withErrno = (work: () => void): number => {
     try {
       work()
       return SUCCESS
@@ -46,17 +49,17 @@ export function files(at: () => DataView, memory: () => Memory): Functions {
       return ERRORS[(error as NodeJS.ErrnoException).code ?? ''] ?? IO_ERROR
     }
   }
-  const tell = (into: number, stats: Stats): void => {
+  const writeStat = (into: number, stats: Stats): void => {
     bytes(into, 64).fill(0)
-    const kind = stats.isDirectory() ? FOLDER : stats.isFile() ? REGULAR_FILE : OTHER
-    at().setUint8(into + 16, kind)
-    at().setBigUint64(into + 32, BigInt(stats.size), true)
+    const kind = stats.isDirectory() ? DIRECTORY : stats.isFile() ? REGULAR_FILE : OTHER
+    view().setUint8(into + 16, kind)
+    view().setBigUint64(into + 32, BigInt(stats.size), true)
   }
   return {
     fd_prestat_get(file, into) {
       if (file !== ROOT) return BAD_FILE
-      at().setUint32(into, 0, true)
-      at().setUint32(into + 4, ROOT_PATH.length, true)
+      view().setUint32(into, 0, true)
+      view().setUint32(into + 4, ROOT_PATH.length, true)
       return SUCCESS
     },
     fd_prestat_dir_name(_, into) {
@@ -65,32 +68,32 @@ export function files(at: () => DataView, memory: () => Memory): Functions {
     },
     fd_fdstat_get(file, into) {
       bytes(into, 24).fill(0xff)
-      at().setUint8(into, file === ROOT ? FOLDER : REGULAR_FILE)
-      at().setUint16(into + 2, 0, true)
+      view().setUint8(into, file === ROOT ? DIRECTORY : REGULAR_FILE)
+      view().setUint16(into + 2, 0, true)
       return SUCCESS
     },
-    path_open(...given) {
-      const [, , path = 0, length = 0] = given
-      return tried(() => {
-        at().setUint32(given.at(-1) ?? 0, openSync(pathOf(path, length), 'r'), true)
+    path_open(...args) {
+      const [, , path = 0, length = 0] = args
+      return withErrno(() => {
+        view().setUint32(args.at(-1) ?? 0, openSync(pathOf(path, length), 'r'), true)
       })
     },
     path_filestat_get: (_, _flags, path = 0, length = 0, into = 0) =>
-      tried(() => {
-        tell(into, statSync(pathOf(path, length)))
+      withErrno(() => {
+        writeStat(into, statSync(pathOf(path, length)))
       }),
     fd_filestat_get: (file = 0, into = 0) =>
-      tried(() => {
-        tell(into, fstatSync(file))
+      withErrno(() => {
+        writeStat(into, fstatSync(file))
       }),
-    fd_read: (file = 0, pieces = 0, _, read = 0) =>
-      tried(() => {
-        // The rest is read by the next call.
-        const room = bytes(at().getUint32(pieces, true), at().getUint32(pieces + 4, true))
-        at().setUint32(read, readSync(file, room), true)
+    fd_read: (file = 0, iovecs = 0, _, read = 0) =>
+      withErrno(() => {
+        // Fill only the first buffer. The caller handles a short read by calling again.
+        const buffer = bytes(view().getUint32(iovecs, true), view().getUint32(iovecs + 4, true))
+        view().setUint32(read, readSync(file, buffer), true)
       }),
     fd_close: (file = 0) =>
-      tried(() => {
+      withErrno(() => {
         closeSync(file)
       }),
   }

@@ -1,22 +1,26 @@
-// What an engine needs of the runtime around it.
+/**
+ * Declares what the WebAssembly engine needs from its JavaScript runtime: clocks, timers, randomness, files and
+ * sockets. `node-host.ts` and `cloudflare/host.ts` implement it.
+ */
+
 import type { Memory } from './webassembly.js'
 
-/** Who uses an engine, and where. */
-export interface Place {
+/** The host name and process id that identify this process as a lock holder. */
+export interface ProcessIdentity {
   readonly machine: string
   readonly process: number
 }
 
-/** The date, with more than its whole milliseconds, and a clock that goes on while the machine sleeps. In milliseconds. */
+/** The wall clock (`date`) and a monotonic clock that includes suspends (`steady`), in fractional milliseconds. */
 export interface Clocks {
   readonly date: () => number
   readonly steady: () => number
 }
 
-/** What the module has for whoever gives it sockets. */
+/** The exports through which the host reports socket events to the module. */
 export interface Exports {
   readonly memory: Memory
-  /** Room for so many bytes, which the next call is about. */
+  /** Reserves `length` bytes for the data of the next call, and returns their address. */
   room(length: number): number
   socket_ready(socket: number, length: number): void
   socket_received(socket: number, length: number): void
@@ -24,30 +28,30 @@ export interface Exports {
   socket_ended(socket: number, length: number): void
 }
 
-/** The connections of one module. */
+/** The sockets of one module instance. */
 export interface Network {
-  /** What `src/wasm/host.rs` imports for them. */
+  /** The socket functions that `src/wasm/host.rs` imports. */
   readonly imports: object
   readonly isInUse: boolean
-  /** The exports of the module that has these imports. */
-  serve(engine: Exports): void
+  /** Supplies the module's exports, which exist only after it has been instantiated with `imports`. */
+  attach(engine: Exports): void
   closeAll(): void
 }
 
 export interface Timers {
-  /** Calls `ring` once the events that are already there have been handled. */
-  soon(ring: () => void): void
-  /** Calls `ring` after `ms`, unless the function that it returns is called first. */
-  after(ms: number, ring: () => void): () => void
+  /** Calls `callback` after the pending I/O events have been handled. */
+  soon(callback: () => void): void
+  /** Calls `callback` after `ms` milliseconds. Returns a function that cancels the timer. */
+  after(ms: number, callback: () => void): () => void
 }
 
 export interface Host {
-  readonly place: Place
+  readonly identity: ProcessIdentity
   readonly clocks: Clocks
   readonly timers: Timers
   random(into: Uint8Array): void
-  /** The functions of WASI that read files. `at` is a view of the memory. */
-  files(at: () => DataView, memory: () => Memory): object
-  /** `happened` is called whenever the module has been told something. */
-  network(happened: () => void): Network
+  /** Returns the WASI functions that read files. `view` returns a view of the module's current memory. */
+  files(view: () => DataView, memory: () => Memory): object
+  /** Creates the sockets. They call `onEvent` after each event that they report to the module. */
+  network(onEvent: () => void): Network
 }

@@ -1,4 +1,12 @@
-// The engine as WebAssembly behind the names of the native module, in whose place `native/index.js` gives it.
+/**
+ * The WebAssembly engine, with the same exports as the native addon. `loader/index.js` loads it if the addon is
+ * unavailable.
+ *
+ * A call passes through these layers: a proxy object (`proxies.ts`), the session that tracks pending calls
+ * (`session.ts`), a runner (`thread.ts`, or `threadless.ts` if threads are not permitted), and the module itself
+ * (`engine.ts`).
+ */
+
 import { statSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { hostname } from 'node:os'
@@ -10,39 +18,39 @@ import { Session, SessionBridge } from './session.js'
 import { EngineThread } from './thread.js'
 import type * as Threadless from './threadless.js'
 
-export { NativeAsked, NativeClient, NativeElection, NativeGuard } from './remote.js'
+export { NativeAsked, NativeClient, NativeElection, NativeGuard } from './proxies.js'
 
 const MODULE = join(__dirname, '../../native/quorlock.wasm')
-// An error now, where whoever loads this can do without it.
+// Fail at load time if the file is missing, so that the loader can report why the native addon did not load.
 statSync(MODULE)
 
-/** It ends with this module, because `memory://` nodes last as long as it. */
+/** The engine lives as long as this module, because it holds the data of `memory://` nodes. */
 let session: Session | undefined
 
-/** The engine, which begins when it is first needed, and anew after one that has ended by itself. */
-function engine(): Session {
-  if (session?.runner.whyEnded !== undefined) {
-    session.end()
+/** Returns the session. Starts an engine on first use, and a new one if the previous engine has crashed. */
+function currentSession(): Session {
+  if (session?.runner.stopReason !== undefined) {
+    session.onStopped()
     session = undefined
   }
-  session ??= new Session(run)
+  session ??= new Session(startRunner)
   session.runner.listen(true)
   return session
 }
 
-function run(hearer: Session): Runner {
-  const place = { machine: machine(), process: process.pid }
+function startRunner(listener: Session): Runner {
+  const identity = { machine: machine(), process: process.pid }
   try {
-    return new EngineThread(MODULE, place, hearer)
+    return new EngineThread(MODULE, identity, listener)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_ACCESS_DENIED') throw error
-    // Only now: it needs globals that a test runner's sandbox may lack.
+    // Threads are not permitted. Load the fallback only now: it needs globals that a test runner's sandbox may lack.
     const { ThreadlessEngine } = createRequire(__filename)('./threadless.js') as typeof Threadless
-    return new ThreadlessEngine(MODULE, place, hearer)
+    return new ThreadlessEngine(MODULE, identity, listener)
   }
 }
 
-/** What the machine is called; nothing where the program may not ask. */
+/** Returns the host name, or `''` if the process lacks permission to read it. */
 function machine(): string {
   try {
     return hostname()
@@ -53,38 +61,41 @@ function machine(): string {
 
 export class Bridge extends SessionBridge {
   noop(id: number): void {
-    engine().call(this.toJSON(), 'noop', 0, [id])
+    currentSession().call(this.toJSON(), 'noop', 0, [id])
   }
 }
 
 type Functions = Pick<typeof Native, 'connect' | 'readTicket' | 'invalidArgument' | 'unknownOption'>
 
-/** A function of the engine's. It is no object's, so that the next engine does as well where one has ended unnoticed. */
-function called<Name extends keyof Functions>(name: Name): Functions[Name] {
-  const call = (given: unknown[]): unknown => engine().call(0, name, 'now', given)
-  return ((...given: unknown[]) => {
-    const answer = call(given)
-    return session?.runner.whyEnded === undefined ? answer : call(given)
+/**
+ * Returns a proxy for a module-level function of the engine. Such a call has no state, so if it reveals that the engine
+ * has crashed, it is repeated on a new engine.
+ */
+function proxyFunction<Name extends keyof Functions>(name: Name): Functions[Name] {
+  const call = (args: unknown[]): unknown => currentSession().call(0, name, 'now', args)
+  return ((...args: unknown[]) => {
+    const result = call(args)
+    return session?.runner.stopReason === undefined ? result : call(args)
   }) as unknown as Functions[Name]
 }
 
-const connectThere = called('connect')
+const connectInEngine = proxyFunction('connect')
 
-/** The engine knows no folder that this process is in. */
+/** Creates a client. Resolves relative file paths first, because the engine has no working directory. */
 export const connect: typeof Native.connect = (bridge, id, nodes, options, ...more) => {
-  const located = Object.entries(options).map(([name, value]: [string, unknown]) =>
+  const resolved = Object.entries(options).map(([name, value]: [string, unknown]) =>
     name.endsWith('File') && typeof value === 'string' ? [name, resolve(value)] : [name, value],
   )
-  return connectThere(bridge, id, nodes, Object.fromEntries(located) as typeof options, ...more)
+  return connectInEngine(bridge, id, nodes, Object.fromEntries(resolved) as typeof options, ...more)
 }
-export const readTicket = called('readTicket')
-export const invalidArgument = called('invalidArgument')
-export const unknownOption = called('unknownOption')
+export const readTicket = proxyFunction('readTicket')
+export const invalidArgument = proxyFunction('invalidArgument')
+export const unknownOption = proxyFunction('unknownOption')
 
-/** The command needs processes and signals. */
+/** Fails, because the command needs child processes and signals, which WebAssembly lacks. */
 export function runCommand(): number {
   console.error(
-    'The quorlock command needs the native module, which is not loaded: it cannot run as WebAssembly.',
+    'The quorlock command needs the native module, which is not loaded. It cannot run as WebAssembly.',
   )
   return 1
 }

@@ -1,59 +1,66 @@
-import { Engine, type Begun } from './engine.js'
-import type { Host } from './host.js'
-import type { Hearer } from './runner.js'
+/**
+ * Runs the WebAssembly engine on the caller's thread, for runtimes in which no worker thread is available.
+ *
+ * Locks are not renewed while the event loop is blocked. A crash of the engine is caught, so that it stops only the
+ * engine and not the application.
+ */
 
-/** An engine on the caller's thread. Where it fails it ends alone, as one on a thread of its own would. */
+import { Engine, type ModuleInfo } from './engine.js'
+import type { Host } from './host.js'
+import type { EngineListener } from './runner.js'
+
+/** An engine on the caller's thread. */
 export class InlineEngine {
   readonly #engine: Engine
-  readonly #hearer: Hearer
+  readonly #listener: EngineListener
   #deferred: string[] = []
-  #whyEnded: string | undefined
-  /** Whether it may do without a timer once its last connection is closed. */
+  #stopReason: string | undefined
+  /** Whether the engine may cancel its timer once its last connection is closed. */
   maySleep = false
 
-  constructor(module: object, host: Host, hearer: Hearer) {
-    this.#hearer = hearer
-    const guarded = (ring: () => void) => (): void => {
-      this.#turn(ring)
+  constructor(module: object, host: Host, listener: EngineListener) {
+    this.#listener = listener
+    const guarded = (callback: () => void) => (): void => {
+      this.#turn(callback)
     }
     const timers: Host['timers'] = {
-      soon(ring) {
-        host.timers.soon(guarded(ring))
+      soon(callback) {
+        host.timers.soon(guarded(callback))
       },
-      after: (ms, ring) => host.timers.after(ms, guarded(ring)),
+      after: (ms, callback) => host.timers.after(ms, guarded(callback)),
     }
-    this.#engine = new Engine(module, { ...host, timers }, (answers) => {
-      hearer.hear(answers)
+    this.#engine = new Engine(module, { ...host, timers }, (batch) => {
+      listener.onBatch(batch)
     })
   }
 
-  get begun(): Begun {
-    return this.#engine.begun
+  get info(): ModuleInfo {
+    return this.#engine.info
   }
 
-  get whyEnded(): string | undefined {
-    return this.#whyEnded
+  get stopReason(): string | undefined {
+    return this.#stopReason
   }
 
-  /** Makes a call behind all earlier ones. What it returns, or nothing where the engine has ended. */
-  ask(call: string): string | undefined {
+  /** Runs `call` after any deferred calls. Returns its result, or `undefined` if the engine crashed. */
+  callSync(call: string): string | undefined {
     this.defer(call)
     try {
       return this.#flush()
     } catch (error) {
-      // A call that it cannot read leaves the engine intact.
+      // A malformed call does not damage the engine.
       if (error instanceof TypeError) throw error
       this.#end(error)
       return undefined
     }
   }
 
-  /** Keeps a call that returns nothing for the next call or turn. */
+  /** Queues a call without a result until the next call or turn. */
   defer(call: string): void {
     this.#deferred.push(call)
   }
 
-  /** Gives the engine a turn without waiting for the event loop. */
+  /** Runs the engine's ready tasks without waiting for the event loop. */
   turn(): void {
     this.#turn(() => {
       this.#engine.turn()
@@ -64,11 +71,11 @@ export class InlineEngine {
     return this.#engine.call(`[${this.#deferred.splice(0).join()}]`)
   }
 
-  #turn(ring: () => void): void {
-    if (this.#whyEnded !== undefined) return
+  #turn(callback: () => void): void {
+    if (this.#stopReason !== undefined) return
     try {
       if (this.#deferred.length > 0) this.#flush()
-      ring()
+      callback()
       if (this.maySleep && !this.#engine.network.isInUse) this.#engine.sleep()
     } catch (error) {
       this.#end(error)
@@ -76,9 +83,9 @@ export class InlineEngine {
   }
 
   #end(error: unknown): void {
-    this.#whyEnded = String(error)
+    this.#stopReason = String(error)
     this.#engine.sleep()
     this.#engine.network.closeAll()
-    this.#hearer.end()
+    this.#listener.onStopped()
   }
 }

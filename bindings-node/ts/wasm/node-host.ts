@@ -1,18 +1,20 @@
+/** Provides the WebAssembly engine with the clocks, timers, files and sockets of Node.js. */
+
 import { clocks } from './clocks.js'
 import { files } from './files.js'
-import type { Host, Place } from './host.js'
+import type { Host, ProcessIdentity } from './host.js'
 import { Sockets } from './sockets.js'
 
-/** Node.js as a host, and the runtimes that have its modules. */
-export function nodeHost(place: Place): Host {
+/** Returns the host for Node.js, and for runtimes that implement its modules, such as Deno and Bun. */
+export function nodeHost(identity: ProcessIdentity): Host {
   return {
-    place,
+    identity,
     clocks: clocks(),
     timers: {
-      soon: (ring) => setImmediate(ring),
-      after(ms, ring) {
+      soon: (callback) => setImmediate(callback),
+      after(ms, callback) {
         // Only pending calls keep a process alive.
-        const timer = setTimeout(ring, ms).unref()
+        const timer = setTimeout(callback, ms).unref()
         return () => {
           clearTimeout(timer)
         }
@@ -20,6 +22,6 @@ export function nodeHost(place: Place): Host {
     },
     random: (into) => crypto.getRandomValues(into),
     files,
-    network: (happened) => new Sockets(happened),
+    network: (onEvent) => new Sockets(onEvent),
   }
 }

@@ -1,29 +1,31 @@
-import type { Failure } from '../../native/index.js'
-import type { Begun } from './engine.js'
+/** Declares how a session (`session.ts`) talks to a WebAssembly engine, regardless of the thread that it runs on. */
 
-/** Who hears of an engine. */
-export interface Hearer {
-  /** Answers and news came. */
-  hear(answers: string): void
-  /** The engine has ended by itself; nothing comes any more. */
-  end(): void
+import type { Failure } from '../../native/index.js'
+import type { ModuleInfo } from './engine.js'
+
+/** The receiver of an engine's output. */
+export interface EngineListener {
+  /** Receives a JSON batch of call results and events. */
+  onBatch(batch: string): void
+  /** Reports that the engine has crashed. Nothing more is delivered. */
+  onStopped(): void
 }
 
-/** Runs one engine, on a thread of its own or on the caller's. Calls and answers are JSON. */
+/** Runs one engine, on a worker thread or on the caller's thread. Calls and results are JSON. */
 export interface Runner {
-  readonly begun: Begun
-  /** Why there is no engine any more, if so. */
-  readonly whyEnded: string | undefined
-  /** Makes a call that returns nothing. */
+  readonly info: ModuleInfo
+  /** Why the engine stopped, or `undefined` while it is running. */
+  readonly stopReason: string | undefined
+  /** Sends a call without waiting for a result. */
   send(call: string): void
-  /** Makes a call behind all earlier ones. What it returns, or nothing where the engine has ended. */
-  ask(call: string): string | undefined
-  /** Whether somebody waits for an answer. */
+  /** Runs a call after all earlier calls. Returns its result, or `undefined` if the engine has stopped. */
+  callSync(call: string): string | undefined
+  /** Sets whether a call is pending, which must keep the process alive. */
   keepAlive(keep: boolean): void
-  /** Whether anybody has an object of the engine, or waits for one. */
+  /** Sets whether the engine is in use, meaning that a proxy object or a pending call exists. */
   listen(listen: boolean): void
-  /** Why the runtime cannot serve this call, if so. */
-  refusal?(method: string, given: readonly unknown[]): Failure | undefined
-  /** A client has closed. */
-  closed?(): void
+  /** Returns the failure for a call that this runtime does not support, or `undefined` if it is supported. */
+  checkSupported?(method: string, args: readonly unknown[]): Failure | undefined
+  /** Reports that a client has closed. */
+  onClientClosed?(): void
 }

@@ -1,164 +1,176 @@
-// This side of the engines: their objects, and the calls that they have yet to answer.
-import type { Failure } from '../../native/index.js'
-import { written } from './calls.js'
-import { afterEnd, engineEnded } from './ended.js'
-import type { Answered } from './engine.js'
-import { CLASSES, defineMethods, Remote, type Callee } from './remote.js'
-import type { Hearer, Runner } from './runner.js'
+/**
+ * Tracks the JavaScript side of one WebAssembly engine: its proxy objects and its pending calls.
+ *
+ * The session converts the engine's JSON output into the batches that `ts/bridge.ts` receives from the native addon. If
+ * the engine crashes, the session fails every pending call and reports every lock as lost.
+ */
 
-/** Kinds of deliveries, in the numbers of `src/answer.rs` and `ts/bridge.ts`. */
+import type { Failure } from '../../native/index.js'
+import { encodeCall } from './calls.js'
+import { unavailableResult, engineStopped } from './unavailable.js'
+import type { ResultMode } from './engine.js'
+import { CLASSES, defineMethods, Remote, type CallTarget } from './proxies.js'
+import type { EngineListener, Runner } from './runner.js'
+
+/** The kinds of entries in a batch. The numbers must match `ts/bridge.ts` and Rust's `Kind`. */
 const DONE = 0
 const FAILED = 1
-const NEWS = 2
+const EVENT = 2
 const ENDED = 3
 const DROPPED = 4
 
-/** Who has to answer each call, by its number. */
+/** The session of each pending call, by call id. */
 const pending = new Map<number, Session>()
 let dispatch: (batch: unknown[]) => void = () => undefined
-/** The number of the bridge, which is the same in every engine; 0 before the first. */
+/** The handle of the bridge object, which is the same in every engine. It is 0 until the first engine starts. */
 let bridge = 0
 
-/** What this side has no more, the engine forgets. Weakly, or an engine's memory would have to wait for this callback. */
+/**
+ * Frees an engine object when its proxy is garbage-collected. The session is held weakly, so that an unused engine can
+ * be collected without waiting for these callbacks.
+ */
 const collected = new FinalizationRegistry<readonly [number, WeakRef<Session>]>(
-  ([number, session]) => session.deref()?.forget(number),
+  ([handle, session]) => session.deref()?.forget(handle),
 )
 
-/** The dealings with one engine, from its start to its end. */
-export class Session implements Callee, Hearer {
+/** The connection to one engine, from its start until it stops. */
+export class Session implements CallTarget, EngineListener {
   readonly runner: Runner
   readonly #weak = new WeakRef(this)
-  /** How many objects of the engine this side has. */
-  #remotes = 0
-  #unanswered = 0
-  /** The number of the last call that closes a client. */
-  #closing: number | undefined
+  /** The number of live proxy objects. */
+  #proxyCount = 0
+  #pendingCount = 0
+  /** The id of the most recent `close` call. */
+  #closeCallId: number | undefined
   #hasEnded = false
 
   constructor(run: (session: Session) => Runner) {
     this.runner = run(this)
-    if (bridge === 0) defineMethods(this.runner.begun.classes)
-    bridge = this.runner.begun.bridge.$
+    if (bridge === 0) defineMethods(this.runner.info.classes)
+    bridge = this.runner.info.bridge.$
   }
 
-  /** Calls a method of the object `number`; functions are those of 0. */
-  call(number: number, method: string, answered: Answered, given: unknown[]): unknown {
-    if (answered === 'now') return this.#ask(number, method, given)
-    if (answered !== 'never') {
-      const id = given[answered] as number
-      const failure = this.#obstacle(method, given)
+  /** Calls a method of the object `handle`. Handle 0 addresses the module-level functions. */
+  call(handle: number, method: string, mode: ResultMode, args: unknown[]): unknown {
+    if (mode === 'now') return this.#callSync(handle, method, args)
+    if (mode !== 'never') {
+      const id = args[mode] as number
+      const failure = this.#checkAvailable(method, args)
       if (failure !== undefined) {
         dispatch([FAILED, id, failure])
         return undefined
       }
       pending.set(id, this)
-      if (++this.#unanswered === 1) this.runner.keepAlive(true)
-      if (method === 'close') this.#closing = id
+      if (++this.#pendingCount === 1) this.runner.keepAlive(true)
+      if (method === 'close') this.#closeCallId = id
     }
-    this.#send(number, method, given)
+    this.#send(handle, method, args)
     return undefined
   }
 
-  /** Gives up all calls that have no answer yet. */
+  /** Cancels all pending calls. */
   cancelAll(): void {
     for (const [id, session] of pending) if (session === this) this.#send(bridge, 'cancel', [id])
   }
 
-  forget(number: number): void {
-    this.#remotes -= 1
-    this.#send(number, 'forget', [])
-    this.#rest()
+  forget(handle: number): void {
+    this.#proxyCount -= 1
+    this.#send(handle, 'forget', [])
+    this.#detachIfUnused()
   }
 
-  /** Takes what the engine tells: kind, number and value in turn. */
-  hear(answers: string): void {
-    if (this.runner.whyEnded !== undefined) {
-      // They were under way when it ended, and a lock among them is not renewed.
-      this.end()
+  /** Handles a batch from the engine. It is a flat array of (kind, id, value) triples. */
+  onBatch(json: string): void {
+    if (this.runner.stopReason !== undefined) {
+      // The engine stopped after it sent this batch. Drop the batch: a lock in it would never be renewed.
+      this.onStopped()
       return
     }
-    const batch = JSON.parse(answers) as unknown[]
-    const before = this.#unanswered
+    const batch = JSON.parse(json) as unknown[]
+    const before = this.#pendingCount
     for (let index = 0; index < batch.length; index += 3) {
       const id = batch[index + 1] as number
-      if (batch[index] === NEWS) {
-        // News for nobody ask whether this loop runs.
+      if (batch[index] === EVENT) {
+        // An event with id 0 is the watchdog's probe of whether this event loop is still running.
         if (id === 0) this.#send(bridge, 'beat', [])
       } else if (pending.delete(id)) {
-        this.#unanswered -= 1
-        if (id === this.#closing && batch[index] === DONE) this.runner.closed?.()
+        this.#pendingCount -= 1
+        if (id === this.#closeCallId && batch[index] === DONE) this.runner.onClientClosed?.()
       }
-      batch[index + 2] = this.#here(batch[index + 2])
+      batch[index + 2] = this.#toProxy(batch[index + 2])
     }
-    if (before > 0 && this.#unanswered === 0) this.runner.keepAlive(false)
+    if (before > 0 && this.#pendingCount === 0) this.runner.keepAlive(false)
     dispatch(batch)
-    this.#rest()
+    this.#detachIfUnused()
   }
 
-  /** The engine has ended by itself: its locks are not renewed any more, and nobody answers what is pending. */
-  end(): void {
+  /** Handles a crash of the engine: fails the pending calls and reports its locks as lost. */
+  onStopped(): void {
     if (this.#hasEnded) return
     this.#hasEnded = true
-    const failure = engineEnded(this.runner.whyEnded ?? '')
+    const failure = engineStopped(this.runner.stopReason ?? '')
     const failed = this.#takePending().flatMap((id) => [FAILED, id, failure])
     this.runner.keepAlive(false)
     this.runner.listen(false)
     process.emitWarning(failure.message, { type: 'QuorlockWarning', code: 'QUORLOCK_ENGINE_ENDED' })
-    // Not in the midst of a call that happens to notice.
+    // Defer the dispatch, so that listeners do not run inside the call that detected the crash.
     void Promise.resolve().then(() => {
       dispatch([ENDED, 0, this.#owns, ...failed])
     })
   }
 
-  /** The engine is gone together with all who waited for it, so that there is nobody to tell. */
+  /** Discards the pending calls without settling them. Used if the engine was collected with its Cloudflare request. */
   drop(): void {
     dispatch([DROPPED, 0, { ids: this.#takePending(), owns: this.#owns }])
   }
 
-  /** An engine of which nobody has anything is not listened to: that would keep this module, and a test file's world. */
-  #rest(): void {
-    if (this.#remotes === 0 && this.#unanswered === 0) this.runner.listen(false)
+  /** Removes the listeners of an unused engine. They would keep this module, and a test file's sandbox, in memory. */
+  #detachIfUnused(): void {
+    if (this.#proxyCount === 0 && this.#pendingCount === 0) this.runner.listen(false)
   }
 
-  readonly #owns = (object: Remote): boolean => object.callee === this
+  readonly #owns = (object: Remote): boolean => object.target === this
 
   #takePending(): number[] {
     const ids = [...pending.keys()].filter((id) => pending.get(id) === this)
     for (const id of ids) pending.delete(id)
-    this.#unanswered = 0
+    this.#pendingCount = 0
     return ids
   }
 
-  #obstacle(method: string, given: unknown[]): Failure | undefined {
-    const { whyEnded } = this.runner
-    return whyEnded === undefined ? this.runner.refusal?.(method, given) : engineEnded(whyEnded)
+  #checkAvailable(method: string, args: unknown[]): Failure | undefined {
+    const { stopReason } = this.runner
+    return stopReason === undefined
+      ? this.runner.checkSupported?.(method, args)
+      : engineStopped(stopReason)
   }
 
-  #send(number: number, method: string, given: unknown[]): void {
-    if (this.runner.whyEnded === undefined) this.runner.send(written(number, method, given))
+  #send(handle: number, method: string, args: unknown[]): void {
+    if (this.runner.stopReason === undefined) this.runner.send(encodeCall(handle, method, args))
   }
 
-  #ask(number: number, method: string, given: unknown[]): unknown {
-    const failure = this.#obstacle(method, given)
-    if (failure !== undefined) return afterEnd(method, failure)
-    const answer = this.runner.ask(written(number, method, given))
-    if (answer === undefined) return afterEnd(method, engineEnded(this.runner.whyEnded ?? ''))
-    return this.#here(JSON.parse(answer))
+  #callSync(handle: number, method: string, args: unknown[]): unknown {
+    const failure = this.#checkAvailable(method, args)
+    if (failure !== undefined) return unavailableResult(method, failure)
+    const result = this.runner.callSync(encodeCall(handle, method, args))
+    if (result === undefined)
+      return unavailableResult(method, engineStopped(this.runner.stopReason ?? ''))
+    return this.#toProxy(JSON.parse(result))
   }
 
-  /** `value`, or an object of this side where it stands for one in the engine; 0 is none. */
-  #here(value: unknown): unknown {
+  /** Returns a proxy if `value` refers to an engine object, and `value` otherwise. Handle 0 means `undefined`. */
+  #toProxy(value: unknown): unknown {
     if (typeof value !== 'object' || value === null || !('$' in value)) return value
-    const { $: number, class: name } = value as { $: number; class: string }
-    if (number === 0) return undefined
-    const remote = new (CLASSES[name] ?? Remote)(number, this)
-    collected.register(remote, [number, this.#weak])
-    this.#remotes += 1
+    const { $: handle, class: name } = value as { $: number; class: string }
+    if (handle === 0) return undefined
+    const remote = new (CLASSES[name] ?? Remote)(handle, this)
+    collected.register(remote, [handle, this.#weak])
+    this.#proxyCount += 1
     return remote
   }
 }
 
-/** This environment's bridge to its engines. */
+/** The WebAssembly counterpart of the native addon's `Bridge`. */
 export class SessionBridge {
   constructor(dispatcher: (batch: unknown[]) => void) {
     dispatch = dispatcher
@@ -169,12 +181,12 @@ export class SessionBridge {
   }
 
   closeAtExit(): void {
-    // Done by whoever runs an engine.
+    // Nothing to do: each runner closes its clients at exit.
   }
 
-  /** The dispatcher is kept by this module. */
+  /** Exists for compatibility with the native `Bridge`. */
   keepListening(_: boolean): void {
-    // Nothing is to be done.
+    // Nothing to do: this module always keeps the dispatcher.
   }
 
   cancel(id: number): void {

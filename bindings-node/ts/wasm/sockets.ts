@@ -1,14 +1,21 @@
+/**
+ * Provides the WebAssembly engine with TCP, Unix and TLS sockets from `node:net` and `node:tls`.
+ *
+ * The module calls `imports` to open, write and close sockets, and chooses an id for each. Events go back through its
+ * `socket_*` exports. Node.js performs the TLS handshake, so the module contains no TLS code.
+ */
+
 import { Buffer } from 'node:buffer'
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import net from 'node:net'
 import tls from 'node:tls'
 
-import { whyNoConnection, whyNoTls } from './failures.js'
+import { connectFailureOf, tlsFailureOf } from './socket-errors.js'
 import type { Exports, Network } from './host.js'
 import { secureContextOf } from './trust.js'
 
-/** Whom to trust, and what to show. */
-interface TlsTerms {
+/** The TLS settings that the module sends: the accepted server names, the CA, and the client certificate. */
+interface TlsSettings {
   readonly server: string
   readonly names: readonly string[]
   readonly ca: string | null
@@ -17,76 +24,76 @@ interface TlsTerms {
   readonly verify: boolean
 }
 
-/** A connection that was silent for so long says that it is there. */
-const IDLE_MAX_MS = 60_000
+/** The idle time before the first TCP keepalive probe. */
+const KEEPALIVE_DELAY_MS = 60_000
 
-/** Others imitate `node:net`, and are asked only for what every program uses. */
+/** Deno and Bun emulate `node:net`, so only its most common features are used there. */
 const IS_NODE = !('Deno' in globalThis || 'Bun' in globalThis)
 
-const INBOX_BYTES = 16 * 1024
+const READ_BUFFER_BYTES = 16 * 1024
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
-/** Node's sockets for the module, by numbers that it gives them. */
+/** The open sockets of one module instance, by id. */
 export class Sockets implements Network {
-  /** Something happened that the engine has to look at. */
-  readonly #happened: () => void
+  /** Schedules a turn of the engine after a socket event. */
+  readonly #onEvent: () => void
   readonly #open = new Map<number, net.Socket>()
   #engine!: Exports
-  #inbox: Uint8Array | undefined
+  #readBuffer: Uint8Array | undefined
 
   readonly imports = {
-    connect: (number: number, at: number, length: number, port: number): void => {
+    connect: (id: number, at: number, length: number, port: number): void => {
       const name = this.#text(at, length)
-      // This saves a buffer and a stream's events for each read. With TLS the secured socket emits `data` itself.
+      // `onread` avoids a buffer allocation and stream overhead for each read. A TLS socket emits `data` itself.
       const onread = {
-        buffer: (this.#inbox ??= new Uint8Array(INBOX_BYTES)),
+        buffer: (this.#readBuffer ??= new Uint8Array(READ_BUFFER_BYTES)),
         callback: (read: number, bytes: Uint8Array) => socket.emit('data', bytes.subarray(0, read)),
       }
       const to = port === 0 ? { path: name } : { host: name, port, noDelay: true }
       const socket: net.Socket = net.connect(IS_NODE ? { ...to, onread } : to)
-      socket.setKeepAlive(true, IDLE_MAX_MS)
-      this.#open.set(number, socket)
-      this.#listen(number, socket, 'connect', whyNoConnection)
+      socket.setKeepAlive(true, KEEPALIVE_DELAY_MS)
+      this.#open.set(id, socket)
+      this.#listen(id, socket, 'connect', connectFailureOf)
     },
-    secure: (number: number, at: number, length: number): void => {
-      const plain = this.#open.get(number)
+    secure: (id: number, at: number, length: number): void => {
+      const plain = this.#open.get(id)
       if (plain === undefined) return
-      const terms = JSON.parse(this.#text(at, length)) as TlsTerms
+      const settings = JSON.parse(this.#text(at, length)) as TlsSettings
       plain.removeAllListeners()
-      // Whatever goes wrong is told by the secured one.
+      // From now on, the TLS socket reports all errors.
       plain.on('error', () => undefined)
       try {
-        const socket = tls.connect({ socket: plain, ...sessionOf(terms) })
-        this.#open.set(number, socket)
-        this.#listen(number, socket, 'secureConnect', whyNoTls)
+        const socket = tls.connect({ socket: plain, ...tlsOptionsOf(settings) })
+        this.#open.set(id, socket)
+        this.#listen(id, socket, 'secureConnect', tlsFailureOf)
       } catch (error) {
-        // OpenSSL refuses what the terms say.
+        // OpenSSL rejected the TLS settings.
         plain.destroy(error as Error)
-        this.#listen(number, plain, 'connect', whyNoTls)
+        this.#listen(id, plain, 'connect', tlsFailureOf)
       }
     },
-    write: (number: number, at: number, length: number): number => {
-      // A copy: the memory may grow and move before the bytes are gone. Node's pool saves an allocation.
+    write: (id: number, at: number, length: number): number => {
+      // Copy the bytes, because the module's memory may move before they are sent. `Buffer.from` uses Node's pool.
       const bytes = Buffer.from(new Uint8Array(this.#engine.memory.buffer, at, length))
-      return this.#open.get(number)?.write(bytes) === false ? 0 : 1
+      return this.#open.get(id)?.write(bytes) === false ? 0 : 1
     },
-    close: (number: number): void => {
-      const socket = this.#open.get(number)
-      this.#open.delete(number)
+    close: (id: number): void => {
+      const socket = this.#open.get(id)
+      this.#open.delete(id)
       socket?.destroy()
     },
     objection: (at: number, length: number): number =>
-      objectionTo(JSON.parse(this.#text(at, length)) as TlsTerms),
+      validateTls(JSON.parse(this.#text(at, length)) as TlsSettings),
   }
 
-  constructor(happened: () => void) {
-    this.#happened = happened
+  constructor(onEvent: () => void) {
+    this.#onEvent = onEvent
   }
 
-  /** The exports of the module that has these imports. */
-  serve(engine: Exports): void {
+  /** Supplies the module's exports, which exist only after it has been instantiated with `imports`. */
+  attach(engine: Exports): void {
     this.#engine = engine
   }
 
@@ -95,45 +102,45 @@ export class Sockets implements Network {
   }
 
   closeAll(): void {
-    for (const number of this.#open.keys()) this.imports.close(number)
+    for (const id of this.#open.keys()) this.imports.close(id)
   }
 
   #listen(
-    number: number,
+    id: number,
     socket: net.Socket,
     ready: 'connect' | 'secureConnect',
-    why: (error: NodeJS.ErrnoException) => string,
+    classify: (error: NodeJS.ErrnoException) => string,
   ): void {
-    const tell = (event: (number: number, length: number) => void, bytes: Uint8Array): void => {
-      if (this.#open.get(number) !== socket) return
+    const report = (event: (id: number, length: number) => void, bytes: Uint8Array): void => {
+      if (this.#open.get(id) !== socket) return
       const at = this.#engine.room(bytes.length)
       new Uint8Array(this.#engine.memory.buffer, at, bytes.length).set(bytes)
-      event(number, bytes.length)
-      this.#happened()
+      event(id, bytes.length)
+      this.#onEvent()
     }
-    const end = (words: string): void => {
-      tell(this.#engine.socket_ended, encoder.encode(words))
+    const end = (keyword: string): void => {
+      report(this.#engine.socket_ended, encoder.encode(keyword))
     }
     // Only pending calls keep a process alive.
     socket.unref()
     socket.on(ready, () => {
       const { address, port } = socket.address() as Partial<net.AddressInfo>
-      const own =
+      const localAddress =
         address === undefined
           ? ''
           : net.isIPv6(address)
             ? `[${address}]:${port}`
             : `${address}:${port}`
-      tell(this.#engine.socket_ready, encoder.encode(own))
+      report(this.#engine.socket_ready, encoder.encode(localAddress))
     })
     socket.on('data', (bytes: Uint8Array) => {
-      tell(this.#engine.socket_received, bytes)
+      report(this.#engine.socket_received, bytes)
     })
     socket.on('drain', () => {
-      tell(this.#engine.socket_drained, new Uint8Array())
+      report(this.#engine.socket_drained, new Uint8Array())
     })
     socket.on('error', (error: NodeJS.ErrnoException) => {
-      end(why(error))
+      end(classify(error))
     })
     socket.on('end', () => {
       end('')
@@ -148,9 +155,9 @@ export class Sockets implements Network {
   }
 }
 
-/** A session on these terms. A certificate for one of the names is as good as one for the server. */
-function sessionOf(terms: TlsTerms): tls.ConnectionOptions {
-  const { server, names, ca, cert, key, verify } = terms
+/** Returns the options for `tls.connect`. The certificate may match either `server` or one of `names`. */
+function tlsOptionsOf(settings: TlsSettings): tls.ConnectionOptions {
+  const { server, names, ca, cert, key, verify } = settings
   const options: tls.SecureContextOptions = {
     ...(ca !== null && { ca: [...tls.rootCertificates, ca] }),
     ...(cert !== null && { cert }),
@@ -159,18 +166,21 @@ function sessionOf(terms: TlsTerms): tls.ConnectionOptions {
   }
   return {
     ...(net.isIP(server) === 0 && { servername: server }),
-    // Deno and Bun have their own stores, and Deno would ask for permission to read the machine's.
+    // Deno and Bun have their own CA stores, and Deno would prompt for permission to read the system's.
     ...(IS_NODE && verify ? { secureContext: secureContextOf(options, ca) } : options),
     rejectUnauthorized: verify,
     checkServerIdentity: (_, certificate) => {
-      const wrong = [server, ...names].map((name) => tls.checkServerIdentity(name, certificate))
-      return wrong.includes(undefined) ? undefined : wrong[0]
+      const errors = [server, ...names].map((name) => tls.checkServerIdentity(name, certificate))
+      return errors.includes(undefined) ? undefined : errors[0]
     },
   }
 }
 
-/** What is wrong with the certificates and the key, by the numbers that the module has for it; 0 for nothing. */
-function objectionTo({ ca, cert, key }: TlsTerms): number {
+/**
+ * Validates the TLS settings. Returns 0 if they are valid, 1 for an invalid CA, 2 for an invalid certificate, 3 for an
+ * invalid key, and 4 for a key that does not match the certificate.
+ */
+function validateTls({ ca, cert, key }: TlsSettings): number {
   const isCertificate = (pem: string): boolean => {
     try {
       return new X509Certificate(pem).raw.length > 0
@@ -187,7 +197,7 @@ function objectionTo({ ca, cert, key }: TlsTerms): number {
     return 3
   }
   try {
-    // OpenSSL wants more of a certificate than that it can be read, such as a key of some length.
+    // OpenSSL also rejects some certificates that can be parsed, such as one with a short key.
     tls.createSecureContext({ cert, key })
     return 0
   } catch {

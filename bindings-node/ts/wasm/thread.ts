@@ -1,68 +1,82 @@
+/**
+ * Runs the WebAssembly engine on a worker thread, so that locks are renewed even while the event loop is blocked.
+ *
+ * This is the caller's side, and `worker.cts` is the thread's. Asynchronous results arrive as messages. For a
+ * synchronous call such as `guard.isHeld`, this thread blocks in `Atomics.wait` until the worker has replied.
+ */
+
 import { AsyncResource } from 'node:async_hooks'
 import { EventEmitter } from 'node:events'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { MessageChannel, receiveMessageOnPort, Worker } from 'node:worker_threads'
 
-import type { Begun } from './engine.js'
-import type { Place } from './host.js'
-import { nextTick, outside } from './outside.js'
-import type { Hearer, Runner } from './runner.js'
-import type { Beginning, Order, Reply } from './worker.cjs'
+import type { ModuleInfo } from './engine.js'
+import type { ProcessIdentity } from './host.js'
+import { nextTick, processState } from './process-state.js'
+import type { EngineListener, Runner } from './runner.js'
+import type { WorkerData, WorkerMessage, Reply } from './worker.cjs'
 
-/** How long a process that exits is kept at most. */
+/** The maximum time that closing the clients may delay the process's exit. */
 const EXIT_MAX_MS = 150
 
 /**
- * How long the thread may take for a reply, in slices: a process that was stopped for longer goes on in the midst of one.
+ * The worker has 100 slices of 100 ms to reply. With one long timeout, a process that was suspended while it waited
+ * would time out as soon as it resumed.
  */
 const SLICE_MS = 100
 const SLICES_MAX = 100
 
-/** The context of whoever loads this, and not of the caller who happens to need the engine first. */
-const loading = new AsyncResource('QuorlockEngine')
+/** The async context in which this module was loaded. The worker must not retain the context of its first caller. */
+const loadContext = new AsyncResource('QuorlockEngine')
 
-/** The thread loads nothing of the program's, except Yarn's Plug'n'Play: this package is in an archive then. */
+/**
+ * Returns the worker's Node.js flags. It preloads only Yarn Plug'n'Play, which it needs to read this package from a
+ * zip.
+ */
 function preloads(): string[] {
   if (process.versions.pnp === undefined) return []
   return ['--require', createRequire(__filename).resolve('pnpapi')]
 }
 
-/** An engine on a thread of its own. */
+/** The handle of an engine on a worker thread. */
 export class EngineThread implements Runner {
-  readonly begun: Begun
+  readonly info: ModuleInfo
   readonly #worker: Worker
-  /** What the worker tells. It belongs to Node, so that a thread keeps this copy of the module only while it listens. */
+  /**
+   * Relays the worker's events. The worker references only this emitter, so it does not keep `this` alive unless
+   * listeners are attached.
+   */
   readonly #events = new EventEmitter()
-  readonly #hearer: Hearer
+  readonly #listener: EngineListener
   readonly #replies: MessageChannel
   readonly #replied = new Int32Array(new SharedArrayBuffer(4))
   readonly #closed = new Int32Array(new SharedArrayBuffer(4))
-  /** How many replies were taken. */
-  #taken = 0
+  /** The number of synchronous replies received so far. */
+  #repliesReceived = 0
   #calls: string[] = []
-  #isGathering = false
+  #isBatching = false
   #isListening = false
-  #whyEnded: string | undefined
+  #stopReason: string | undefined
 
-  constructor(file: string, place: Place, hearer: Hearer) {
-    this.#hearer = hearer
+  constructor(file: string, identity: ProcessIdentity, listener: EngineListener) {
+    this.#listener = listener
     this.#replies = new MessageChannel()
-    const beginning: Beginning = {
+    const workerData: WorkerData = {
       file,
-      place,
+      identity,
       replied: this.#replied,
       closed: this.#closed,
       replies: this.#replies.port2,
     }
-    this.#worker = loading.runInAsyncScope(
+    this.#worker = loadContext.runInAsyncScope(
       () =>
         new Worker(join(__dirname, 'worker.cjs'), {
           name: 'quorlock',
-          workerData: beginning,
+          workerData: workerData,
           transferList: [this.#replies.port2],
           execArgv: preloads(),
-          // The thread gets no other variables, so that it does not load what NODE_OPTIONS names.
+          // Pass no other variables, so that the worker does not load the modules in NODE_OPTIONS.
           env: caVariables(),
         }),
     )
@@ -72,113 +86,119 @@ export class EngineThread implements Runner {
     }
     this.#worker.unref()
     const begun = this.#reply()
-    if (begun === undefined) throw new Error(`the engine cannot start: ${this.whyEnded ?? ''}`)
-    this.begun = JSON.parse(begun) as Begun
-    outside().left.register(this, this.#worker)
+    if (begun === undefined) throw new Error(`the engine cannot start: ${this.stopReason ?? ''}`)
+    this.info = JSON.parse(begun) as ModuleInfo
+    processState().left.register(this, this.#worker)
     this.listen(true)
   }
 
-  /** Why there is no engine any more, if so. */
-  get whyEnded(): string | undefined {
-    return this.#whyEnded
+  /** Why the engine stopped, or `undefined` while it is running. */
+  get stopReason(): string | undefined {
+    return this.#stopReason
   }
 
-  /** Whether anybody needs to hear of the engine. While nobody does, this can be collected, which ends the thread. */
+  /**
+   * Attaches or removes the listeners. Without listeners, this object can be garbage-collected, which stops the thread.
+   */
   listen(listen: boolean): void {
     if (listen === this.#isListening) return
     this.#isListening = listen
     if (!listen) {
       this.#events.removeAllListeners()
-      outside().exit.off('exit', this.#exit)
+      processState().exit.off('exit', this.#exit)
       return
     }
-    this.#events.on('worker-message', (answers: string) => {
-      this.#hearer.hear(answers)
+    this.#events.on('worker-message', (batch: string) => {
+      this.#listener.onBatch(batch)
     })
     this.#events.on('worker-error', (error: unknown) => {
-      this.#whyEnded ??= String(error)
+      this.#stopReason ??= String(error)
     })
     this.#events.on('worker-exit', () => {
-      this.#whyEnded ??= 'its thread was ended'
-      this.#hearer.end()
+      this.#stopReason ??= 'its worker thread was terminated'
+      this.#listener.onStopped()
     })
-    outside().exit.on('exit', this.#exit)
+    processState().exit.on('exit', this.#exit)
   }
 
-  /** Whether the process has to go on because somebody waits for an answer. */
+  /** Sets whether the worker keeps the process alive, which it must while a call is pending. */
   keepAlive(keep: boolean): void {
     if (keep) this.#worker.ref()
     else this.#worker.unref()
   }
 
   /**
-   * Makes a call that returns nothing. The first goes at once, because the caller's loop may be blocked next; those that
-   * follow leave together, once all that is ready to run has run.
+   * Sends a call without waiting for a result. The first call is sent immediately, because the caller may block the
+   * event loop next. Further calls in the same tick are sent as one batch.
    */
   send(call: string): void {
     this.#calls.push(call)
-    if (this.#isGathering) return
-    this.#isGathering = true
-    this.#order('send')
+    if (this.#isBatching) return
+    this.#isBatching = true
+    this.#post('send')
     nextTick(() => {
-      this.#isGathering = false
-      if (this.#calls.length > 0) this.#order('send')
+      this.#isBatching = false
+      if (this.#calls.length > 0) this.#post('send')
     })
   }
 
-  /** Makes a call behind all earlier ones, and waits for what it returns: nothing where the engine has ended. */
-  ask(call: string): string | undefined {
+  /**
+   * Sends a call after all queued calls, and blocks until its result arrives. Returns `undefined` if the engine has
+   * stopped.
+   */
+  callSync(call: string): string | undefined {
     this.#calls.push(call)
-    this.#order('ask')
+    this.#post('ask')
     return this.#reply()
   }
 
-  /** Closes all clients, and waits for that as long as a process may that exits. */
+  /** Closes all clients when the process exits, and waits up to `EXIT_MAX_MS` for their locks to be released. */
   readonly #exit = (): void => {
-    this.#order('exit')
+    this.#post('exit')
     Atomics.wait(this.#closed, 0, 0, EXIT_MAX_MS)
   }
 
   /**
-   * Waits for the next reply. Being woken proves nothing: the thread counts a reply first and notifies afterwards, by which
-   * time this side may have taken it and be waiting for the next.
+   * Waits for the next reply. A wake-up may be spurious: the worker increments the counter before it notifies, so the
+   * notification can belong to a reply that was already received.
    */
   #hasRepliedWithin(limitMs: number): boolean {
-    while (Atomics.load(this.#replied, 0) === this.#taken) {
-      if (Atomics.wait(this.#replied, 0, this.#taken, limitMs) === 'timed-out') return false
+    while (Atomics.load(this.#replied, 0) === this.#repliesReceived) {
+      if (Atomics.wait(this.#replied, 0, this.#repliesReceived, limitMs) === 'timed-out')
+        return false
     }
     return true
   }
 
-  #order(kind: Order[0]): void {
-    const order: Order = [kind, `[${this.#calls.join()}]`]
+  #post(kind: WorkerMessage[0]): void {
+    const message: WorkerMessage = [kind, `[${this.#calls.join()}]`]
     this.#calls = []
-    this.#worker.postMessage(order)
+    this.#worker.postMessage(message)
   }
 
   #reply(): string | undefined {
-    if (this.#whyEnded !== undefined) return undefined
+    if (this.#stopReason !== undefined) return undefined
     let slices = 0
     while (!this.#hasRepliedWithin(SLICE_MS)) {
       if (++slices < SLICES_MAX) continue
-      this.#whyEnded = 'its thread does not answer'
+      this.#stopReason = 'its worker thread is not responding'
       void this.#worker.terminate()
       return undefined
     }
     const received = receiveMessageOnPort(this.#replies.port1)
-    const [answer, error, hasEnded] = (received?.message ?? [
+    const [result, error, hasEnded] = (received?.message ?? [
       '',
-      'its thread was ended',
+      'its worker thread was terminated',
       true,
     ]) as Reply
     if (hasEnded === true) {
-      this.#whyEnded = error
+      this.#stopReason = error
       return undefined
     }
     // The shared count wraps around at 32 bits.
-    this.#taken = (this.#taken + 1) | 0
+    this.#repliesReceived = (this.#repliesReceived + 1) | 0
     if (error !== undefined) throw new TypeError(error)
-    return answer
+    return result
   }
 }
 

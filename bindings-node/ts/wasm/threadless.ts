@@ -1,55 +1,62 @@
+/**
+ * Runs the WebAssembly engine on the caller's thread if the process may not start workers, as under Node's permission
+ * model.
+ */
+
 import { readFileSync } from 'node:fs'
 
-import { written } from './calls.js'
-import type { Place } from './host.js'
+import { encodeCall } from './calls.js'
+import type { ProcessIdentity } from './host.js'
 import { InlineEngine } from './inline.js'
 import { nodeHost } from './node-host.js'
-import { outside } from './outside.js'
+import { processState } from './process-state.js'
 import type { Runner } from './runner.js'
 import type { Session } from './session.js'
 import { webAssembly } from './webassembly.js'
 
-/** A timer that only keeps the process alive. */
+/** The interval of a timer whose only purpose is to keep the process alive. */
 const KEEP_ALIVE_MS = 3_600_000
 
-/** The calls that close clients at exit are numbered down from here. */
-const CLOSING = -1
+/**
+ * The first id of the calls that close clients at exit. These ids count down, so they never collide with other calls.
+ */
+const FIRST_CLOSE_ID = -1
 const CLOSE_LIMIT_MS = 100
-/** A turn ends after some dozens of tasks, and no event loop gives another at exit. */
+/** The number of turns to run at exit. One turn runs only a few dozen tasks, and the event loop schedules no more. */
 const EXIT_TURNS = 100
 
-/** The engine of a process that may start no thread. */
+/** An inline engine that keeps the process alive during calls, and releases its locks at exit. */
 export class ThreadlessEngine extends InlineEngine implements Runner {
   readonly #session: Session
-  #keeper: NodeJS.Timeout | undefined
+  #keepAliveTimer: NodeJS.Timeout | undefined
 
-  constructor(file: string, place: Place, session: Session) {
+  constructor(file: string, identity: ProcessIdentity, session: Session) {
     const { Module } = webAssembly()
-    super(new Module(readFileSync(file)), nodeHost(place), session)
+    super(new Module(readFileSync(file)), nodeHost(identity), session)
     this.#session = session
     this.listen(true)
   }
 
   send(call: string): void {
-    this.ask(call)
+    this.callSync(call)
   }
 
   keepAlive(keep: boolean): void {
-    clearInterval(this.#keeper)
-    if (keep) this.#keeper = setInterval(() => undefined, KEEP_ALIVE_MS)
+    clearInterval(this.#keepAliveTimer)
+    if (keep) this.#keepAliveTimer = setInterval(() => undefined, KEEP_ALIVE_MS)
   }
 
   listen(listen: boolean): void {
-    outside().exit.off('exit', this.#exit)
-    if (listen) outside().exit.on('exit', this.#exit)
+    processState().exit.off('exit', this.#exit)
+    if (listen) processState().exit.on('exit', this.#exit)
   }
 
-  /** Sends the releases, whose answers nobody can wait for. */
+  /** Sends the releases when the process exits. It cannot wait for the replies. */
   readonly #exit = (): void => {
-    // Waiters leave first: a lock that is passed on to one of them would take a second round to give back.
+    // Cancel waiters first. A lock that was handed to a local waiter would need a second round trip to release.
     this.#session.cancelAll()
     this.#settle()
-    this.ask(written(this.begun.bridge.$, 'closeClients', [CLOSING, CLOSE_LIMIT_MS]))
+    this.callSync(encodeCall(this.info.bridge.$, 'closeClients', [FIRST_CLOSE_ID, CLOSE_LIMIT_MS]))
     this.#settle()
   }
 

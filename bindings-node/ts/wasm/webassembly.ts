@@ -1,4 +1,4 @@
-/** The part of JavaScript's WebAssembly that is used here: the types of Node have none of it. */
+/** Declares the parts of the `WebAssembly` global that this package uses. `@types/node` does not include them. */
 
 export interface Memory {
   readonly buffer: ArrayBuffer
@@ -16,7 +16,7 @@ interface WebAssembly {
 }
 
 export function webAssembly(): WebAssembly {
-  const { WebAssembly: here } = globalThis as { WebAssembly?: WebAssembly }
-  if (here === undefined) throw new Error('WebAssembly is switched off, as by --jitless')
-  return here
+  const { WebAssembly: api } = globalThis as { WebAssembly?: WebAssembly }
+  if (api === undefined) throw new Error('WebAssembly is disabled, for example by --jitless')
+  return api
 }

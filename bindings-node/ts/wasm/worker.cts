@@ -1,35 +1,49 @@
-// The thread that has the engine, so that it goes on where the caller's loop is blocked.
+/**
+ * The worker thread that runs the WebAssembly engine, so that locks are renewed while the main event loop is blocked.
+ *
+ * `thread.ts` starts it and sends it calls. Asynchronous results go back through the parent port. Synchronous results
+ * go through a separate port, with a shared counter that the caller waits on.
+ */
+
 import { parentPort, workerData, type MessagePort } from 'node:worker_threads'
 
-import type { Place } from './host.js'
+import type { ProcessIdentity } from './host.js'
 
-/** What the thread begins with. */
-export interface Beginning {
+/** The `workerData` of the thread. */
+export interface WorkerData {
   readonly file: string
-  readonly place: Place
-  /** Counts what was replied to those who wait for it. */
+  readonly identity: ProcessIdentity
+  /** The number of synchronous replies sent. The caller waits on it with `Atomics.wait`. */
   readonly replied: Int32Array
-  /** Set once the clients are closed at exit. It is not a reply: a later `exit` handler would take that for its own. */
+  /**
+   * Set to 1 once the clients have closed at exit. It is separate from `replied`, because a call from a later `exit`
+   * handler would mistake it for its own reply.
+   */
   readonly closed: Int32Array
   readonly replies: MessagePort
 }
 
-/** What the thread is told: calls in JSON, whether somebody waits for the last one, or that process or thread end. */
-export type Order = readonly [kind: 'send' | 'ask' | 'exit' | 'end', calls: string]
+/**
+ * A message to the thread, with a JSON array of calls. `send` expects no reply, and `ask` expects the last call's
+ * result. `exit` closes all clients because the process is exiting. `end` closes them and stops the thread.
+ */
+export type WorkerMessage = readonly [kind: 'send' | 'ask' | 'exit' | 'end', calls: string]
 
-/** What somebody hears who waits; `hasEnded` where there will be no more of it. */
+/** The reply to `ask`. `hasEnded` is true if the engine has crashed. */
 export type Reply = readonly [answer: string, error?: string, hasEnded?: boolean]
 
-/** The calls that close clients at the exit are numbered down from here. */
-const CLOSING = -1
+/**
+ * The first id of the calls that close clients at exit. These ids count down, so they never collide with other calls.
+ */
+const FIRST_CLOSE_ID = -1
 
-/** How long a process that exits may be kept to give its locks back. */
+/** The timeout for releasing locks when the process exits. */
 const EXIT_LIMIT_MS = 100
 
-const { file, place, replied, closed, replies } = workerData as Beginning
+const { file, identity, replied, closed, replies } = workerData as WorkerData
 const port = parentPort as unknown as MessagePort
 
-// Whoever waits for a reply must not do so for ever, nor where one of the imports below fails.
+// Wake a blocked caller if this thread dies. The handlers come before the imports below, because those can fail too.
 process.on('exit', wake)
 process.on('uncaughtExceptionMonitor', (error) => {
   reply(['', String(error), true])
@@ -41,18 +55,20 @@ import { Engine } from './engine.js'
 import { nodeHost } from './node-host.js'
 import { webAssembly } from './webassembly.js'
 
-/** How many clients have yet to close before the process may end, or this thread. */
+/** The number of clients that must still close before the process or this thread can exit. */
 let closing = 0
 let isEnding = false
 
 const { Module } = webAssembly()
-const engine = new Engine(new Module(readFileSync(file)), nodeHost(place), (answers) => {
+const engine = new Engine(new Module(readFileSync(file)), nodeHost(identity), (json) => {
   if (closing === 0) {
-    port.postMessage(answers)
+    port.postMessage(json)
     return
   }
-  const batch = JSON.parse(answers) as unknown[]
-  closing -= batch.filter((value, index) => index % 3 === 1 && (value as number) <= CLOSING).length
+  const batch = JSON.parse(json) as unknown[]
+  closing -= batch.filter(
+    (value, index) => index % 3 === 1 && (value as number) <= FIRST_CLOSE_ID,
+  ).length
   if (closing === 0) finish()
 })
 
@@ -72,26 +88,26 @@ function wake(): void {
   Atomics.notify(replied, 0)
 }
 
-port.on('message', ([kind, calls]: Order) => {
+port.on('message', ([kind, calls]: WorkerMessage) => {
   if (kind === 'send') {
     engine.callAndTurn(calls)
   } else if (kind === 'ask') {
     try {
       reply([engine.call(calls)])
     } catch (error) {
-      // Whatever else it is, the engine cannot go on after it.
+      // `TypeError` means a malformed call. Any other error is a crash of the engine.
       if (!(error instanceof TypeError)) throw error
       reply(['', error.message])
     }
   } else {
     isEnding = kind === 'end'
     engine.call(calls)
-    const { $: bridge } = engine.begun.bridge
+    const { $: bridge } = engine.info.bridge
     closing = Number(
-      engine.call(JSON.stringify([[bridge, 'closeClients', CLOSING, EXIT_LIMIT_MS]])),
+      engine.call(JSON.stringify([[bridge, 'closeClients', FIRST_CLOSE_ID, EXIT_LIMIT_MS]])),
     )
     if (closing === 0) finish()
   }
 })
 
-reply([JSON.stringify(engine.begun)])
+reply([JSON.stringify(engine.info)])

@@ -1,19 +1,21 @@
+/** Provides the WebAssembly engine with the clocks, timers and sockets of a Cloudflare Worker. */
+
 import type { Clocks, Host } from '../host.js'
 import { WorkerSockets, type Dial } from './sockets.js'
 
-/** WASI's answer where there are no more folders. */
+/** The WASI error that signals that there are no preopened directories. */
 const BAD_FILE = 8
 
-/** A request to a Worker as a host, or a Durable Object. */
+/** Returns the host for a Worker's request or a Durable Object. */
 export function workerHost(dial: Dial): Host {
   return {
-    // A Worker knows neither its machine nor its process.
-    place: { machine: 'cloudflare-worker', process: 1 },
+    // A Worker has no host name or process id.
+    identity: { machine: 'cloudflare-worker', process: 1 },
     clocks: clocks(),
     timers: {
-      soon: (ring) => setTimeout(ring, 0),
-      after(ms, ring) {
-        const timer = setTimeout(ring, ms)
+      soon: (callback) => setTimeout(callback, 0),
+      after(ms, callback) {
+        const timer = setTimeout(callback, ms)
         return () => {
           clearTimeout(timer)
         }
@@ -21,20 +23,23 @@ export function workerHost(dial: Dial): Host {
     },
     random: (into) => crypto.getRandomValues(into),
     files: () => ({ fd_prestat_get: () => BAD_FILE }),
-    network: (happened) => new WorkerSockets(dial, happened),
+    network: (onEvent) => new WorkerSockets(dial, onEvent),
   }
 }
 
 /**
- * The host of an engine that only reads tickets and words errors. That has to work at module scope too, where a Worker
- * gets no timers and no randomness. It must never have a client.
+ * Returns the host for an engine that only decodes tickets and formats errors. That must also work at module scope,
+ * where a Worker cannot use timers or randomness. Never create a client on this host.
  */
 export function idleHost(dial: Dial): Host {
-  const nothing = (): void => undefined
-  return { ...workerHost(dial), timers: { soon: nothing, after: () => nothing }, random: nothing }
+  const noop = (): void => undefined
+  return { ...workerHost(dial), timers: { soon: noop, after: () => noop }, random: noop }
 }
 
-/** A Worker has only the date: `performance.now` is the same. Steps back are left out, as they would prolong a lock. */
+/**
+ * Derives a monotonic clock from the date, which is a Worker's only clock. Backward steps are ignored, because they
+ * would make a lock seem valid for longer.
+ */
 function clocks(): Clocks {
   let last = Date.now()
   let elapsed = 0

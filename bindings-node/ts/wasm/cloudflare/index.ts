@@ -1,7 +1,13 @@
-// The engine as WebAssembly behind the names of the native module, in a Cloudflare Worker.
-import { written } from '../calls.js'
+/**
+ * The WebAssembly engine for Cloudflare Workers, with the same exports as the native addon.
+ *
+ * A Worker's sockets and timers belong to the request or Durable Object that created them, so each client gets a
+ * separate engine.
+ */
+
+import { encodeCall } from '../calls.js'
 import { Engine } from '../engine.js'
-import { CLASSES, Remote } from '../remote.js'
+import { CLASSES, Remote } from '../proxies.js'
 import { Session, SessionBridge } from '../session.js'
 import { idleHost, workerHost } from './host.js'
 import { OUTSIDE_REQUEST } from './limits.js'
@@ -9,7 +15,10 @@ import { canMarkRequests, isInRequest } from './request.js'
 import { RequestEngine } from './runner.js'
 import type { Dial } from './sockets.js'
 
-/** What stands for the native module. Only an ES module can import its arguments: `loader/workerd.mjs`. */
+/**
+ * Returns the replacement for the native addon. `loader/workerd.mjs` passes in the compiled module and the socket
+ * function, which only an ES module can import.
+ */
 export function moduleOf(module: object, dial: Dial): object {
   if (!canMarkRequests()) {
     throw new Error('quorlock needs nodejs_compat and a compatibility_date of 2026-03-17 or later')
@@ -17,9 +26,9 @@ export function moduleOf(module: object, dial: Dial): object {
   let idle: Engine | undefined
   const pure =
     (name: string) =>
-    (...given: unknown[]): unknown => {
+    (...args: unknown[]): unknown => {
       idle ??= new Engine(module, idleHost(dial), () => undefined)
-      return JSON.parse(idle.call(`[${written(0, name, given)}]`))
+      return JSON.parse(idle.call(`[${encodeCall(0, name, args)}]`))
     }
   return {
     ...CLASSES,
@@ -27,13 +36,13 @@ export function moduleOf(module: object, dial: Dial): object {
     readTicket: pure('readTicket'),
     invalidArgument: pure('invalidArgument'),
     unknownOption: pure('unknownOption'),
-    // An engine for each client: a shared one would write to the sockets of one request in the turn of another.
-    connect(...given: unknown[]): unknown {
+    // A shared engine would write to one request's sockets while it runs in another request.
+    connect(...args: unknown[]): unknown {
       if (!isInRequest()) return OUTSIDE_REQUEST
       const session = new Session((own) => new RequestEngine(module, workerHost(dial), own))
-      const made = session.call(0, 'connect', 'now', given)
-      if (!(made instanceof Remote)) session.runner.listen(false)
-      return made
+      const client = session.call(0, 'connect', 'now', args)
+      if (!(client instanceof Remote)) session.runner.listen(false)
+      return client
     },
   }
 }

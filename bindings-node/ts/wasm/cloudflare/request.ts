@@ -1,22 +1,26 @@
-// Tells requests apart. The platform has no name for the present one, but it throws where a rule about them is broken.
+/**
+ * Detects which Cloudflare request is running. The platform exposes no request id, so these functions try an operation
+ * that throws outside the right request.
+ */
+
 import { AsyncLocalStorage } from 'node:async_hooks'
 
-const nothing = (): void => undefined
+const noop = (): void => undefined
 
-/** False at module scope. */
+/** Returns true inside a request or Durable Object, and false at module scope. */
 export function isInRequest(): boolean {
   return succeeds(() => {
-    clearTimeout(setTimeout(nothing, 0))
+    clearTimeout(setTimeout(noop, 0))
   })
 }
 
-/** A function that tells whether it is called in the same request, or Durable Object, as this one. */
+/** Returns a function that returns true only when it is called in the current request or Durable Object. */
 export function markRequest(): () => boolean {
-  const bound = AsyncLocalStorage.bind(nothing)
+  const bound = AsyncLocalStorage.bind(noop)
   return () => succeeds(bound)
 }
 
-/** False with compatibility settings under which a mark would fit every request. */
+/** Returns false if the Worker's compatibility settings would make {@link markRequest} match every request. */
 export function canMarkRequests(): boolean {
   const { Cloudflare } = globalThis as {
     Cloudflare?: { compatibilityFlags: Record<string, boolean> }

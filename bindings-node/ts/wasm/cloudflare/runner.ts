@@ -1,32 +1,34 @@
+/**
+ * Ties the WebAssembly engine of one client to the Cloudflare request or Durable Object that created it.
+ *
+ * Only its timer keeps a running engine alive, and the platform drops timers when a request ends. The calls and guards
+ * that a cancelled request leaves behind therefore do not retain the engine's memory.
+ */
+
 import type { Failure } from '../../../native/index.js'
-import type { Begun } from '../engine.js'
+import type { ModuleInfo } from '../engine.js'
 import type { Host } from '../host.js'
 import { InlineEngine } from '../inline.js'
 import type { Runner } from '../runner.js'
 import type { Session } from '../session.js'
-import { beyondLimits, OTHER_REQUEST } from './limits.js'
+import { checkWorkerSupport, OTHER_REQUEST } from './limits.js'
 import { markRequest } from './request.js'
 
-/** Nothing tells of the end of a request but that its engine is collected. */
+/** Cleans up after a request. The garbage collection of its engine is the only sign that it has ended. */
 const collected = new FinalizationRegistry<WeakRef<Session>>((session) => session.deref()?.drop())
 
-/**
- * The engine of one client, which belongs to the request or Durable Object that made it.
- *
- * A running engine is kept by its timer alone, which the platform drops with the request. So the calls and guards that a
- * cancelled request leaves behind do not keep the engine's memory.
- */
+/** A runner that rejects calls from other requests. */
 export class RequestEngine implements Runner {
-  readonly begun: Begun
+  readonly info: ModuleInfo
   readonly #isOwnRequest = markRequest()
   readonly #running: WeakRef<InlineEngine>
-  /** The engine while it may have no timer: that would keep a Durable Object awake, and billed. */
+  /** A strong reference to the engine while it has no timer. A timer would keep a Durable Object awake and billed. */
   #sleeping: InlineEngine | undefined
   #isDone = false
 
   constructor(module: object, host: Host, session: Session) {
     const engine = new InlineEngine(module, host, session)
-    this.begun = engine.begun
+    this.info = engine.info
     this.#running = new WeakRef(engine)
     collected.register(engine, new WeakRef(session))
   }
@@ -35,23 +37,23 @@ export class RequestEngine implements Runner {
     return this.#sleeping ?? this.#running.deref()
   }
 
-  get whyEnded(): string | undefined {
-    return this.#engine?.whyEnded
+  get stopReason(): string | undefined {
+    return this.#engine?.stopReason
   }
 
-  refusal(method: string, given: readonly unknown[]): Failure | undefined {
+  checkSupported(method: string, args: readonly unknown[]): Failure | undefined {
     if (this.#engine === undefined || !this.#isOwnRequest()) return OTHER_REQUEST
-    return beyondLimits(method, given)
+    return checkWorkerSupport(method, args)
   }
 
   send(call: string): void {
-    if (this.#isOwnRequest()) this.#engine?.ask(call)
-    // As from a finalizer. The turn that follows a call would run outside the request, without its sockets.
+    if (this.#isOwnRequest()) this.#engine?.callSync(call)
+    // Outside the request, as in a finalizer, queue the call. It would trigger a turn that cannot use the sockets.
     else this.#engine?.defer(call)
   }
 
-  ask(call: string): string | undefined {
-    return this.#engine?.ask(call)
+  callSync(call: string): string | undefined {
+    return this.#engine?.callSync(call)
   }
 
   keepAlive(keep: boolean): void {
@@ -63,11 +65,11 @@ export class RequestEngine implements Runner {
 
   listen(listen: boolean): void {
     if (listen) return
-    this.closed()
+    this.onClientClosed()
     this.keepAlive(false)
   }
 
-  closed(): void {
+  onClientClosed(): void {
     this.#isDone = true
   }
 }

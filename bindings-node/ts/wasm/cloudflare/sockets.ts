@@ -1,6 +1,8 @@
+/** Provides the WebAssembly engine with sockets from `cloudflare:sockets`. It mirrors `../sockets.ts`. */
+
 import type { Exports, Network } from '../host.js'
 
-/** What is used of a socket of `cloudflare:sockets`. */
+/** The members of a Cloudflare socket that this module uses. */
 interface Socket {
   readonly readable: ReadableStream<Uint8Array>
   readonly writable: WritableStream<Uint8Array>
@@ -20,67 +22,68 @@ interface Connection {
   unsentBytes: number
 }
 
-/** With more than this unsent, the engine has to wait. */
+/** The amount of unsent data above which the engine must wait for `socket_drained`. */
 const UNSENT_MAX_BYTES = 16_384
 
 const NOTHING = new Uint8Array()
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
-/** A Worker's sockets for the module, by numbers that it gives them. */
+/** The open sockets of one module instance, by the id that the module chose. */
 export class WorkerSockets implements Network {
   readonly #dial: Dial
-  readonly #happened: () => void
+  readonly #onEvent: () => void
   readonly #open = new Map<number, Connection>()
   #engine!: Exports
 
   readonly imports = {
-    connect: (number: number, at: number, length: number, port: number): void => {
+    connect: (id: number, at: number, length: number, port: number): void => {
       const name = decoder.decode(this.#bytes(at, length))
       const hostname = name.includes(':') ? `[${name}]` : name
       const options = { secureTransport: 'starttls', allowHalfOpen: false } as const
-      this.#begin(number, 'cannot connect', () => this.#dial({ hostname, port }, options))
+      this.#openSocket(id, 'cannot connect', () => this.#dial({ hostname, port }, options))
     },
-    // It takes no terms: `limits.ts` has refused all but the platform's own.
-    secure: (number: number): void => {
-      const plain = this.#open.get(number)?.socket
-      if (plain !== undefined) this.#begin(number, 'TLS', () => plain.startTls())
+    // The TLS settings are ignored here, because `limits.ts` has rejected everything except the platform's defaults.
+    secure: (id: number): void => {
+      const plain = this.#open.get(id)?.socket
+      if (plain !== undefined) this.#openSocket(id, 'TLS', () => plain.startTls())
     },
-    write: (number: number, at: number, length: number): number => {
-      const connection = this.#open.get(number)
+    write: (id: number, at: number, length: number): number => {
+      const connection = this.#open.get(id)
       if (connection?.socket === undefined) return 1
       const ended = (): void => {
-        this.#tell(number, this.#engine.socket_ended)
+        this.#report(id, this.#engine.socket_ended)
       }
       if (connection.writer === undefined) {
         connection.writer = connection.socket.writable.getWriter()
-        // No sooner, because TLS cannot start on a socket that is being read. The client speaks first.
-        this.#read(number, connection.socket).then(ended, ended)
+        // Start reading on the first write, because TLS cannot start on a socket that is being read. A Redis server
+        // never sends first.
+        this.#read(id, connection.socket).then(ended, ended)
       }
       connection.unsentBytes += length
       const isFull = connection.unsentBytes > UNSENT_MAX_BYTES
-      // A copy: the memory may grow and move before the bytes are gone.
+      // Copy the bytes, because the module's memory may move before they are sent.
       connection.writer.write(this.#bytes(at, length).slice()).then(() => {
         connection.unsentBytes -= length
-        if (isFull) this.#tell(number, this.#engine.socket_drained)
+        if (isFull) this.#report(id, this.#engine.socket_drained)
       }, ended)
       return isFull ? 0 : 1
     },
-    close: (number: number): void => {
-      const socket = this.#open.get(number)?.socket
-      this.#open.delete(number)
+    close: (id: number): void => {
+      const socket = this.#open.get(id)?.socket
+      this.#open.delete(id)
       socket?.close().catch(() => undefined)
     },
     objection: (): number => 0,
   }
 
-  constructor(dial: Dial, happened: () => void) {
-    // The platform's function refuses to be called as a method of another object.
+  constructor(dial: Dial, onEvent: () => void) {
+    // The platform's `connect` throws if it is called as a method of another object.
     this.#dial = (address, options) => dial(address, options)
-    this.#happened = happened
+    this.#onEvent = onEvent
   }
 
-  serve(engine: Exports): void {
+  attach(engine: Exports): void {
     this.#engine = engine
   }
 
@@ -89,39 +92,41 @@ export class WorkerSockets implements Network {
   }
 
   closeAll(): void {
-    for (const number of this.#open.keys()) this.imports.close(number)
+    for (const id of this.#open.keys()) this.imports.close(id)
   }
 
-  /** The platform has no codes for why a socket does not open, so `whyNot` stands for all reasons. */
-  #begin(number: number, whyNot: string, open: () => Socket): void {
-    const connection = this.#open.get(number) ?? { unsentBytes: 0 }
-    this.#open.set(number, connection)
-    // Even what `open` throws is told later: the module is in the middle of a turn.
+  /**
+   * Opens or upgrades a socket. The platform provides no error codes, so every failure is reported as `failureKeyword`.
+   */
+  #openSocket(id: number, failureKeyword: string, open: () => Socket): void {
+    const connection = this.#open.get(id) ?? { unsentBytes: 0 }
+    this.#open.set(id, connection)
+    // Report even a synchronous exception asynchronously, because the module must not be re-entered during a turn.
     new Promise((resolve) => {
       connection.socket = open()
       resolve(connection.socket.opened)
     }).then(
       () => {
-        this.#tell(number, this.#engine.socket_ready)
+        this.#report(id, this.#engine.socket_ready)
       },
       () => {
-        this.#tell(number, this.#engine.socket_ended, encoder.encode(whyNot))
+        this.#report(id, this.#engine.socket_ended, encoder.encode(failureKeyword))
       },
     )
   }
 
-  async #read(number: number, socket: Socket): Promise<void> {
+  async #read(id: number, socket: Socket): Promise<void> {
     const reader = socket.readable.getReader()
     for (let read = await reader.read(); !read.done; read = await reader.read()) {
-      this.#tell(number, this.#engine.socket_received, read.value)
+      this.#report(id, this.#engine.socket_received, read.value)
     }
   }
 
-  #tell(number: number, event: Exports['socket_ended'], bytes: Uint8Array = NOTHING): void {
-    if (!this.#open.has(number)) return
+  #report(id: number, event: Exports['socket_ended'], bytes: Uint8Array = NOTHING): void {
+    if (!this.#open.has(id)) return
     this.#bytes(this.#engine.room(bytes.length), bytes.length).set(bytes)
-    event(number, bytes.length)
-    this.#happened()
+    event(id, bytes.length)
+    this.#onEvent()
   }
 
   #bytes(at: number, length: number): Uint8Array {

@@ -1,4 +1,9 @@
-/** The module's words for what Node says of connections and certificates. */
+/**
+ * Maps Node.js socket and TLS error codes to the failure keywords that the WebAssembly engine understands.
+ *
+ * The engine matches these exact strings and turns them into the same messages as the native module. Users never see
+ * them.
+ */
 
 const CONNECTION: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'refused',
@@ -38,13 +43,14 @@ const TLS: Readonly<Record<string, string>> = {
   ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE: 'certificate maybe wanted',
 }
 
-export function whyNoConnection({ code = '' }: NodeJS.ErrnoException): string {
+export function connectFailureOf({ code = '' }: NodeJS.ErrnoException): string {
   return CONNECTION[code] ?? 'cannot connect'
 }
 
-export function whyNoTls({ code = '' }: NodeJS.ErrnoException): string {
+/** Returns the keyword for a TLS error, or `''` if the peer only closed the connection. */
+export function tlsFailureOf({ code = '' }: NodeJS.ErrnoException): string {
   if (code === 'ECONNRESET' || code === 'EPIPE') return ''
-  // OpenSSL 3.2 and later call the alerts of SSL 3 by another name.
+  // OpenSSL 3.2 renamed the `SSLV3` alerts to `SSL/TLS`.
   const known = code.replace('SSL/TLS', 'SSLV3')
   return TLS[known] ?? (code.includes('_ALERT_') ? 'refused TLS' : 'TLS')
 }
