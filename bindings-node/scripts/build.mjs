@@ -1,6 +1,6 @@
-// Makes dist/ of ts/: CommonJS by tsc, and for each entry a module that passes the same objects on.
-// One implementation behind both, so that `instanceof` holds whoever imported what, and each
-// environment has one bridge.
+// Compiles ts/ to CommonJS in dist/, and writes an ES module for each entry point that re-exports it.
+//
+// Both module formats share one implementation, so `instanceof` works across them and the process has one bridge.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -13,7 +13,7 @@ execFileSync(process.execPath, [tsc, '-p', 'tsconfig.json'], { cwd: root, stdio:
 const { exports } = JSON.parse(readFileSync(new URL('package.json', root), 'utf8'))
 for (const entry of Object.values(exports)) {
   if (typeof entry === 'string') continue
-  // An entry whose users import its class as the default says so by exporting one.
+  // `export *` omits the default export, which only quorlock/redlock has.
   const isNamed = !/\bas default\b/.test(readFileSync(new URL(entry.require.types, root), 'utf8'))
   const passOn = `export * from './index.js'\n${isNamed ? '' : `export { Redlock as default } from './index.js'\n`}`
   writeFileSync(new URL(entry.import.default, root), passOn)

@@ -1,5 +1,5 @@
-// `npm install git+…` clones the repository and runs this: it builds the native module and dist/, and makes the clone
-// the package. Anywhere else it does nothing, so `npm ci` in a checkout builds nothing.
+// The `prepare` script for `npm install git+…`. It builds the native addon and dist/, and turns npm's clone of the
+// repository into the package. It does nothing elsewhere, so `npm ci` in a checkout does not build.
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, rmSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -7,20 +7,20 @@ import { fileURLToPath } from 'node:url'
 const binding = fileURLToPath(new URL('../', import.meta.url))
 const root = fileURLToPath(new URL('../../', import.meta.url))
 
-/** How npm tells the install in its clone of a dependency from others. */
+/** npm sets this variable only while it prepares a git dependency. */
 if (process.env._PACOTE_NO_PREPARE_ === undefined) process.exit()
 
 function need(program, what) {
   if (spawnSync(program, ['--version'], { cwd: root }).status === 0) return
-  console.error(`quorlock is built from its sources here, which needs ${what}`)
+  console.error(`Building quorlock from source requires ${what}`)
   process.exit(1)
 }
 const rustup = 'curl https://sh.rustup.rs -sSf | sh -s -- -y'
-need('cargo', `Rust, and there is no cargo on PATH. To get it: ${rustup}`)
+need('cargo', `Rust, but cargo is not on PATH. To install it: ${rustup}`)
 if (process.platform !== 'win32') {
   need(
     'cc',
-    'a C compiler, and there is no cc on PATH. To get it: apt install gcc, or xcode-select --install',
+    'a C compiler, but cc is not on PATH. To install it: apt install gcc, or xcode-select --install',
   )
 }
 

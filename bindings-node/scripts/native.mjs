@@ -1,4 +1,4 @@
-// The addon, its loader and its types into native/, from what cargo has built: `native.mjs [PROFILE]`.
+// Copies the addon that cargo built, its loader and its type declarations into native/. Usage: `native.mjs [PROFILE]`.
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -8,7 +8,7 @@ import { generateTypeDef } from '@napi-rs/cli'
 const root = new URL('../', import.meta.url)
 const profile = process.argv[2] ?? 'debug'
 
-// Where cargo puts things is the user's choice.
+// Query cargo, because the user may have configured a different target directory.
 const metadata = ['metadata', '--format-version=1', '--no-deps', '--offline']
 const described = execFileSync('cargo', metadata, { cwd: root, encoding: 'utf8', maxBuffer: 1e8 })
 const built = JSON.parse(described).target_directory

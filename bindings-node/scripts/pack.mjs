@@ -1,5 +1,8 @@
-// Packs for npm: `pack.mjs FOLDER native PLATFORM ADDON [SBOM]` makes the package for one platform, `pack.mjs FOLDER main
-// [--sbom SBOM] PLATFORM…` the package itself, which has those for these platforms as optional dependencies.
+// Creates npm tarballs in DIRECTORY.
+//
+// `pack.mjs DIRECTORY native PLATFORM ADDON [SBOM]` packs the native package for one platform.
+// `pack.mjs DIRECTORY main [--sbom SBOM] PLATFORM…` packs the main package, with those platforms as optional
+// dependencies.
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

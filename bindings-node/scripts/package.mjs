@@ -1,5 +1,7 @@
-// Packs what npm would get for this machine into target/npm, and uses it as a user would: installed in a clean folder,
-// from an ES module, from CommonJS, from TypeScript, and without the native module, which a warning has to name.
+// Packs the npm packages for this machine into target/npm, and tests them in a clean directory.
+//
+// It uses them from an ES module, CommonJS and TypeScript. It then removes the native package, and checks that the
+// WebAssembly fallback works and that its warning names the missing package.
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -25,7 +27,7 @@ rmSync(tarballs, { recursive: true, force: true })
 const addon = join(binding, 'native/quorlock.node')
 if (platform === 'linux') run('strip', ['--strip-unneeded', addon], binding)
 pack('native', host, addon)
-// Only platforms that are in this release: a name without a package behind it is an invitation.
+// List only the platforms in this release. An attacker could publish a package under any unclaimed name.
 pack('main', host)
 
 const packed = readdirSync(tarballs).map((file) => join(tarballs, file))

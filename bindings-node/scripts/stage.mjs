@@ -1,4 +1,4 @@
-// Lays out what npm gets: the package itself, and one package with the native module for each platform.
+// Lays out the contents of the npm packages: the main package, and one native package for each platform.
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -9,7 +9,7 @@ const LICENSES = ['LICENSE', 'LICENSE-MIT', 'LICENSE-APACHE']
 
 export const manifest = JSON.parse(readFileSync(join(binding, 'package.json'), 'utf8'))
 
-/** The package that has the native module for a platform such as `linux-x64-gnu`. */
+/** Returns the name of the native package for a platform such as `linux-x64-gnu`. */
 export const nativeName = (platform) => `@quorlock/native-${platform}`
 
 function write(folder, described) {
@@ -19,10 +19,10 @@ function write(folder, described) {
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(described, null, 2)}\n`)
 }
 
-/** The package itself, which gets the native module from one of the packages for `platforms`. */
+/** Lays out the main package, with the native packages for `platforms` as optional dependencies. */
 export function stageMain(folder, platforms, sbom) {
   mkdirSync(join(folder, 'native'), { recursive: true })
-  // From a git URL the package is made without WebAssembly.
+  // An installation from a git URL does not build the WebAssembly module.
   const wasm = 'native/quorlock.wasm'
   const built = existsSync(join(binding, wasm)) ? [wasm] : []
   for (const path of ['dist', 'native/index.d.ts', 'README.md', ...built]) {
@@ -38,7 +38,7 @@ export function stageMain(folder, platforms, sbom) {
   write(folder, { ...described, optionalDependencies: Object.fromEntries(versions) })
 }
 
-/** The package for one platform, with the addon that was built for it. */
+/** Lays out the native package for one platform. */
 export function stageNative(folder, platform, addon, sbom) {
   mkdirSync(folder, { recursive: true })
   cpSync(addon, join(folder, 'quorlock.node'))

@@ -1,5 +1,6 @@
-// The engine as WebAssembly into native/, from what cargo has built: `wasm.mjs MODULE`. Not compressed, because Cloudflare
-// Workers run only modules that were uploaded as such.
+// Copies the WebAssembly module that cargo built into native/. Usage: `wasm.mjs MODULE`.
+//
+// The module is not compressed, because a Cloudflare Worker cannot compile WebAssembly at run time.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 
 const shipped = new URL('../native/quorlock.wasm', import.meta.url)

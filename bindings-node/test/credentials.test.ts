@@ -87,9 +87,9 @@ test('a function without an answer is named by calls, and warned of once, withou
   for (const [credentials, why] of [
     [() => Promise.reject(new TypeError('hunter2 is wrong')), 'function failed with TypeError'],
     [() => Promise.reject(Object.assign(new Error(), { name: 'hunter2' })), 'with an error'],
-    [gives(undefined), 'what the function gives must be an object, is of type undefined'],
-    [gives(null), 'must be an object, is null'],
-    [gives('hunter2'), 'must be an object, is of type string'],
+    [gives(undefined), "the function's result must be an object, but is of type undefined"],
+    [gives(null), 'must be an object, but is null'],
+    [gives('hunter2'), 'must be an object, but is of type string'],
     [
       gives({ username: 'app', password: 'hunter2' }),
       'username: is not an option here; write user',
@@ -116,7 +116,7 @@ test('a function without an answer is named by calls, and warned of once, withou
     }
     await client.close()
     // That the node is lost by that may be told as well.
-    const unanswered = warned.filter((text) => text.startsWith('no credentials for redis:'))
+    const unanswered = warned.filter((text) => text.startsWith('cannot get credentials for redis:'))
     assert.equal(unanswered.length, 1, warned.join())
     assert.ok(unanswered[0]?.includes(why), warned.join())
     assert.doesNotMatch(warned.join(), /hunter2/)

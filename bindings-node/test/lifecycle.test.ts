@@ -140,11 +140,11 @@ test('a lock that was given back because nobody kept its guard is warned of, onc
     gc()
   }
   await later(50)
-  const told = warnings.map(({ message }) => message.replace(/ was given back.*/, '')).sort()
+  const told = warnings.map(({ message }) => message.replace(/ was released.*/, '')).sort()
   assert.deepEqual(told, [`the lock on "unkept:it's mine"`, "the lock on 'unkept:twice'"])
   const [{ name, message, code }] = warnings as [NodeJS.ErrnoException]
   assert.deepEqual([name, code], ['QuorlockWarning', 'QUORLOCK_GUARD_NOT_KEPT'])
-  assert.match(message, /nobody kept its guard: use using\(\), "await using", or keep what/)
+  assert.match(message, /guard was garbage-collected\. Use using\(\) or "await using", or keep a/)
   assert.equal(kept.isHeld, true)
   await kept.release()
   await election.resign()

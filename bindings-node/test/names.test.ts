@@ -27,7 +27,7 @@ test('a name that was made of no text is refused, and told what to use', () => {
     [new Date(0), /toISOString/],
     [missing.id, /missing/],
     [Number('x'), /missing/],
-    [new Date('x').toUTCString(), /a date that is none/],
+    [new Date('x').toUTCString(), /an invalid date/],
     [`${missing.id}:lines`, /missing/],
     [`{${missing.id}}/lines`, /missing/],
   ]

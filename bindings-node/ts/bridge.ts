@@ -1,171 +1,181 @@
+/**
+ * Turns the engine's asynchronous calls into promises, and routes its events to listeners.
+ *
+ * Each call and each listener has a numeric id. The engine runs on its own thread and passes results and events to
+ * `dispatch` in batches, so many results cost one wake-up of the event loop. The Rust side is `src/bridge.rs`, and the
+ * WebAssembly equivalent is `wasm/session.ts`.
+ */
+
 import { isMainThread } from 'node:worker_threads'
 
 import { Bridge, type Failure, type NativeGuard } from '../native/index.js'
 import { aborted, errorOf, type QuorlockError } from './errors.js'
 import type { LossReason } from './reports.js'
 
-/** Kinds of deliveries, as `src/answer.rs` numbers them. */
+/** The kinds of entries in a batch. The numbers must match Rust's `Kind`. Kind 2 is an event for a listener. */
 const DONE = 0
 const FAILED = 1
-/** An engine has ended, and with it all that is kept of it: only as WebAssembly, see `wasm/session.ts`. */
+/** The WebAssembly engine has crashed, so all of its locks are lost. See `wasm/session.ts`. */
 const ENDED = 3
-/** The same where its callers have ended too, as with a request to a Cloudflare Worker. */
+/** The WebAssembly engine was discarded together with its callers, as at the end of a Cloudflare request. */
 const DROPPED = 4
 
-/** Whether a guard is one of the engine that has ended. */
+/** Returns true if `guard` belongs to the engine that has stopped. */
 type Owns = (guard: NativeGuard) => boolean
 
-/** Something that hears of what happens to it. */
+/** A receiver of engine events: a client, or a guard that waits for the loss of its lock. */
 export interface Listener {
-  hear(news: unknown): void
+  handleEvent(event: unknown): void
 }
 
-/** What may end a call early. */
+/** A call's `AbortSignal`, with the details for its `AbortError`. */
 export interface Abortable {
   readonly signal: AbortSignal | undefined
   readonly operation: string
   readonly resource?: string
 }
 
-/** Whose call it is, where that is a held lock: an error of it tells why the lock was lost. */
+/** The guard that made a call. Its `loss` is added to the call's error. */
 export interface Holder {
   readonly loss: LossReason | null
 }
 
-/** A call under way. */
+/** A pending call. */
 interface Call {
-  /** Takes the answer, or {@link Failed}. */
-  readonly end: (answer: unknown) => void
+  /** Resolves the call's promise with the result or with a {@link Failed}. */
+  readonly resolve: (result: unknown) => void
   readonly abortable: Abortable | undefined
   readonly holder: Holder | undefined
 }
 
-/** The calls that one signal gives up. They share a listener, because Node takes eleven for a leak. */
-interface Signalled {
+/** The pending calls of one signal. They share one listener, because Node warns of a leak above ten. */
+interface SignalState {
   readonly ids: Set<number>
   readonly listener: () => void
 }
 
-/** A call that failed, on its way to whoever awaits it. */
+/** A failed result. The error is created later, so that its stack trace includes the awaiting callers. */
 class Failed {
   constructor(readonly error: () => QuorlockError) {}
 }
 
-/** One count for calls and listeners, so that a late word never meets another's number. */
-let last = 0
+/** Calls and listeners share one counter, so that a late delivery cannot reach the wrong receiver. */
+let lastId = 0
 const calls = new Map<number, Call>()
-const signals = new WeakMap<AbortSignal, Signalled>()
+const signals = new WeakMap<AbortSignal, SignalState>()
 const listeners = new Map<number, WeakRef<Listener>>()
-const forgotten = new FinalizationRegistry<number>((id) => listeners.delete(id))
+const collectedListeners = new FinalizationRegistry<number>((id) => listeners.delete(id))
 
-/** This environment's bridge to the engine; each worker has its own, and so has each copy of this module. */
+/** The bridge to the engine. Each worker thread and each copy of this module has a separate one. */
 export const bridge = new Bridge(dispatch)
-// The engine keeps the dispatcher only while somebody waits for it: a test file's whole world hangs on it.
+// The engine holds `dispatch` strongly only while it is needed, so that a test file's sandbox can be collected. This
+// property keeps the function alive for as long as the bridge.
 Object.defineProperty(bridge, 'dispatch', { value: dispatch })
 
-// A process that exits gives its locks back. A worker's are given back by the engine, which outlives it.
+// Release the locks when the process exits. The engine outlives a worker thread, and then releases the worker's locks.
 if (isMainThread) bridge.closeAtExit()
 
-/** The answer to the native call that `start` begins under the number it is given. */
+/** Calls `start` with a new call id, and resolves with the result that the engine delivers for that id. */
 export async function call<T>(
   start: (id: number) => void,
   abortable?: Abortable,
   holder?: Holder,
 ): Promise<T> {
   if (abortable?.signal?.aborted === true) throw aborted(abortable)
-  const answer = await new Promise<unknown>((resolve) => {
-    const id = ++last
-    calls.set(id, { end: resolve, abortable, holder })
-    if (abortable?.signal !== undefined) obey(abortable.signal, id)
+  const result = await new Promise<unknown>((resolve) => {
+    const id = ++lastId
+    calls.set(id, { resolve, abortable, holder })
+    if (abortable?.signal !== undefined) watchSignal(abortable.signal, id)
     start(id)
   })
-  // Made here and not where the answer arrived: so its stack leads through those who await the call.
-  if (answer instanceof Failed) throw answer.error()
-  return answer as T
+  // Create the error here rather than in `dispatch`, so that its async stack trace includes the callers.
+  if (result instanceof Failed) throw result.error()
+  return result as T
 }
 
-/** A number under which news reach `listener` as long as somebody else keeps it. */
+/** Registers `listener` and returns its id. The listener is held weakly. */
 export function listen(listener: Listener): number {
-  const id = ++last
+  const id = ++lastId
   listeners.set(id, new WeakRef(listener))
-  forgotten.register(listener, id, listener)
+  collectedListeners.register(listener, id, listener)
   return id
 }
 
-/** Listeners that are there until the news have come, though nobody else keeps them, each with its lock. */
-export const kept = new Map<Listener, NativeGuard>()
+/** Guards that must not be garbage-collected until their lock ends, because their signal is in use. */
+export const pinned = new Map<Listener, NativeGuard>()
 
-export function keep(listener: Listener, guard: NativeGuard): void {
-  if (kept.size === 0) bridge.keepListening(true)
-  kept.set(listener, guard)
+export function pin(listener: Listener, guard: NativeGuard): void {
+  if (pinned.size === 0) bridge.keepListening(true)
+  pinned.set(listener, guard)
 }
 
-export function letGo(listener: Listener): void {
-  if (kept.delete(listener) && kept.size === 0) bridge.keepListening(false)
+export function unpin(listener: Listener): void {
+  if (pinned.delete(listener) && pinned.size === 0) bridge.keepListening(false)
 }
 
-/** Gives the call `id` up when `signal` is aborted. */
-function obey(signal: AbortSignal, id: number): void {
-  let signalled = signals.get(signal)
-  if (signalled === undefined) {
+/** Cancels the call `id` when `signal` is aborted. */
+function watchSignal(signal: AbortSignal, id: number): void {
+  let state = signals.get(signal)
+  if (state === undefined) {
     const ids = new Set<number>()
     const listener = (): void => {
-      for (const under of ids) bridge.cancel(under)
+      for (const callId of ids) bridge.cancel(callId)
     }
-    signalled = { ids, listener }
-    signals.set(signal, signalled)
+    state = { ids, listener }
+    signals.set(signal, state)
     signal.addEventListener('abort', listener, { once: true })
   }
-  signalled.ids.add(id)
+  state.ids.add(id)
 }
 
-/** The call `id` has ended: `signal` is not listened to for longer than its last call. */
-function leave(signal: AbortSignal, id: number): void {
-  const signalled = signals.get(signal)
-  if (signalled?.ids.delete(id) !== true || signalled.ids.size > 0) return
+/** Removes the finished call `id` from `signal`, and removes the listener after the last call. */
+function unwatchSignal(signal: AbortSignal, id: number): void {
+  const state = signals.get(signal)
+  if (state?.ids.delete(id) !== true || state.ids.size > 0) return
   signals.delete(signal)
-  signal.removeEventListener('abort', signalled.listener)
+  signal.removeEventListener('abort', state.listener)
 }
 
-/** Takes everything that has come since the last time: word, number and value in turn. */
+/** Handles a batch from the engine. It is a flat array of (kind, id, value) triples. */
 function dispatch(batch: unknown[]): void {
   for (let index = 0; index < batch.length; index += 3) {
-    const word = batch[index]
+    const kind = batch[index]
     const id = batch[index + 1] as number
     const value = batch[index + 2]
-    if (word === DONE || word === FAILED) {
-      settle(id, word === FAILED, value)
-    } else if (word === ENDED) {
-      for (const [listener, guard] of kept) if ((value as Owns)(guard)) listener.hear(undefined)
-    } else if (word === DROPPED) {
+    if (kind === DONE || kind === FAILED) {
+      settle(id, kind === FAILED, value)
+    } else if (kind === ENDED) {
+      for (const [listener, guard] of pinned)
+        if ((value as Owns)(guard)) listener.handleEvent(undefined)
+    } else if (kind === DROPPED) {
       const { ids, owns } = value as { ids: number[]; owns: Owns }
       for (const dropped of ids) calls.delete(dropped)
-      for (const [listener, guard] of kept) if (owns(guard)) letGo(listener)
+      for (const [listener, guard] of pinned) if (owns(guard)) unpin(listener)
     } else {
-      listeners.get(id)?.deref()?.hear(value)
+      listeners.get(id)?.deref()?.handleEvent(value)
     }
   }
 }
 
 function settle(id: number, failed: boolean, value: unknown): void {
-  const under = calls.get(id)
-  if (under === undefined) return
+  const pendingCall = calls.get(id)
+  if (pendingCall === undefined) return
   calls.delete(id)
-  const { end, abortable, holder } = under
-  if (abortable?.signal !== undefined) leave(abortable.signal, id)
+  const { resolve, abortable, holder } = pendingCall
+  if (abortable?.signal !== undefined) unwatchSignal(abortable.signal, id)
   if (abortable?.signal?.aborted === true && (failed || isGuard(value))) {
-    // A lock that was won in the same moment is given back, and not as one whose work is done. What leaves
-    // nothing to give back, as an upgrade, is done, and told so: its caller must know.
+    // If the lock was acquired just as the signal was aborted, release it without marking its work as done. Other
+    // successful calls, such as an upgrade, are not undone and resolve normally.
     if (isGuard(value)) value.abandon()
-    end(new Failed(() => aborted(abortable)))
+    resolve(new Failed(() => aborted(abortable)))
   } else if (failed) {
-    end(new Failed(() => errorOf(value as Failure, { loss: holder?.loss ?? null })))
+    resolve(new Failed(() => errorOf(value as Failure, { loss: holder?.loss ?? null })))
   } else {
-    end(value)
+    resolve(value)
   }
 }
 
-/** Not by its class: that of a native module is another one once the module was loaded again. */
+/** Checks the shape instead of `instanceof`, because the class changes if the native addon is loaded again. */
 function isGuard(value: unknown): value is NativeGuard {
   return typeof value === 'object' && value !== null && 'abandon' in value
 }

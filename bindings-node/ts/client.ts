@@ -1,11 +1,18 @@
+/**
+ * Defines `Client`, the entry point of the package.
+ *
+ * The locking logic is in the Rust engine. This class checks argument types, forwards calls through `bridge.ts`, and
+ * turns the engine's events into callbacks and process warnings.
+ */
+
 import { AsyncResource } from 'node:async_hooks'
 
 import { connect, NativeAsked, type NativeClient, type NativeGuard } from '../native/index.js'
 import { bridge, call, listen } from './bridge.js'
-import { answer, type CredentialsProvider } from './credentials.js'
+import { provideCredentials, type CredentialsProvider } from './credentials.js'
 import { Election, type ElectOptions } from './election.js'
 import { errorOf } from './errors.js'
-import { forget, guardOf, type Guard } from './guard.js'
+import { unpinGuardsOf, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
 import { ACQUIRE_OPTIONS, callOf, type AcquireOptions, type Call } from './lock.js'
 import { Multi } from './multi.js'
@@ -16,7 +23,7 @@ import type { Health, Inspection, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
 import { Semaphore } from './semaphore.js'
 import { Ticket } from './ticket.js'
-import { warnOfEmbedded } from './unshared.js'
+import { warnOfEmbedded } from './cluster-warning.js'
 import { Warnings } from './warnings.js'
 
 /** What one {@link Client.adopt} may set apart from the client's own options. */
@@ -43,11 +50,11 @@ function adoptCallOf(options: AdoptOptions | undefined): Call {
   return { terms: { ...terms, relock, redeliveryMs }, signal }
 }
 
-/** How {@link Client.changeNodes} goes about it. */
+/** Options of {@link Client.changeNodes}. */
 export interface ChangeNodesOptions {
-  /** How long to wait at most, in milliseconds; as long as the client waits by default. */
+  /** The maximum time to wait for the change, in milliseconds. Default: the client's `waitMs`. */
   readonly waitMs?: number | undefined
-  /** Gives up when aborted. */
+  /** Cancels the call when aborted. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -178,17 +185,18 @@ const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
 
 const ELECT_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'holdMaxMs'])
 
-/** How often the same failure of `credentials` is warned of: they are asked for again and again. */
-const WARN_AGAIN_MS = 60_000
+/** The minimum interval between warnings about the same failure of `credentials`, which is retried frequently. */
+const CREDENTIALS_WARNING_INTERVAL_MS = 60_000
 
 /** How long `close` lets what is under way finish unless the caller says otherwise. */
 const CLOSE_LIMIT_MS = 5_000
 
 /**
- * A client of N independent Redis or Valkey servers, or of an embedded node (`memory://name`).
+ * A client for one or more independent Redis or Valkey servers ("nodes"), or for an in-process node (`memory://name`).
+ * A lock is held when a majority of the nodes grants it.
  *
- * Connections are made in the background; nothing here waits for them. A client does not keep the
- * process alive, nor does a held lock; a pending call does.
+ * The client connects in the background. A pending call keeps the process alive, but an idle client or a held lock does
+ * not.
  *
  * ```ts
  * const client = new Client(['redis://a:6379', 'redis://b:6379', 'redis://c:6379'])
@@ -203,12 +211,14 @@ export class Client {
   readonly #onEvent: ((event: LockEvent) => void) | undefined
   readonly #credentials: CredentialsProvider | undefined
   readonly #warnings = new Warnings(this)
-  /** Where the client was made, if it has a listener. Events come in the context in which this module was loaded. */
+  /** The async context in which the client was created. `onEvent` runs in it, not in the dispatcher's context. */
   readonly #context: AsyncResource | undefined
 
   /**
-   * @param nodes `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server
-   * @throws {InvalidArgumentError | ConfigError} naming the option or `nodes[i]`
+   * Creates a client and starts to connect in the background.
+   *
+   * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server
+   * @throws {InvalidArgumentError | ConfigError} if an option or URL is invalid. `argument` names it.
    */
   constructor(nodes: readonly string[], options?: ClientOptions) {
     const servers = input.strings('nodes', nodes)
@@ -267,15 +277,17 @@ export class Client {
     this.#native = made
   }
 
-  /** The same as `new Client(nodes, options)`. */
+  /** Creates a client, exactly like `new Client(nodes, options)`. */
   static connect(nodes: readonly string[], options?: ClientOptions): Client {
     return new Client(nodes, options)
   }
 
   /**
-   * The mutex of this name. No I/O. A name that is empty or over 1 KiB is reported by the first call.
+   * Returns the mutex called `name`. Does no I/O. The first acquisition rejects a name that is empty or longer than 1
+   * KiB.
    *
-   * @throws {InvalidArgumentError} where `name` is not a well-formed string, or holds `[object Object]` and the like
+   * @throws {InvalidArgumentError} if `name` is not a well-formed string, or contains a mistake such as
+   *   `[object Object]`
    */
   mutex(name: string): Mutex
   mutex(name: string, ...more: unknown[]): Mutex {
@@ -285,9 +297,9 @@ export class Client {
   }
 
   /**
-   * The lock of several resources at once: all of them or none. No I/O.
+   * Returns a lock that acquires all of `names` together, or none of them. Does no I/O.
    *
-   * @throws {InvalidArgumentError} where `names` are no well-formed strings
+   * @throws {InvalidArgumentError} if `names` is not an array of well-formed strings
    */
   multi(names: readonly string[]): Multi
   multi(names: readonly string[], ...more: unknown[]): Multi {
@@ -297,9 +309,9 @@ export class Client {
   }
 
   /**
-   * The semaphore of this name, of which `limit` permits may be taken at a time. No I/O.
+   * Returns the semaphore called `name`, which has `limit` permits. Does no I/O.
    *
-   * @throws {InvalidArgumentError} where an argument has the wrong type
+   * @throws {InvalidArgumentError} if an argument has the wrong type
    */
   semaphore(name: string, limit: number): Semaphore
   semaphore(name: string, limit: number, ...more: unknown[]): Semaphore {
@@ -309,9 +321,9 @@ export class Client {
   }
 
   /**
-   * The read/write lock of this name: many readers or one writer. No I/O.
+   * Returns the read/write lock called `name`, which admits many readers or one writer. Does no I/O.
    *
-   * @throws {InvalidArgumentError} where `name` is not a well-formed string
+   * @throws {InvalidArgumentError} if `name` is not a well-formed string
    */
   rwlock(name: string): RwLock
   rwlock(name: string, ...more: unknown[]): RwLock {
@@ -321,11 +333,13 @@ export class Client {
   }
 
   /**
-   * A job of this name that is to be done once within `retentionMs`, 1 s to 366 days. No I/O.
-   * Servers that keep nothing on disk forget what was done when they restart: with those, let the
-   * retention pass between two restarts.
+   * Returns the job called `name`, which does not run again for `retentionMs` after it completes. Does no I/O.
    *
-   * @throws {InvalidArgumentError} where an argument has the wrong type
+   * Servers without persistence lose their records of completed jobs when they restart. Wait for `retentionMs` between
+   * restarts of such servers.
+   *
+   * @param retentionMs how long the job counts as done, in milliseconds, from 1 s to 366 days
+   * @throws {InvalidArgumentError} if an argument has the wrong type
    */
   once(name: string, retentionMs: number): Once
   once(name: string, retentionMs: number, ...more: unknown[]): Once {
@@ -336,7 +350,7 @@ export class Client {
   }
 
   /**
-   * Campaigns for the leadership of `name` from now on, in the background.
+   * Joins the leader election called `name`. Returns immediately, and campaigns in the background.
    *
    * @throws {InvalidArgumentError | ClientClosedError}
    */
@@ -354,28 +368,36 @@ export class Client {
   }
 
   /**
-   * Takes over the lock that `ticket` stands for. Exactly one of all who try wins; renewal and a new,
-   * larger fencing token begin with it. The ticket's ttl was how long the lock may wait for this call; from now
-   * on it is the client's, unless set.
+   * Takes over the lock of a ticket from {@link Guard.detach}. If several callers adopt the same ticket, only one
+   * succeeds.
    *
-   * @throws {NotHeldError} where the ticket is used up, in use, or has run out; the message tells
+   * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
+   * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
+   *
+   * ```ts
+   * await using guard = await client.adopt(job.ticket)
+   * await work(guard)
+   * await guard.release()
+   * ```
+   *
+   * @throws {NotHeldError} if the ticket is spent, adopted by another caller, or expired. See `ticketState`.
    * @throws {QuorumUnavailableError | LockContendedError | AbortError | ClientClosedError}
    */
   async adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard> {
     const { terms, signal } = adoptCallOf(options)
-    const read = ticket instanceof Ticket ? ticket : Ticket.decode(ticket)
+    const decoded = ticket instanceof Ticket ? ticket : Ticket.decode(ticket)
     const guard = await call<NativeGuard>(
       (id) => {
-        this.#native.adopt(id, read.encode(), terms)
+        this.#native.adopt(id, decoded.encode(), terms)
       },
-      { signal, operation: 'adopt', resource: read.resource },
+      { signal, operation: 'adopt', resource: decoded.resource },
     )
-    return guardOf(guard, this, read.resource)
+    return guardOf(guard, this, decoded.resource)
   }
 
   /**
-   * Shows, node by node, who holds the mutex and the read/write lock of this name: read-only. A node that
-   * does not answer is part of the result. For a semaphore: {@link Semaphore.inspect}.
+   * Returns the holders of the mutex and the read/write lock called `name`, as each node sees them. It changes nothing.
+   * An unreachable node is reported in the result, not as an error. For a semaphore, use {@link Semaphore.inspect}.
    *
    * @throws {InvalidArgumentError | ClientClosedError}
    */
@@ -386,7 +408,7 @@ export class Client {
     })
   }
 
-  /** Checks the nodes before they are relied on. Whatever is wrong with them is part of the report. */
+  /** Checks the connection and configuration of each node. Problems are reported in the result, not as errors. */
   health(): Promise<Health> {
     return call((id) => {
       this.#native.health(id)
@@ -394,14 +416,15 @@ export class Client {
   }
 
   /**
-   * Lets a node vote that is kept from voting because it came back without its data, for every client.
+   * Ends the restart guard's waiting period for a node, for all clients. A node that restarts without its data does not
+   * count towards a majority until its earlier locks have expired.
    *
-   * Only where no lease from before the restart can be valid any more, or none matters: a lock that the
-   * node forgot may be given to a second holder.
+   * Call it only if no lock from before the restart is still valid, or none matters. Otherwise a lock that the node has
+   * lost can get a second holder.
    *
-   * @param node as `health` names it
-   * @throws {InvalidArgumentError} where it is none of the client's nodes, or none is kept from voting
-   * @throws {QuorumUnavailableError} where it does not answer
+   * @param node the node's name, as {@link Client.health} reports it
+   * @throws {InvalidArgumentError} if `node` is not one of the client's nodes, or the restart guard is off
+   * @throws {QuorumUnavailableError} if the node does not respond
    * @throws {ClientClosedError}
    */
   async admit(node: string): Promise<void> {
@@ -412,25 +435,25 @@ export class Client {
   }
 
   /**
-   * Goes on to another list of nodes, while locks are held and waited for.
+   * Adds or removes one node while locks are held and waited for. Resolves when a majority of the new list has
+   * confirmed every lock of this client.
    *
-   * The new list has one node more or one less than before, in any order. Resolves once every lock of this client
-   * stands on it. **Only when that is so in every process may any of them take the next step**: a lock could have
-   * two holders otherwise. A node that is added has no vote for the longest ttl in use, as after a restart; the client
-   * goes on with its old list until then. `docs/operations.md` shows the steps for a fleet.
+   * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
+   * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client
+   * uses the old list until then. `docs/operations.md` has the procedure for a fleet.
    *
    * ```ts
    * const client = new Client(['memory://change-a', 'memory://change-b'])
    * await client.mutex('invoice:42').using(() => client.changeNodes(['memory://change-b']))
    * ```
    *
-   * @param nodes the whole new list, as the constructor takes it. The list that the client has already is no error
-   * @throws {ConfigError} where the list is wrong, or differs by more than one node, or another change is under way;
-   *   nothing was sent
-   * @throws {QuorumUnavailableError} where the new list cannot serve in time; the client keeps the old one
-   * @throws {LockTimeoutError} where the new list is in use, and some locks do not stand on it yet: call this again
-   *   with the same list
-   * @throws {AbortError} where it was aborted; before the new list is in use, the client keeps the old one
+   * @param nodes the complete new list of URLs, in any order. Passing the current list is allowed.
+   * @throws {ConfigError} if the list is invalid or differs by more than one node, or another change is in progress.
+   *   Nothing was sent.
+   * @throws {QuorumUnavailableError} if the new list has no quorum in time. The client keeps the old list.
+   * @throws {LockTimeoutError} if the new list is in use but has not confirmed all locks yet. Call again with the same
+   *   list.
+   * @throws {AbortError} if `signal` is aborted. The client keeps the old list unless the new one is already in use.
    * @throws {ClientClosedError}
    */
   async changeNodes(nodes: readonly string[], options?: ChangeNodesOptions): Promise<void> {
@@ -454,12 +477,14 @@ export class Client {
   }
 
   /**
-   * Closes: later calls fail with ClientClosedError, every lock of this client is released, and what
-   * is under way may finish within `limitMs`, 5 s by default. True where all of it did.
+   * Releases all locks of this client and closes its connections. Later calls fail with `ClientClosedError`.
+   *
+   * @param limitMs how long to wait for pending operations, in milliseconds. Default: 5,000.
+   * @returns `true` if all pending operations finished in time
    */
   async close(limitMs: number = CLOSE_LIMIT_MS): Promise<boolean> {
     const limit = input.optionalNumber('close.limit_ms', limitMs) ?? CLOSE_LIMIT_MS
-    forget(this)
+    unpinGuardsOf(this)
     return call((id) => {
       this.#native.close(id, limit)
     })
@@ -470,14 +495,19 @@ export class Client {
     await this.close()
   }
 
-  /** @internal */
-  hear(event: unknown): void {
+  /** @internal Handles a lock event or a request for credentials from the engine. */
+  handleEvent(event: unknown): void {
     if (event instanceof NativeAsked) {
       if (this.#credentials === undefined) return
-      void answer(this.#credentials, event).then((why) => {
-        if (why === null) return
-        const message = `no credentials for ${event.node()}: ${why}`
-        this.#warnings.warn('QUORLOCK_NO_CREDENTIALS', why, message, WARN_AGAIN_MS)
+      void provideCredentials(this.#credentials, event).then((reason) => {
+        if (reason === null) return
+        const message = `cannot get credentials for ${event.node()}: ${reason}`
+        this.#warnings.warn(
+          'QUORLOCK_NO_CREDENTIALS',
+          reason,
+          message,
+          CREDENTIALS_WARNING_INTERVAL_MS,
+        )
       })
       return
     }
@@ -486,7 +516,7 @@ export class Client {
       try {
         this.#onEvent?.(event as LockEvent)
       } catch (error) {
-        // The listener's own error must not stop what else was delivered with this event.
+        // Rethrow later, so that the listener's error does not interrupt the rest of the batch.
         queueMicrotask(() => {
           throw error
         })
@@ -494,10 +524,7 @@ export class Client {
     })
   }
 
-  /**
-   * What weakens the locks, and nodes that go and come, are told to whoever runs the program, also where nobody listens
-   * to events.
-   */
+  /** Emits process warnings for unsafe configurations and node outages, even if there is no `onEvent` listener. */
   #warnOfNodes({ kind, detail, cause }: LockEvent): void {
     if (kind === 'warned') {
       this.#warnings.warn('QUORLOCK_WEAK_LOCKS', detail, cause)

@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-// The `quorlock` command, which comes with the package.
+// The entry point of the `quorlock` command. The command itself is implemented in the native addon.
 import { runCommand } from '../native/index.js'
 
-// Behind the warning that names the native package, where that is missing.
+// Wait a tick, so that the warning about a missing native package is printed first.
 process.nextTick(() => process.exit(runCommand(['quorlock', ...process.argv.slice(2)])))

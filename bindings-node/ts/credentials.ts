@@ -1,35 +1,49 @@
+/**
+ * Calls the application's `credentials` function when the engine needs to authenticate a connection.
+ *
+ * Errors from that function may contain secrets, so only their class name is ever reported.
+ */
+
 import type { NativeAsked } from '../native/index.js'
 import { errorOf, QuorlockError } from './errors.js'
 import * as input from './input.js'
 
-/** Which connection credentials are asked for. */
+/** The argument of a {@link CredentialsProvider}. */
 export interface CredentialsRequest {
-  /** The node's address without user and password; in a cluster that of the server. */
+  /** The node's URL, without user and password. For a Redis Cluster, it is the address of the individual server. */
   readonly node: string
-  /** True where the server refused the last ones: what is kept somewhere is not good any more. */
+  /** True if the server rejected the previous credentials. Bypass your cache in that case. */
   readonly wasRefused: boolean
 }
 
-/** What a server is logged in to with. */
+/** The credentials for one connection. */
 export interface Credentials {
-  /** The user, where it is not the URL's. */
+  /** The ACL user. Default: the user in the node's URL. */
   readonly user?: string | undefined
-  /** The password, or the token that stands for one. */
+  /** The password or authentication token. */
   readonly password?: string | undefined
-  /** It is called `user`. */
+  /** Not supported: use `user`. */
   readonly username?: never
   /**
-   * For how long they are good from now on: in time before, new ones are asked for, and the connection goes on
-   * with them.
+   * How long the credentials remain valid, in milliseconds. Before they expire, the provider is called again and the
+   * connection re-authenticates.
    */
   readonly validForMs?: number | undefined
-  /** A certificate to show to the server, in PEM. Needs `keyPem`. */
+  /** A TLS client certificate in PEM format. Requires `keyPem`. */
   readonly certPem?: string | undefined
-  /** The private key of `certPem`, in PEM. */
+  /** The private key of `certPem`, in PEM format. */
   readonly keyPem?: string | undefined
 }
 
-/** Gives credentials for a connection. */
+/**
+ * A function that returns the credentials for a connection, for example a short-lived cloud token.
+ *
+ * ```ts
+ * const client = new Client(nodes, {
+ *   credentials: async () => ({ user: 'app', password: await fetchToken(), validForMs: 900_000 }),
+ * })
+ * ```
+ */
 export type CredentialsProvider = (
   request: CredentialsRequest,
 ) => Credentials | PromiseLike<Credentials>
@@ -43,34 +57,40 @@ const CREDENTIALS: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Gives `asked` what `provider` finds. Where it fails, the connection has none for now and is tried again; why is what
- * calls fail with, and given back.
+ * Calls `provider` and passes its result to the engine. Returns `null` on success, and the reason otherwise. After a
+ * failure, the engine retries the connection and includes the reason in the errors of calls.
  */
-export async function answer(
+export async function provideCredentials(
   provider: CredentialsProvider,
-  asked: NativeAsked,
+  request: NativeAsked,
 ): Promise<string | null> {
-  let why: string
+  let reason: string
   try {
-    const found = await provider({ node: asked.node(), wasRefused: asked.wasRefused() })
-    why = give(asked, found)
+    const credentials = await provider({ node: request.node(), wasRefused: request.wasRefused() })
+    reason = submit(request, credentials)
   } catch (error) {
-    // Its text may hold what the function was about to give.
-    why = `the function failed with ${classOf(error)}`
+    // The error's message may contain a secret.
+    reason = `the function failed with ${safeClassName(error)}`
   }
-  if (why === '') return null
-  asked.fail(why)
-  return why
+  if (reason === '') return null
+  request.fail(reason)
+  return reason
 }
 
-/** Gives what was found; what is wrong with it, else nothing. */
-function give(asked: NativeAsked, found: Credentials): string {
-  if (typeof found !== 'object' || (found as unknown) === null || Array.isArray(found)) {
-    return `what the function gives must be an object, is ${input.kind(found)}`
+/**
+ * Validates `credentials` and passes them to the engine. Returns the reason if they are invalid, and `''` otherwise.
+ */
+function submit(request: NativeAsked, credentials: Credentials): string {
+  if (
+    typeof credentials !== 'object' ||
+    (credentials as unknown) === null ||
+    Array.isArray(credentials)
+  ) {
+    return `the function's result must be an object, but is ${input.kind(credentials)}`
   }
   try {
-    const given = input.options('options', found, CREDENTIALS)
-    const failure = asked.give({
+    const given = input.options('options', credentials, CREDENTIALS)
+    const failure = request.give({
       user: input.optionalString('user', given.user),
       password: input.optionalString('password', given.password),
       validForMs: input.optionalNumber('valid_for_ms', given.validForMs),
@@ -80,13 +100,14 @@ function give(asked: NativeAsked, found: Credentials): string {
     if (failure !== null) throw errorOf(failure)
     return ''
   } catch (error) {
-    if (error instanceof QuorlockError) return `the function gave a wrong object: ${error.message}`
+    if (error instanceof QuorlockError)
+      return `the function returned invalid credentials: ${error.message}`
     throw error
   }
 }
 
-/** What kind of error it is, in a word that is certainly no secret. */
-function classOf(error: unknown): string {
+/** Returns the error's class name if it consists only of letters, so that it is unlikely to be a secret. */
+function safeClassName(error: unknown): string {
   const name = error instanceof Error ? error.name : typeof error
   return /^[A-Za-z]{1,64}$/.test(name) ? name : 'an error'
 }

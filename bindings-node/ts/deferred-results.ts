@@ -1,4 +1,10 @@
-/** Keeps a lock for work that continues after the locked function has returned. See docs/return-values.md. */
+/**
+ * Keeps a lock held for work that continues after the locked function has returned.
+ *
+ * A function may return a stream, a generator or a child process that still uses the protected resource. This module
+ * finds such unfinished work in the result (the detectors are in `deferred/`), and delays the release until it
+ * finishes. docs/return-values.md describes the rules for users.
+ */
 import { ReadableStream } from 'node:stream/web'
 import { inspect, types } from 'node:util'
 
@@ -46,13 +52,16 @@ export class Result<T> {
     }
   }
 
-  /** Returns the value for the caller, and releases `guard` when the unfinished work and its kept work have finished. */
+  /**
+   * Returns the value for the caller. Releases `guard` once the unfinished work and all `keepUntil` promises have
+   * finished.
+   */
   releaseLater(guard: Guard): T {
     const wrappers = new Map<unknown, object>()
     const parts = [...this.deferred].map(([part, deferred]) => {
       const progress = new Progress()
       try {
-        const wrapper = deferred.follow(progress)
+        const wrapper = deferred.track(progress)
         if (wrapper !== undefined) wrappers.set(part, wrapper)
       } catch {
         // An object that only resembles a known type must not fail the completed function.
@@ -113,9 +122,10 @@ export class Result<T> {
 }
 
 /**
- * Calls `work` for a caller that stores or discards the result, such as `once.run` or a job queue. Resolves when the
- * running work in the result has finished, and all promises given to `guard.keepUntil` have. Rejects if any of that
- * work fails. A result that only runs when it is read is left untouched, with a warning.
+ * Runs `work` for a caller that stores or discards the result, such as `once.run` or a job queue.
+ *
+ * Resolves when the running work in the result and all `guard.keepUntil` promises have finished. Rejects if any of them
+ * fails. A result that runs only when it is read, such as a generator, is left untouched and causes a warning.
  */
 export async function runToCompletion<T>(
   guard: Guard | null,
@@ -127,7 +137,7 @@ export async function runToCompletion<T>(
   for (const deferred of result.deferred.values()) {
     if (deferred.unreadMs === undefined) {
       const progress = new Progress()
-      deferred.follow(progress)
+      deferred.track(progress)
       if (guard !== null) supervise(guard, progress)
       parts.push(progress)
     } else if (deferred.isOptional !== true) {

@@ -1,3 +1,5 @@
+/** Exposes the engine's leader election. */
+
 import type { NativeElection, NativeGuard } from '../native/index.js'
 import { bridge, call } from './bridge.js'
 import type { Client } from './client.js'
@@ -8,44 +10,48 @@ import type { Released } from './reports.js'
 
 /** Options of {@link Client.elect}. */
 export interface ElectOptions {
-  /** How long a leader's lease lives without renewal, which is always done. */
+  /**
+   * How long the leader's lease lasts without renewal, in milliseconds. It is always renewed. Default: the client's
+   * `ttlMs`.
+   */
   readonly ttlMs?: number | undefined
-  /** How long a tenure may last, where leaders are to take turns. */
+  /** The maximum length of a leadership term, in milliseconds. Set it to rotate leaders. Default: no limit. */
   readonly holdMaxMs?: number | undefined
-  /** The older name of `holdMaxMs`. */
+  /** An older alias of `holdMaxMs`. */
   readonly holdMsMax?: number | undefined
 }
 
 /** Options of {@link Election.waitUntilLeader}. */
 export interface WonOptions {
-  /** How long to wait at most; for as long as it takes unless given. */
+  /** The maximum time to wait, in milliseconds. Default: no limit. */
   readonly waitMs?: number | undefined
-  /** Gives up waiting when aborted; the candidate goes on. */
+  /** Stops waiting when aborted. The candidate stays in the election. */
   readonly signal?: AbortSignal | undefined
-  /** The older name of `waitMs`. */
+  /** An older alias of `waitMs`. */
   readonly limitMs?: number | undefined
 }
 
 const WON_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
 
 /**
- * A candidate for the leadership of one name, from {@link Client.elect}.
+ * A candidate in a leader election. Create one with {@link Client.elect}.
  *
- * It campaigns in the background, holds the mutex of that name for as long as this object lives, and
- * campaigns again where it was lost. {@link Election.resign}, the end of an `await using` block and closing
- * the client hand over at once; so does being collected as garbage together with its guards, but do not rely on when. No limit of
- * ordinary locks ends a tenure; `holdMaxMs` does, where leaders are to take turns. It does not keep the
- * process alive.
+ * The leader is the candidate that holds the mutex with the election's name. The candidate waits for that mutex in the
+ * background, renews it, and waits again if it loses it. It does not keep the process alive.
+ *
+ * The candidate resigns when you call {@link Election.resign}, leave an `await using` block, or close the client. It
+ * also resigns if it and its guards are garbage-collected, so keep a reference. The client's limits on hold time and
+ * renewals do not apply: only the election's `holdMaxMs` limits a term.
  *
  * ```ts
  * const election = client.elect('scheduler')
- * const tenure = await election.waitUntilLeader()
- * while (tenure.isHeld) await schedule(tenure.fencingToken)
+ * const term = await election.waitUntilLeader()
+ * while (term.isHeld) await schedule(term.fencingToken)
  * await election.resign()
  * ```
  */
 export class Election {
-  /** The name that is led. */
+  /** The name of the election. */
   readonly name: string
   readonly #native: NativeElection
   readonly #client: Client
@@ -57,33 +63,40 @@ export class Election {
     this.name = name
   }
 
-  /** True where this candidate leads at this moment. Local; true also right after a pause. */
+  /**
+   * Whether this candidate is the leader. It reads the local clock, so it is accurate even after the process was
+   * paused.
+   */
   get isLeader(): boolean {
     return this.#native.isLeader()
   }
 
   /**
-   * The present tenure's fencing token, larger than every earlier one's; `null` where this candidate
-   * does not lead, or tokens are not to be had. Local.
+   * The fencing token of the current term, which is larger than that of every earlier term. `null` if this candidate is
+   * not the leader, or fencing is unavailable. Does no I/O.
    */
   get fencingToken(): number | null {
     return this.#native.fencingToken()
   }
 
-  /** Why it could not be elected lately, if so: servers out of reach, say. It goes on. Local. */
+  /**
+   * The error that recently prevented this candidate from being elected, such as unreachable nodes, or `null`. The
+   * candidate keeps retrying. Does no I/O.
+   */
   get trouble(): QuorlockError | null {
     const failure = this.#native.trouble()
     return failure === null ? null : errorOf(failure)
   }
 
   /**
-   * Waits until this candidate leads, and gives a guard of the tenure. The guard hears of the tenure's
-   * end and has its fencing token; releasing it does not end the tenure, and it cannot be handed over.
-   * Ask once in a tenure, or release what is asked for more often: where its signal was used, a guard stays in
-   * memory until then.
+   * Waits until this candidate is the leader, and returns a guard for the term.
    *
-   * @throws {LockTimeoutError} where it was not elected within `waitMs`
-   * @throws {NotHeldError} where it was resigned
+   * The guard has the term's fencing token, and its signal is aborted when the term ends. Releasing it does not end the
+   * term, and it cannot be detached. If you call this method repeatedly, release each guard: one whose signal was read
+   * stays in memory until the term ends.
+   *
+   * @throws {LockTimeoutError} if the candidate was not elected within `waitMs`
+   * @throws {NotHeldError} if the candidate has resigned
    * @throws {AbortError | InvalidArgumentError | ClientClosedError}
    */
   async waitUntilLeader(options?: WonOptions): Promise<Guard> {
@@ -100,13 +113,13 @@ export class Election {
     return guardOf(guard, this.#client, this.name, this)
   }
 
-  /** The older name of {@link Election.waitUntilLeader}. */
+  /** Waits until this candidate is the leader. An older alias of {@link Election.waitUntilLeader}. */
   won(options?: WonOptions): Promise<Guard> {
     return this.waitUntilLeader(options)
   }
 
   /**
-   * Who leads, as `host/pid/language/text`; `null` where nobody does.
+   * Returns the current leader as `host/pid/language/label`, or `null` if there is none.
    *
    * @throws {QuorumUnavailableError | ClientClosedError}
    */
@@ -117,8 +130,8 @@ export class Election {
   }
 
   /**
-   * Stops being a candidate, and hands over at once where this one leads; the tenure's guards are lost
-   * as `resigned`. Where there was nothing to give back the result is `already_expired`.
+   * Leaves the election. If this candidate is the leader, it releases the lock immediately, and the term's guards are
+   * lost with the reason `resigned`. Otherwise the result is `already_expired`.
    */
   resign(): Promise<Released> {
     return call((id) => {

@@ -1,8 +1,12 @@
+/** Defines the error classes, and converts the engine's failures into them. */
+
 import { invalidArgument, type Failure } from '../native/index.js'
 import type { Abortable } from './bridge.js'
 import type { LossReason, NodeOutcome } from './reports.js'
 
-/** The stable code of an error; `ABORT_ERR` is Node's own code for what an AbortSignal ended. */
+/**
+ * The stable code of an error. `ABORT_ERR` is the code that Node.js uses for operations cancelled by an `AbortSignal`.
+ */
 export type ErrorCode =
   | 'QUORLOCK_CONTENDED'
   | 'QUORLOCK_TIMEOUT'
@@ -44,21 +48,21 @@ export interface ErrorDetails {
 export class QuorlockError extends Error {
   /** The stable code of this kind of error. */
   readonly code: ErrorCode
-  /** True where the same call, made again later, can succeed with nothing else changed. */
+  /** Whether the same call can succeed later without any change. */
   readonly isRetryable: boolean
-  /** The path of the argument or option that is wrong, such as `acquire.ttl_ms`: the same in all languages. */
+  /** The path of the invalid argument or option, such as `acquire.ttl_ms`. It is the same in all languages. */
   readonly field: string | null
-  /** The same as it was typed here, such as `ttlMs` or `nodes[2]`. */
+  /** The JavaScript name of the invalid argument or option, such as `ttlMs` or `nodes[2]`. */
   readonly argument: string | null
-  /** The resource the operation was about. */
+  /** The name of the lock that the operation used. */
   readonly resource: string | null
-  /** The operation, such as `acquire`. */
+  /** The operation that failed, such as `acquire`. */
   readonly operation: string | null
-  /** How many rounds were tried. */
+  /** The number of attempts that were made. */
   readonly attempts: number
   /** How long the operation ran, in milliseconds. */
   readonly elapsedMs: number
-  /** What each node said in the last round; empty where no node was asked. */
+  /** Each node's reply in the last attempt. Empty if no node was contacted. */
   readonly outcomes: readonly NodeOutcome[]
 
   constructor(message?: string, details: ErrorDetails = {}) {
@@ -79,18 +83,18 @@ export class QuorlockError extends Error {
   }
 }
 
-/** Somebody else holds the lock and the call did not wait. */
+/** The lock is held by another caller, and this call did not wait. */
 export class LockContendedError extends QuorlockError {}
 
-/** The wait ended before the lock became free. */
+/** The lock did not become available within `waitMs`. */
 export class LockTimeoutError extends QuorlockError {}
 
-/** Too few nodes answered, so nobody can tell who holds the lock. */
+/** Too few nodes responded to form a majority. `outcomes` has the reason for each node. */
 export class QuorumUnavailableError extends QuorlockError {}
 
-/** The lock was lost while it was in use: stop, somebody else may have it. */
+/** The lock was lost while in use. Stop the work, because another caller may now hold the lock. */
 export class LeaseLostError extends QuorlockError {
-  /** Why it was lost. */
+  /** Why the lock was lost. */
   readonly loss: LossReason | null
 
   constructor(
@@ -105,7 +109,7 @@ export class LeaseLostError extends QuorlockError {
 /** The ticket state that the engine reported with an error. */
 const TICKET_STATES = new WeakMap<QuorlockError, string>()
 
-/** The caller does not hold what it wants to change: released, handed over, or a used ticket. */
+/** The caller does not hold the lock: the guard was released or detached, or the ticket is no longer valid. */
 export class NotHeldError extends QuorlockError {
   constructor(message?: string, details: ErrorDetails = {}) {
     super(message, details)
@@ -113,9 +117,11 @@ export class NotHeldError extends QuorlockError {
   }
 
   /**
-   * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
-   * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
-   * lock must be acquired again. `null` where no ticket was refused.
+   * Why a ticket was rejected, or `null` if the error is not about a ticket.
+   *
+   * - `spent`: the ticket's work is complete, so a duplicate delivery can be dropped.
+   * - `adopted`: another worker holds the lock with this ticket.
+   * - `expired`: the lock expired or was released, so it must be acquired again.
    */
   get ticketState(): 'spent' | 'adopted' | 'expired' | null {
     const state = TICKET_STATES.get(this)
@@ -123,14 +129,13 @@ export class NotHeldError extends QuorlockError {
   }
 }
 
-/** The call was given up through its AbortSignal; `cause` is the signal's reason. */
+/** The call was cancelled through its `AbortSignal`. `cause` is the signal's reason. */
 export class AbortError extends QuorlockError {}
 
-/** An argument is outside its bounds or of the wrong type; nothing was sent. */
+/** An argument is out of range or has the wrong type. Nothing was sent to the nodes. */
 export class InvalidArgumentError extends QuorlockError {
   /**
-   * `newer` for a ticket that only a newer version of Quorlock can read: put its job off, and a worker that has been
-   * upgraded does it.
+   * `newer` if the ticket needs a newer version of Quorlock. Requeue its job, so that an upgraded worker can run it.
    */
   readonly ticketState: 'newer' | null
 
@@ -143,13 +148,13 @@ export class InvalidArgumentError extends QuorlockError {
   }
 }
 
-/** The client's configuration is wrong, or the servers contradict it. */
+/** The client's configuration is invalid, or the servers reject it, for example because of a wrong password. */
 export class ConfigError extends QuorlockError {}
 
 /** The client was closed. */
 export class ClientClosedError extends QuorlockError {}
 
-/** A server broke the protocol. */
+/** A server sent an invalid reply. */
 export class ProtocolError extends QuorlockError {}
 
 /** A bug in Quorlock. */
@@ -185,7 +190,7 @@ function defaultsOf(type: unknown): Defaults {
   return DEFAULTS.get(type) ?? defaultsOf(Object.getPrototypeOf(type))
 }
 
-/** The class of each code of the engine's table. */
+/** The error class for each of the engine's error codes. */
 export const CLASSES: Readonly<Record<string, typeof QuorlockError>> = {
   QUORLOCK_CONTENDED: LockContendedError,
   QUORLOCK_TIMEOUT: LockTimeoutError,
@@ -196,7 +201,7 @@ export const CLASSES: Readonly<Record<string, typeof QuorlockError>> = {
   QUORLOCK_INVALID_ARGUMENT: InvalidArgumentError,
   QUORLOCK_INVALID_CONFIG: ConfigError,
   QUORLOCK_CLOSED: ClientClosedError,
-  // A Node process never runs on after fork(2), so its users never meet this row of the table.
+  // Node.js never continues after fork(2) without exec, so this code cannot occur.
   QUORLOCK_FORKED: QuorlockError,
   QUORLOCK_PROTOCOL: ProtocolError,
   QUORLOCK_INTERNAL: InternalError,
@@ -207,7 +212,7 @@ for (const kind of Object.values(CLASSES)) {
   Object.defineProperty(kind.prototype, 'name', { value: name, configurable: true, writable: true })
 }
 
-/** The error of a failed call. */
+/** Converts a failure from the engine into an error of the matching class. */
 export function errorOf(
   failure: Failure,
   more: { readonly cause?: unknown; readonly loss?: string | null } = {},
@@ -218,12 +223,12 @@ export function errorOf(
   return new kind(failure.message, details)
 }
 
-/** A wrong argument, refused before the engine is asked; `typed` is its name where it was given by an older one. */
+/** Returns the error for an argument that JavaScript rejects. `typed` is the alias that the caller used, if any. */
 export function invalid(field: string, message: string, typed?: string): QuorlockError {
   return errorOf(invalidArgument(field, message, typed))
 }
 
-/** A call that its AbortSignal ended. */
+/** Returns the error for a call that its `AbortSignal` cancelled. */
 export function aborted({ operation, resource, signal }: Abortable): AbortError {
   const details: ErrorDetails = {
     code: 'ABORT_ERR',

@@ -1,20 +1,27 @@
+/**
+ * Defines `Guard`, the handle of a held lock.
+ *
+ * The engine owns the lock's state and renews it. This class adds what only JavaScript can provide: the `AbortSignal`,
+ * `await using`, `keepUntil`, and the release of guards that are garbage-collected.
+ */
+
 import { AsyncResource } from 'node:async_hooks'
 import { inspect } from 'node:util'
 
 import type { NativeGuard, TicketReport } from '../native/index.js'
-import { bridge, call, keep, kept, letGo, listen, type Abortable } from './bridge.js'
+import { bridge, call, pin, pinned, unpin, listen, type Abortable } from './bridge.js'
 import type { Client } from './client.js'
 import { errorOf, invalid, type QuorlockError } from './errors.js'
 import * as input from './input.js'
-import { EXPIRES_SOON_MS, keepAliveForListeners, untilOver } from './loss-signal.js'
+import { EXPIRES_SOON_MS, keepAliveForListeners, waitUntilEnded } from './loss-signal.js'
 import type { LossReason, Mode, Released } from './reports.js'
 import { Ticket, ticketOf } from './ticket.js'
 
 /** Options of {@link Guard.detach}. */
 export interface DetachOptions {
   /**
-   * How long the job may stay in its queue: the ticket is good for so long from now. 10 ms to 24 h, and never less
-   * than the lease's own ttl, which is the default.
+   * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. The lease's TTL is both the
+   * default and the effective minimum.
    */
   readonly ttlMs?: number | undefined
 }
@@ -23,10 +30,7 @@ const DETACH_OPTIONS: ReadonlySet<string> = new Set(['ttlMs'])
 
 /** Options of {@link Guard.extend}. */
 export interface ExtendOptions {
-  /**
-   * How long the lock lives without renewal from now on, be that longer or shorter than before: 10 ms to 24 h. As long
-   * as it did by default.
-   */
+  /** The new TTL in milliseconds, from 10 ms to 24 h. It may be shorter than before. Default: the current TTL. */
   readonly ttlMs?: number | undefined
 }
 
@@ -34,60 +38,65 @@ const EXTEND_OPTIONS: ReadonlySet<string> = new Set(['ttlMs'])
 
 /** Options of {@link Guard.upgrade}. */
 export interface UpgradeOptions {
-  /** How long to wait for the readers to leave, in milliseconds; as long as the client waits by default. */
+  /** The maximum time to wait for the readers to release the lock, in milliseconds. Default: the client's `waitMs`. */
   readonly waitMs?: number | undefined
-  /** Gives up waiting when aborted: the guard holds the lock as before. */
+  /** Stops waiting when aborted. The guard then keeps its previous mode. */
   readonly signal?: AbortSignal | undefined
 }
 
 const UPGRADE_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
 
-/** What the guards of one lock share: how many of them have it. */
-interface Holding {
+/** The number of open guards of one lock. {@link Guard.reenter} creates more than one. */
+interface GuardCount {
   guards: number
 }
 
-/** What tells of a guard when it is gone. */
-interface Trace {
+/** What the finalizer needs after a guard has been garbage-collected. */
+interface FinalizerData {
   readonly native: NativeGuard
   readonly resource: string
-  readonly holding: Holding
+  readonly count: GuardCount
 }
 
-/** Guards that nobody has ended yet: one that is collected first was never kept, which is a mistake. */
-const open = new FinalizationRegistry<Trace>(({ native, resource, holding }) => {
-  const isGivenBack = native.isHeld() && --holding.guards === 0
+/** Releases the lock of a guard that was garbage-collected while still open, and warns about the mistake. */
+const openGuards = new FinalizationRegistry<FinalizerData>(({ native, resource, count }) => {
+  const isLastGuard = native.isHeld() && --count.guards === 0
   native.abandon()
-  if (!isGivenBack) return
+  if (!isLastGuard) return
   const message =
-    `the lock on ${inspect(resource)} was given back because nobody kept its guard: ` +
-    'use using(), "await using", or keep what acquire() returns'
+    `the lock on ${inspect(resource)} was released because its guard was garbage-collected. ` +
+    'Use using() or "await using", or keep a reference to the guard that acquire() returns.'
   process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_GUARD_NOT_KEPT' })
 })
 
 let make: (native: NativeGuard, client: Client, resource: string, owner?: object) => Guard
 
 /**
- * A held lock, the only thing here that has state.
+ * A held lock.
  *
- * The engine renews it in the background, also while the event loop is blocked, until it is
- * released, handed over, lost, or the cap on its hold time is reached.
+ * The engine renews the lock in the background, even while the event loop is blocked. Renewal stops when the lock is
+ * released, detached or lost, or reaches `holdMaxMs`.
  *
- * Keep it as long as you need the lock. Where a guard is collected as garbage the lock is given back, in the
- * middle of the work, and the process warns with the code `QUORLOCK_GUARD_NOT_KEPT`. Where its
- * {@link Guard.signal} was used it is not collected before the lock ends.
+ * ```ts
+ * await using guard = await client.mutex('invoice:42').acquire()
+ * await store.write(invoice, guard.fencingToken)
+ * ```
+ *
+ * Keep a reference for as long as you need the lock. If the guard is garbage-collected, the lock is released and the
+ * process emits the warning `QUORLOCK_GUARD_NOT_KEPT`. Once {@link Guard.signal} has been read, the guard is not
+ * collected until the lock ends.
  */
 export class Guard {
-  /** The resource this lock is for. */
+  /** The name of the locked resource. */
   readonly resource: string
   readonly #native: NativeGuard
-  /** Keeps the client, and with it the listener of its events, as long as a lock is held. */
+  /** Keeps the client and its event listener alive while the guard exists. */
   readonly #client: Client
-  /** Whose end would end the lock, kept as long as the guard: an election. */
+  /** The election that holds this lock, if any. It would resign if it were garbage-collected. */
   readonly #owner: object | undefined
-  readonly #holding: Holding
+  readonly #count: GuardCount
   #controller: AbortController | undefined
-  /** Where the signal was first read. The news of a loss come in the context in which this module was loaded. */
+  /** The async context in which `signal` was first read. Abort listeners run in it, not in the dispatcher's context. */
   #context: AsyncResource | undefined
   #lossListeners: Set<() => void> | undefined
   /** The pending promises of {@link Guard.keepUntil}. Each resolves with the error if its work failed. */
@@ -101,83 +110,85 @@ export class Guard {
     client: Client,
     resource: string,
     owner?: object,
-    holding: Holding = { guards: 0 },
+    count: GuardCount = { guards: 0 },
   ) {
     this.#native = native
     this.#client = client
     this.resource = resource
     this.#owner = owner
-    this.#holding = holding
-    // A lock with an owner is the owner's to keep.
+    this.#count = count
+    // An election keeps its own lock, so dropping one of its guards is not a mistake.
     if (owner !== undefined) return
-    holding.guards++
-    open.register(this, { native, resource, holding }, this)
+    count.guards++
+    openGuards.register(this, { native, resource, count }, this)
   }
 
   static {
     make = (native, client, resource, owner) => new Guard(native, client, resource, owner)
   }
 
-  /** The client this lock was acquired with. */
+  /** The client that acquired this lock. */
   get client(): Client {
     return this.#client
   }
 
   /**
-   * True where the lock may be used at this moment. Local and synchronous; it tells the truth also
-   * right after the event loop was blocked, whether or not the loss was signalled yet.
+   * Whether the lock is held. It reads the local clock, with no I/O. If the lease expired while the event loop was
+   * blocked, it is `false` immediately, even before {@link Guard.signal} is aborted.
    */
   get isHeld(): boolean {
     return this.#native.isHeld()
   }
 
-  /** How long the lock may still be used unless it is renewed, in milliseconds; 0 once it may not. */
+  /** The time until the lease expires unless it is renewed, in milliseconds. It is 0 if the lock is not held. */
   get remainingMs(): number {
     return this.#native.remainingMs()
   }
 
   /**
-   * The fencing token: hand it to every store you write to. It grows with each holder and stays
-   * below 2^53. `null` where fencing is off or a majority of the nodes cannot count.
+   * The fencing token, a number below 2^53 that increases with each holder. Pass it with every write, so that the store
+   * can reject a holder that has lost the lock.
+   *
+   * `null` if fencing is off, or if the ACL on a majority of nodes denies the commands that fencing needs.
    */
   get fencingToken(): number | null {
     return this.#native.fencingToken()
   }
 
-  /** True where this lock came by a ticket, without a gap since the publisher acquired it. */
+  /** Whether the lock was adopted from a ticket, and has been held continuously since the publisher acquired it. */
   get isAdopted(): boolean {
     return this.#native.isAdopted()
   }
 
-  /** True where this lock is of a job that is done once: releasing it says that it is done. */
+  /** Whether this is the lock of a {@link Once} job. Releasing it records the job as done. */
   get isOnce(): boolean {
     return this.#native.isOnce()
   }
 
-  /** The resources this lock is for: one, or those of a multi-resource lock. */
+  /** The names of the locked resources. Only a multi-resource lock has more than one. */
   get resources(): readonly string[] {
     return this.#native.resources()
   }
 
-  /** The slots of a semaphore that are held, each below its limit; empty for any other lock. */
+  /** The numbers of the held semaphore slots, from 0 to `limit - 1`. Empty for other lock types. */
   get slots(): readonly number[] {
     return this.#native.slots()
   }
 
-  /** How a read/write lock is held now; `null` for any other lock. */
+  /** The current mode of a read/write lock. `null` for other lock types. */
   get mode(): Mode | null {
     return this.#native.mode() as Mode | null
   }
 
-  /** Why the lock was lost; `null` where it was not. */
+  /** Why the lock was lost, or `null` if it was not lost. */
   get loss(): LossReason | null {
     return this.#native.loss() as LossReason | null
   }
 
   /**
-   * Aborted once when the lock is lost, with a {@link LeaseLostError} as its reason; never where it
-   * is released or handed over first. Hand it to whatever does the work. Its listeners run in the
-   * AsyncLocalStorage context in which it was first read.
+   * A signal that is aborted when the lock is lost, with a {@link LeaseLostError} as its reason. Releasing or detaching
+   * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
+   * `AsyncLocalStorage` context in which it was first read.
    *
    * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
    * longer, use {@link Guard.waitForLoss}.
@@ -189,10 +200,10 @@ export class Guard {
       if (this.loss !== null) {
         controller.abort(this.#error())
       } else {
-        // Not AsyncLocalStorage.snapshot(), which takes many times as long: using() reads every signal.
+        // `AsyncLocalStorage.snapshot()` is many times slower, and `using()` reads the signal on every call.
         this.#context = new AsyncResource('QuorlockGuard')
-        // The work that listens to the signal may not know its guard.
-        if (this.isHeld) keep(this, this.#native)
+        // The work may hold only the signal, so prevent the guard from being garbage-collected.
+        if (this.isHeld) pin(this, this.#native)
         this.#native.watch(bridge, listen(this))
         if (this.remainingMs <= EXPIRES_SOON_MS) keepAliveForListeners(this, controller.signal)
       }
@@ -201,10 +212,10 @@ export class Guard {
   }
 
   /**
-   * Throws where the lock may not be used now. Put it before each step that needs the lock.
+   * Throws unless the lock is held. Call it before each step that needs the lock. Does no I/O.
    *
-   * @throws {LeaseLostError} where it was lost
-   * @throws {NotHeldError} where it was released or handed over
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if the lock was released or detached
    */
   check(): void {
     if (this.isHeld) return
@@ -213,19 +224,18 @@ export class Guard {
   }
 
   /**
-   * One more guard of the same lock, for the same owner: a part of the work that locks for itself gets
-   * it from whoever has the lock already. Local.
+   * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
    *
-   * Each guard is released by itself; the lock is given back with the last one, whose release says
-   * whether the work is done. An inner release is `still_held`. A loss reaches all.
+   * The lock is held until its last guard is released. Earlier releases return `still_held`, and only the last one
+   * decides whether the work counts as done. If the lock is lost, all of its guards are lost.
    *
-   * @throws {LeaseLostError} where it was lost
-   * @throws {NotHeldError} where this guard was released or the lock handed over
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if this guard was released or the lock was detached
    */
   reenter(): Guard {
-    const made = this.#native.reenter()
-    if ('code' in made) throw errorOf(made)
-    return new Guard(made, this.#client, this.resource, this.#owner, this.#holding)
+    const native = this.#native.reenter()
+    if ('code' in native) throw errorOf(native)
+    return new Guard(native, this.#client, this.resource, this.#owner, this.#count)
   }
 
   /**
@@ -248,10 +258,10 @@ export class Guard {
    */
   keepUntil(promise: PromiseLike<unknown>): void {
     if (typeof (promise as Partial<PromiseLike<unknown>> | undefined)?.then !== 'function') {
-      throw invalid('keep_until.promise', `must be a promise, is ${input.kind(promise)}`)
+      throw invalid('keep_until.promise', `must be a promise, but is ${input.kind(promise)}`)
     }
     this.check()
-    const share = this.reenter()
+    const inner = this.reenter()
     const kept = (this.#kept ??= new Set())
     const settled = Promise.resolve(promise)
       .then(
@@ -260,8 +270,8 @@ export class Guard {
       )
       .then(async (error) => {
         // The last guard of a lock decides whether its work counts as done.
-        if (error === undefined && !this.#isAbandoned) await share.release().catch(() => undefined)
-        else share.abandon()
+        if (error === undefined && !this.#isAbandoned) await inner.release().catch(() => undefined)
+        else inner.abandon()
         if (error === undefined) kept.delete(settled)
         return error
       })
@@ -274,17 +284,17 @@ export class Guard {
    */
   async waitForLoss(): Promise<boolean> {
     const { signal } = this
-    if (!signal.aborted) await untilOver(this, signal)
+    if (!signal.aborted) await waitUntilEnded(this, signal)
     return this.loss !== null
   }
 
   /**
-   * Renews the lock now, beside the background renewal; to another time, where one is given.
+   * Renews the lock immediately, and optionally changes its TTL. Background renewal continues.
    *
-   * @throws {LeaseLostError} where it is lost
-   * @throws {NotHeldError} where it was released or handed over
-   * @throws {QuorumUnavailableError} where too few nodes confirmed in time; the old validity stands
-   * @throws {InvalidArgumentError} where `ttlMs` is out of bounds
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if the lock was released or detached
+   * @throws {QuorumUnavailableError} if too few nodes confirmed in time. The previous expiry still applies.
+   * @throws {InvalidArgumentError} if `ttlMs` is out of range
    */
   async extend(options?: ExtendOptions): Promise<void> {
     const { ttlMs } = input.options('extend', options, EXTEND_OPTIONS)
@@ -295,24 +305,25 @@ export class Guard {
   }
 
   /**
-   * Makes this guard of a read/write lock a writer's, with a new, larger fencing token.
+   * Upgrades a read/write lock to write mode, with a new and larger fencing token.
    *
-   * An upgradeable guard waits until the readers have left; no new reader comes in meanwhile. A reader is
-   * tried once, whatever the wait: two that waited would wait for each other. Where it fails or is aborted,
-   * the guard holds the lock as it did before.
+   * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A read guard
+   * makes one attempt and never waits, because two waiting readers would deadlock. If the call fails or is aborted, the
+   * guard keeps its previous mode.
    *
    * ```ts
    * const guard = await client.rwlock('catalogue').upgradeable().acquire()
    * if (await isStale()) {
    *   await guard.upgrade()
    *   await refresh(guard.fencingToken)
-   *   await guard.downgrade() // the others may read again, this one goes on reading
+   *   await guard.downgrade() // Admits other readers again.
    * }
+   * await guard.release()
    * ```
    *
-   * @throws {LockTimeoutError} where others read for all the wait
-   * @throws {LockContendedError} where others read and it does not wait
-   * @throws {InvalidArgumentError} where it is no read/write lock, or was re-entered
+   * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
+   * @throws {LockContendedError} if other readers hold the lock and the call does not wait
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
    * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
    */
   async upgrade(options?: UpgradeOptions): Promise<void> {
@@ -328,10 +339,10 @@ export class Guard {
   }
 
   /**
-   * Makes this guard of a read/write lock a reader's, at once, and lets other readers in. It keeps its
-   * validity and its fencing token.
+   * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
+   * token do not change.
    *
-   * @throws {InvalidArgumentError} where it is no read/write lock, or was re-entered
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
    * @throws {LeaseLostError | NotHeldError}
    */
   downgrade(): Promise<void> {
@@ -341,11 +352,13 @@ export class Guard {
   }
 
   /**
-   * Gives the lock back on every node, in one round, within one node timeout. It may be called
-   * again, and tells the same each time.
+   * Releases the lock on every node. It takes one round trip, and at most one node timeout. Repeated calls return the
+   * same result.
    *
-   * @throws {NotHeldError} where the lock was handed over. That the lease had expired, or that too
-   * few nodes answered, is a result and not an error.
+   * An expired lease and unreachable nodes are reported in the result, not as errors. For a {@link Once} job or an
+   * adopted ticket, releasing records the work as done.
+   *
+   * @throws {NotHeldError} if the lock was detached
    */
   release(): Promise<Released> {
     this.#end()
@@ -355,11 +368,12 @@ export class Guard {
   }
 
   /**
-   * Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.
+   * Releases the lock like {@link Guard.release}, but throws unless a majority of the nodes confirms it. Use it to be
+   * sure that a {@link Once} job is recorded as done.
    *
-   * @throws {LeaseLostError} where the lease was gone before: the work does not count as done
-   * @throws {QuorumUnavailableError} where too few nodes confirmed in time; they are told further
-   * @throws {NotHeldError} where the lock was handed over
+   * @throws {LeaseLostError} if the lock was already lost, so the work does not count as done
+   * @throws {QuorumUnavailableError} if too few nodes confirmed in time. The release is retried in the background.
+   * @throws {NotHeldError} if the lock was detached
    */
   complete(): Promise<void> {
     this.#end()
@@ -369,9 +383,8 @@ export class Guard {
   }
 
   /**
-   * Gives the lock back in the background, without saying that the work is done: a ticket that the
-   * lock came by is not used up, so that a redelivery of the job may go on. For work that failed.
-   * Does nothing once the lock is released or handed over.
+   * Releases the lock in the background, without recording the work as done. Call it after a failure, so that a
+   * {@link Once} job or a redelivered job runs again. Does nothing if the lock was already released or detached.
    */
   abandon(): void {
     this.#isAbandoned ||= !this.#isEnded
@@ -380,13 +393,13 @@ export class Guard {
   }
 
   /**
-   * Hands the lock over: the guard ends here, and whoever adopts the ticket goes on with it. Nothing
-   * renews the lock until it is adopted.
+   * Returns a ticket with which another process can take over the lock through {@link Client.adopt}. This guard is no
+   * longer valid afterwards. The lock is not renewed until the ticket is adopted.
    *
-   * @throws {LeaseLostError} where it is lost
-   * @throws {NotHeldError} where it was released or handed over
-   * @throws {QuorumUnavailableError} where too few nodes confirmed; the guard still holds the lock
-   * @throws {InvalidArgumentError} where `ttlMs` is out of bounds
+   * @throws {LeaseLostError} if the lock was lost
+   * @throws {NotHeldError} if the lock was released or detached
+   * @throws {QuorumUnavailableError} if too few nodes confirmed. The guard still holds the lock.
+   * @throws {InvalidArgumentError} if `ttlMs` is out of range
    */
   async detach(options?: DetachOptions): Promise<Ticket> {
     const { ttlMs } = input.options('detach', options, DETACH_OPTIONS)
@@ -399,9 +412,10 @@ export class Guard {
   }
 
   /**
-   * Gives the lock back at the end of an `await using` block, unless it was handed over. A block may end by
-   * an exception: a job that is done once, or whose lock came by a ticket, counts as done only where the
-   * guard was released before.
+   * Releases the lock at the end of an `await using` block, unless it was detached.
+   *
+   * It does not record a {@link Once} job or a ticket's work as done, because the block may have thrown. To record
+   * that, call {@link Guard.release} before the block ends.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isAbandoned ||= !this.#isEnded
@@ -411,7 +425,7 @@ export class Guard {
     })
   }
 
-  /** @internal What stands in the lock's key on the nodes: a secret. */
+  /** @internal The value of the lock's key on the nodes. It is a secret. */
   get value(): string {
     return this.#native.value()
   }
@@ -445,9 +459,9 @@ export class Guard {
     return () => listeners.delete(listener)
   }
 
-  /** @internal */
-  hear(): void {
-    letGo(this)
+  /** @internal Handles the engine's notification that the lock was lost. */
+  handleEvent(): void {
+    unpin(this)
     this.#context?.runInAsyncScope(() => {
       this.#controller?.abort(this.#error())
       for (const listener of this.#lossListeners ?? []) listener()
@@ -459,25 +473,25 @@ export class Guard {
     return `Guard ${inspect({ resource, isHeld, remainingMs, fencingToken })}`
   }
 
-  /** Whoever had this guard is done with it. */
+  /** Marks the guard as ended, so that it can be garbage-collected without a warning. */
   #end(): void {
     this.#isEnded = true
-    letGo(this)
-    if (open.unregister(this)) this.#holding.guards--
+    unpin(this)
+    if (openGuards.unregister(this)) this.#count.guards--
   }
 
   #call<T>(start: (id: number) => void, abortable?: Abortable): Promise<T> {
     return call(start, abortable, this)
   }
 
-  /** Why the lock may not be used now. */
+  /** Returns the error that explains why the lock is not held, or `undefined` if it is held. */
   #error(): QuorlockError | undefined {
     const failure = this.#native.check()
     return failure === null ? undefined : errorOf(failure, { loss: this.loss })
   }
 }
 
-/** The guard of a lock that the engine won; it keeps `owner` from being collected. */
+/** Wraps a guard from the engine. `owner` is kept alive for as long as the guard. */
 export function guardOf(
   native: NativeGuard,
   client: Client,
@@ -487,7 +501,8 @@ export function guardOf(
   return make(native, client, resource, owner)
 }
 
-/** The locks of `client` have ended with it. */
-export function forget(client: Client): void {
-  for (const one of kept.keys()) if (one instanceof Guard && one.client === client) letGo(one)
+/** Allows the guards of a closing client to be garbage-collected. */
+export function unpinGuardsOf(client: Client): void {
+  for (const listener of pinned.keys())
+    if (listener instanceof Guard && listener.client === client) unpin(listener)
 }

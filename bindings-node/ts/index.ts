@@ -1,5 +1,5 @@
 /**
- * Distributed locks over independent Redis or Valkey servers.
+ * Distributed locks over independent Redis or Valkey servers. Start with {@link Client}.
  *
  * @packageDocumentation
  */

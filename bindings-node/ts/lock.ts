@@ -1,3 +1,5 @@
+/** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
+
 import type { NativeClient, NativeGuard, NativeLock, NativeTerms } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
@@ -77,23 +79,26 @@ export function splitInspectOption<O extends object>(
   return [options, input.optionalBoolean(`${field}.inspect_result`, value.inspectResult)]
 }
 
-/** Work done under a lock. */
+/** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
 
-/** The arguments `([options], work)`. Options behind `work` would not be seen, so they are refused. */
+/** Splits the arguments `([options], work)`. Rejects options after `work`, which would otherwise be ignored. */
 export function workOf<O extends AcquireOptions, T>(
   field: string,
   first: O | Work<T> | undefined,
   second: Work<T> | undefined,
 ): [O | undefined, Work<T>] {
   if (typeof first !== 'function') return [first, input.callable(field, second)]
-  if (second !== undefined) throw invalid(field, 'must come last, behind the options')
+  if (second !== undefined)
+    throw invalid(field, 'must be the last argument. Pass the options before it.')
   return [undefined, first]
 }
 
 /**
- * A lock that is to be taken: a {@link Mutex}, a {@link Multi}, a {@link Semaphore}, or a read/write lock in one
- * mode. Making one does no I/O and keeps nothing: make it where you need it, or keep it.
+ * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
+ *
+ * A `Lock` only describes a lock, and a {@link Guard} represents a held one. Creating a `Lock` does no I/O, so you can
+ * reuse it or create one for each call.
  */
 export abstract class Lock<Options extends AcquireOptions> {
   readonly #native: NativeClient
@@ -110,12 +115,21 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /**
-   * Takes the lock, waiting for it: first in, first out over all processes.
+   * Acquires the lock, waiting for up to `waitMs`. Waiters in all processes are served in the order of their arrival.
    *
-   * @throws {LockTimeoutError} where it cannot be had for all the wait
-   * @throws {LockContendedError} where it cannot be had and `waitMs` is 0
-   * @throws {QuorumUnavailableError} where too few nodes answered
-   * @throws {AbortError} where `signal` is aborted first
+   * ```ts
+   * const guard = await client.mutex('invoice:42').acquire({ waitMs: 5_000 })
+   * try {
+   *   await store.write(invoice, guard.fencingToken)
+   * } finally {
+   *   await guard.release()
+   * }
+   * ```
+   *
+   * @throws {LockTimeoutError} if the lock is still held after `waitMs`
+   * @throws {LockContendedError} if the lock is held and `waitMs` is 0
+   * @throws {QuorumUnavailableError} if too few nodes responded
+   * @throws {AbortError} if `signal` is aborted first
    * @throws {InvalidArgumentError | ConfigError | ClientClosedError}
    */
   async acquire(options?: Options): Promise<Guard> {
@@ -124,9 +138,10 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /**
-   * Takes the lock if it can be had at once; `null` where it cannot.
+   * Acquires the lock without waiting. Returns `null` if it is not available.
    *
-   * @throws as {@link Lock.acquire}, without LockTimeoutError and LockContendedError
+   * @throws {QuorumUnavailableError} if too few nodes responded
+   * @throws {AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
    */
   async tryAcquire(options?: Options): Promise<Guard | null> {
     const { terms, signal } = this.read(options)
@@ -140,22 +155,22 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /**
-   * Runs `work` under the lock and releases it whatever comes of it. What `work` returns or throws
-   * is passed on as it is. `work` gets the guard and a signal that is aborted if the lock is lost.
+   * Acquires the lock, runs `work`, and releases the lock when `work` returns or throws. The result or error of `work`
+   * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
    *
    * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
    * that work finishes. Start reading such a result within 10 s. See docs/return-values.md.
    *
    * ```ts
-   * const sum = await client.mutex('sum').using(async (guard, signal) => {
+   * const status = await client.mutex('sync').using(async (guard, signal) => {
    *   const response = await fetch(url, { signal })
    *   guard.check()
    *   return response.status
    * })
    * ```
    *
-   * @throws {LeaseLostError} where the lock was lost before `work` returned
-   * @throws as {@link Lock.acquire}
+   * @throws {LeaseLostError} if the lock was lost before `work` returned
+   * @throws the same errors as {@link Lock.acquire}
    */
   using<T>(work: Work<T>): Promise<T>
   using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>

@@ -9,7 +9,7 @@ const { setInterval, clearInterval } = timers
 export const EXPIRES_SOON_MS = 5_000
 const POLL_MS = 20
 
-/** The part of a guard that is needed here. */
+/** The members of a guard that this module reads. */
 interface Lease {
   readonly isHeld: boolean
   readonly isEnded: boolean
@@ -18,13 +18,13 @@ interface Lease {
 }
 
 /** Resolves when `signal` is aborted, or when the lease has ended without being lost. */
-export function untilOver(lease: Lease, signal: AbortSignal): Promise<void> {
+export function waitUntilEnded(lease: Lease, signal: AbortSignal): Promise<void> {
   return keepAliveWhile(() => isOpen(lease, signal))
 }
 
 /**
- * Makes `abort` listeners of `signal` keep the process alive until the lease expires. The first renewal ends this,
- * so a process that exits with a renewed lock is delayed by a third of the TTL at most.
+ * Makes `abort` listeners of `signal` keep the process alive until the lease expires or is renewed. A process that
+ * exits while it holds a renewed lock is therefore delayed by at most a third of the TTL.
  */
 export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
   let isPolling = false
@@ -50,7 +50,10 @@ export function keepAliveForListeners(lease: Lease, signal: AbortSignal): void {
   })
 }
 
-/** The signal is aborted shortly after `loss` is set, unless the guard is released first. */
+/**
+ * Returns true while `signal` may still be aborted. That happens shortly after `loss` is set, unless the guard is
+ * released first.
+ */
 function isOpen(lease: Lease, signal: AbortSignal): boolean {
   return !signal.aborted && !lease.isEnded && (lease.isHeld || lease.loss !== null)
 }

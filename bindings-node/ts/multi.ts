@@ -1,14 +1,16 @@
+/** Defines the lock on several resources. Its methods are inherited from `Lock`. */
+
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
 import { Lock, type AcquireOptions } from './lock.js'
 
 /**
- * A lock on several resources that are taken and given back together.
+ * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.
  *
- * Each is the very lock that the mutex of its name is, and excludes it. All are asked for in one round
- * and have one guard, one renewal and one fencing token. A caller that waits holds nothing meanwhile, so
- * the order of the names does not matter. No name, more than 64, or one twice is reported by the first
- * call. Making one does no I/O.
+ * Each resource is the same lock as the mutex with its name, so the two exclude each other. All resources share one
+ * guard and one fencing token. A waiting caller holds none of them, so the order of the names cannot cause a deadlock.
+ *
+ * It takes 1 to 64 distinct names. The first acquisition rejects any other list.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {
@@ -17,7 +19,7 @@ import { Lock, type AcquireOptions } from './lock.js'
  * ```
  */
 export class Multi extends Lock<AcquireOptions> {
-  /** The resources' names as they were given. */
+  /** The names of the resources, in the order in which they were passed. */
   readonly names: readonly string[]
 
   /** @internal */

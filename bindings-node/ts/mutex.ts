@@ -1,16 +1,22 @@
+/** Defines the exclusive lock. Its methods are inherited from `Lock`. */
+
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
 import { Lock, type AcquireOptions } from './lock.js'
 
 /**
- * A lock that one holder has at a time, over all processes that use the same nodes and key.
+ * A lock with one holder at a time, across all processes that use the same nodes, key prefix and name.
  *
- * Making one does no I/O and keeps nothing: make it where you need it, or keep it.
+ * Create one with {@link Client.mutex}. The object has no state, so you can reuse it or create one for each call.
+ *
+ * ```ts
+ * await client.mutex('invoice:42').using((guard) => store.write(invoice, guard.fencingToken))
+ * ```
  */
 export class Mutex extends Lock<AcquireOptions> {
-  /** The resource's name. */
+  /** The name of the resource. */
   readonly name: string
-  /** No other lock will do where a mutex is asked for. */
+  /** Prevents TypeScript from accepting another lock type as a `Mutex`. It does not exist at run time. */
   declare protected readonly kind: 'mutex'
 
   /** @internal */

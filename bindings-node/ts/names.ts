@@ -1,91 +1,98 @@
+/**
+ * Rejects lock names that were probably built by mistake.
+ *
+ * Template strings accept any value. `order:${order}` becomes `order:[object Object]`, which is one lock for all
+ * orders. `run:${new Date()}` depends on the time zone, so each machine may lock a different name.
+ */
+
 import { invalid } from './errors.js'
 import { string, strings } from './input.js'
 
-/**
- * Names of locks, and what JavaScript makes of a value that was not meant to be text: `order:${order}` is one lock
- * for all orders, and `run:${new Date()}` another one on each machine.
- */
+/** A suspicious pattern, with its description and the advice for the error message. */
 
 interface Rule {
   readonly pattern: RegExp
-  readonly what: string
-  readonly instead: string
+  readonly problem: string
+  readonly advice: string
 }
 
-const MISSING = { what: 'a value that is missing', instead: 'check it before' }
+const MISSING = { problem: 'a missing value', advice: 'Check the value before you build the name' }
 
-/** What no name is meant to hold, and what to write instead. */
-const NOT_MEANT: readonly Rule[] = [
+/** Patterns that are always a mistake. */
+const INVALID_PATTERNS: readonly Rule[] = [
   {
     pattern: /\[object \w+\]/,
-    what: 'an object',
-    instead: 'use one of its properties, such as its id',
+    problem: 'an object',
+    advice: 'Use one of its properties, such as its id',
   },
   {
     pattern: / GMT[+-]\d{4} \(/,
-    what: 'a date as this machine writes it',
-    instead: 'use toISOString()',
+    problem: "a date in this machine's time zone",
+    advice: 'Use toISOString()',
   },
-  { pattern: /\bInvalid Date\b/, what: 'a date that is none', instead: 'check it before' },
-  // Only where it is a whole part of a name: `undefined-behaviour` and `npm:is-undefined` are words.
+  { pattern: /\bInvalid Date\b/, problem: 'an invalid date', advice: MISSING.advice },
+  // Match only a whole segment, because `undefined-behaviour` and `npm:is-undefined` are valid names.
   { pattern: /(^|[:/|#=,;&{}()[\]])(undefined|NaN)([:/|#=,;&{}()[\]]|$)/, ...MISSING },
 ]
 
-/** What a name may be meant to hold, such as `parent:null` for what has no parent, and seldom is. */
-const DOUBTFUL: readonly Rule[] = [
+/** Patterns that are usually a mistake but can be intended, such as `parent:null`. They cause a warning. */
+const SUSPICIOUS_PATTERNS: readonly Rule[] = [
   { pattern: /(^|[:/|#=,;&{}()[\]])null([:/|#=,;&{}()[\]]|$)/, ...MISSING },
   { pattern: /([^\p{L}\p{N}])(undefined|null|NaN)(\1|$)/u, ...MISSING },
 ]
 
-/** The same for text that a function made, which nobody has written as it is. */
-const NOT_MADE: readonly Rule[] = [
-  ...NOT_MEANT,
-  ...DOUBTFUL,
-  // An address such as `::1` may begin or end with two colons.
+/**
+ * Patterns that are rejected in the result of a `key` function. Its input comes from callers, so the rules are
+ * stricter.
+ */
+const COMPUTED_NAME_PATTERNS: readonly Rule[] = [
+  ...INVALID_PATTERNS,
+  ...SUSPICIOUS_PATTERNS,
+  // An IPv6 address such as `::1` may begin or end with two colons.
   {
     pattern: /(^|[^:])[:|#]\s*$|^\s*:([^:]|$)|^\s*$/,
-    what: 'an empty part',
-    instead: MISSING.instead,
+    problem: 'an empty segment',
+    advice: MISSING.advice,
   },
 ]
 
-/** `value` as the name of a lock. */
+/** Validates `value` as a lock name, and returns it. */
 export function nameOf(field: string, value: unknown): string {
-  return written(field, string(field, value))
+  return checkName(field, string(field, value))
 }
 
-/** `values` as the names of several locks. */
+/** Validates `values` as lock names, and returns them. */
 export function namesOf(field: string, values: readonly unknown[]): string[] {
-  return strings(field, values).map((name, index) => written(`${field}[${index}]`, name))
+  return strings(field, values).map((name, index) => checkName(`${field}[${index}]`, name))
 }
 
-/** `value` as a name that a function made of its arguments. */
-export function madeName(field: string, value: unknown): string {
+/** Validates `value` as a lock name that a `key` function returned, and returns it. */
+export function computedNameOf(field: string, value: unknown): string {
   const name = string(field, value)
-  const rule = broken(NOT_MADE, name)
-  if (rule !== undefined) throw invalid(field, wrong(rule, name))
+  const rule = findMatch(COMPUTED_NAME_PATTERNS, name)
+  if (rule !== undefined) throw invalid(field, describe(rule, name))
   return name
 }
 
 let isWarned = false
 
-/** `name` as a program gives it: refused where it cannot be meant, with a warning where it may be. */
-function written(field: string, name: string): string {
-  const rule = broken(NOT_MEANT, name)
-  if (rule !== undefined) throw invalid(field, wrong(rule, name))
-  const doubtful = isWarned ? undefined : broken(DOUBTFUL, name)
-  if (doubtful !== undefined) {
+/** Throws if `name` is certainly a mistake. Warns, once per process, if it may be one. */
+function checkName(field: string, name: string): string {
+  const rule = findMatch(INVALID_PATTERNS, name)
+  if (rule !== undefined) throw invalid(field, describe(rule, name))
+  const suspicious = isWarned ? undefined : findMatch(SUSPICIOUS_PATTERNS, name)
+  if (suspicious !== undefined) {
     isWarned = true
-    const message = `the name of a lock ${wrong(doubtful, name)}, or all callers without it share one lock`
+    const message = `the lock name ${describe(suspicious, name)}. Otherwise all callers without that value share one lock.`
     process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_NAME_DOUBTFUL' })
   }
   return name
 }
 
-function broken(rules: readonly Rule[], name: string): Rule | undefined {
+function findMatch(rules: readonly Rule[], name: string): Rule | undefined {
   return rules.find(({ pattern }) => pattern.test(name))
 }
 
-function wrong({ what, instead }: Rule, name: string): string {
-  return `holds ${what}, in ${JSON.stringify(name)}: ${instead}`
+function describe({ problem, advice }: Rule, name: string): string {
+  return `${JSON.stringify(name)} contains ${problem}. ${advice}`
 }

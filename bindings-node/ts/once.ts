@@ -1,3 +1,5 @@
+/** Exposes jobs that run once: a mutex, plus a completion record on the nodes. */
+
 import type { NativeClient, NativeGuard } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
@@ -13,26 +15,22 @@ import {
 } from './lock.js'
 
 /**
- * A job that is to be done once, whoever comes to do it: within the retention no other process that
- * uses the same nodes and name begins it again.
+ * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
+ * with {@link Client.once}.
  *
- * It is done under the mutex of its name. Releasing the guard says that it is done; abandoning it,
- * losing it and dying do not, and the next one who comes begins it anew. The nodes remember for the
- * retention, counted from the release; a majority decides. Making one does no I/O.
+ * The job runs under the mutex with its name. Releasing the guard records the job as done, and a majority of the nodes
+ * keeps that record for `retentionMs`. If the guard is abandoned or lost, or the process crashes, the next caller runs
+ * the job again.
  *
  * ```ts
  * const report = client.once('report:2026-11-24', 24 * 60 * 60 * 1000)
- * const guard = await report.begin()
- * if (guard !== null) {
- *   await write(guard.fencingToken)
- *   await guard.release() // done; guard.abandon() where it failed
- * }
+ * const didRun = await report.run((guard) => write(guard.fencingToken))
  * ```
  */
 export class Once {
-  /** The job's name. */
+  /** The name of the job. */
   readonly name: string
-  /** How long the nodes remember that it is done, in milliseconds. */
+  /** How long the job counts as done after it completes, in milliseconds. */
   readonly retentionMs: number
   readonly #native: NativeClient
   readonly #client: Client
@@ -46,13 +44,15 @@ export class Once {
   }
 
   /**
-   * A guard where the job is to be done here, `null` where it is done already. Somebody else who is at
-   * it is waited for.
+   * Acquires the job's lock, and returns its guard. Returns `null` if the job is already done. If another caller is
+   * running the job, waits for the outcome.
    *
-   * @throws {LockTimeoutError} where somebody else is at it for all the wait
-   * @throws {LockContendedError} where somebody else is at it and `waitMs` is 0
-   * @throws {QuorumUnavailableError} where too few nodes answered
-   * @throws {AbortError} where `signal` is aborted first
+   * Call `guard.complete()` or `guard.release()` after success, and `guard.abandon()` after a failure.
+   *
+   * @throws {LockTimeoutError} if another caller is still running the job after `waitMs`
+   * @throws {LockContendedError} if another caller is running the job and `waitMs` is 0
+   * @throws {QuorumUnavailableError} if too few nodes responded
+   * @throws {AbortError} if `signal` is aborted first
    * @throws {InvalidArgumentError | ConfigError | ClientClosedError}
    */
   async begin(options?: AcquireOptions): Promise<Guard | null> {
@@ -60,15 +60,16 @@ export class Once {
   }
 
   /**
-   * Runs `work` unless the job is done already. What `work` returns says that it is done; where it
-   * throws, the job is left to somebody else. True where it ran here, false where it was done.
+   * Runs `work` unless the job is already done. The job is recorded as done if `work` returns. If `work` throws, the
+   * error is passed through and the next caller runs the job.
    *
    * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
    * The result itself is discarded. See docs/return-values.md.
    *
-   * @throws {LeaseLostError} where the lock was lost before the nodes were told
-   * @throws {QuorumUnavailableError} also where too few nodes could be told: it may be done again
-   * @throws as {@link Once.begin}
+   * @returns `true` if this call ran the job, and `false` if it was already done
+   * @throws {LeaseLostError} if the lock was lost before the job was recorded as done
+   * @throws {QuorumUnavailableError} if too few nodes recorded the completion, so the job may run again
+   * @throws the same errors as {@link Once.begin}
    */
   run(work: Work<unknown>): Promise<boolean>
   run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>
@@ -94,7 +95,7 @@ export class Once {
   }
 
   /**
-   * True where the job is done. It may be begun by somebody right after the answer.
+   * Returns whether the job is done. After `false`, another caller may start the job at any time.
    *
    * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
    */

@@ -1,3 +1,7 @@
+/**
+ * Defines the read/write lock. `RwLock` selects a mode, and the resulting `ModeLock` inherits its methods from `Lock`.
+ */
+
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
 import * as input from './input.js'
@@ -5,11 +9,11 @@ import { Lock, type AcquireOptions } from './lock.js'
 import type { Mode } from './reports.js'
 
 /**
- * A lock that many readers or one writer have at a time, over all processes that use the same nodes.
+ * A lock that many readers or one writer can hold at a time, across all processes that use the same nodes. Create one
+ * with {@link Client.rwlock}.
  *
- * It is phase-fair: while a writer waits no new reader comes in, and the readers that it kept out go
- * before the next writer. A read/write lock and a mutex of the same name are two locks, which do not
- * exclude each other. Making one does no I/O.
+ * Neither readers nor writers starve. A waiting writer blocks new readers, and those readers go before the next writer.
+ * A mutex with the same name is a separate lock, and does not exclude this one.
  *
  * ```ts
  * const catalogue = client.rwlock('catalogue')
@@ -18,7 +22,7 @@ import type { Mode } from './reports.js'
  * ```
  */
 export class RwLock {
-  /** The lock's name. */
+  /** The name of the lock. */
   readonly name: string
   readonly #native: NativeClient
   readonly #client: Client
@@ -30,14 +34,14 @@ export class RwLock {
     this.name = name
   }
 
-  /** To read, beside other readers. No I/O. */
+  /** Returns the lock in read mode, which is shared with other readers. Does no I/O. */
   read(): ModeLock
   read(...more: unknown[]): ModeLock {
     input.misplaced(more)
     return this.#in('read')
   }
 
-  /** To write, alone. No I/O. */
+  /** Returns the lock in write mode, which excludes all other holders. Does no I/O. */
   write(): ModeLock
   write(...more: unknown[]): ModeLock {
     input.misplaced(more)
@@ -45,8 +49,8 @@ export class RwLock {
   }
 
   /**
-   * To read beside readers, with the right to become a writer by {@link Guard.upgrade}: one holder at a
-   * time. No I/O.
+   * Returns the lock in upgradeable mode. It is shared with readers, and {@link Guard.upgrade} turns it into a write
+   * lock. Only one caller at a time can hold this mode. Does no I/O.
    */
   upgradeable(): ModeLock
   upgradeable(...more: unknown[]): ModeLock {
@@ -59,11 +63,11 @@ export class RwLock {
   }
 }
 
-/** A read/write lock to be held in one mode, from {@link RwLock}. */
+/** One mode of a {@link RwLock}, ready to be acquired. */
 export class ModeLock extends Lock<AcquireOptions> {
-  /** The lock's name. */
+  /** The name of the lock. */
   readonly name: string
-  /** How it will be held. */
+  /** The mode in which the lock is acquired. */
   readonly mode: Mode
 
   /** @internal */

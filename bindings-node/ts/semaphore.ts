@@ -1,3 +1,5 @@
+/** Defines the counting semaphore. Most of its methods are inherited from `Lock`. */
+
 import type { NativeClient } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
@@ -5,22 +7,23 @@ import * as input from './input.js'
 import { ACQUIRE_OPTIONS, Lock, callOf, type AcquireOptions, type Call } from './lock.js'
 import type { Inspection } from './reports.js'
 
-/** What one call may set apart from the client's own options. */
+/** Options for acquiring a {@link Semaphore}. */
 export interface PermitOptions extends AcquireOptions {
-  /** How many permits to take, all or none: 1 to the semaphore's limit, 1 by default. */
+  /** The number of permits to acquire together, from 1 to the semaphore's limit. Default: 1. */
   readonly permits?: number | undefined
 }
 
 const PERMIT_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, 'permits'])
 
 /**
- * A lock that so many permits may be taken of at a time, over all processes.
+ * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
  *
- * It consists of numbered slots, each a lock of its own on a majority of the nodes, so that there are
- * never more holders than slots; a permit is a slot. First in, first out; one that wants more than is
- * free may be passed by smaller ones sixteen times. Clients with different limits together have at most
- * the largest, and each at most its own. A limit out of bounds (1 to 1000) is reported by the first call.
- * Making one does no I/O.
+ * Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more holders than slots.
+ * Waiters are served in order, except that smaller requests may overtake a request for more permits than are free, up
+ * to 16 times.
+ *
+ * If clients use different limits, the largest one bounds the total, and each client's limit bounds that client. The
+ * limit must be from 1 to 1,000. The first acquisition rejects any other value.
  *
  * ```ts
  * await client.semaphore('printers', 3).using({ permits: 2 }, async (guard) => {
@@ -29,11 +32,11 @@ const PERMIT_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, 'permit
  * ```
  */
 export class Semaphore extends Lock<PermitOptions> {
-  /** The semaphore's name. */
+  /** The name of the semaphore. */
   readonly name: string
-  /** How many permits there are in all. */
+  /** The total number of permits. */
   readonly limit: number
-  /** The older name of `limit`. */
+  /** An older alias of `limit`. */
   readonly permits: number
   readonly #native: NativeClient
 
@@ -47,8 +50,8 @@ export class Semaphore extends Lock<PermitOptions> {
   }
 
   /**
-   * Shows who holds which slot, and each node's part of it: read-only. A node that does not answer is part
-   * of the result.
+   * Returns the holder of each slot, and the state on each node. It changes nothing. An unreachable node is reported in
+   * the result, not as an error.
    *
    * @throws {InvalidArgumentError | ClientClosedError}
    */

@@ -1,3 +1,5 @@
+/** Wraps a ticket so that its secret cannot reach a log by accident. The engine encodes and decodes tickets. */
+
 import { inspect } from 'node:util'
 
 import { readTicket, type TicketReport } from '../native/index.js'
@@ -9,11 +11,16 @@ let make: (report: TicketReport) => Ticket
 let isWarned = false
 
 /**
- * The right to take over one held lock, made by `guard.detach()` and used up by
- * `client.adopt(ticket)`.
+ * A token with which another process can take over a held lock. `guard.detach()` creates it, and `client.adopt()` takes
+ * over the lock.
  *
- * `encode()` gives printable text for a job's data. Whoever has that text can take the lock: treat
- * it like a password. `console.log` and `JSON.stringify` show the resource and the id only, as loggers do both.
+ * Send the string from {@link Ticket.encode} to the other process. Anyone who has that string can take the lock, so
+ * treat it like a password. `console.log` and `JSON.stringify` show only the resource and the id.
+ *
+ * ```ts
+ * const ticket = await guard.detach({ ttlMs: 60_000 })
+ * await queue.send({ ticket: ticket.encode() })
+ * ```
  */
 export class Ticket {
   readonly #report: TicketReport
@@ -27,54 +34,54 @@ export class Ticket {
   }
 
   /**
-   * Reads a ticket's text; no I/O.
+   * Parses a string from {@link Ticket.encode}. Does no I/O.
    *
-   * @throws {InvalidArgumentError} where the text is no ticket, cut short or changed
+   * @throws {InvalidArgumentError} if the string is not a ticket, or was truncated or modified
    */
   static decode(text: string): Ticket {
     const given: unknown = text
     if (typeof given === 'object' && given !== null) {
-      throw invalid('ticket', 'must be the text that ticket.encode() gives, is an object')
+      throw invalid('ticket', 'must be the string from ticket.encode(), but is an object')
     }
-    const read = readTicket(string('ticket', text))
-    if ('code' in read) throw errorOf(read)
-    return new Ticket(read)
+    const report = readTicket(string('ticket', text))
+    if ('code' in report) throw errorOf(report)
+    return new Ticket(report)
   }
 
-  /** The hand-over's id: safe to log, the same for every delivery of the ticket. */
+  /** The id of the ticket. It is safe to log, and is the same for every delivery. */
   get id(): string {
     return this.#report.id
   }
 
-  /** The resource this ticket is for. */
+  /** The name of the locked resource. */
   get resource(): string {
     return this.#report.resource
   }
 
-  /** How long it is good for, from when it was made, until somebody adopts it. */
+  /** How long after its creation the ticket can be adopted, in milliseconds. */
   get ttlMs(): number {
     return this.#report.ttlMs
   }
 
-  /** The fencing token of the lease that was handed over; the adopter gets a larger one. */
+  /** The fencing token of the detached lease, or `null` if it had none. The adopter gets a larger token. */
   get fencingToken(): number | null {
     return this.#report.fencingToken
   }
 
-  /** The ticket as printable ASCII without spaces or quotes. A secret. */
+  /** Returns the ticket as printable ASCII without spaces or quotes. The string is a secret. */
   encode(): string {
     return this.#report.text
   }
 
   /**
-   * What a log may show. Nobody can adopt it: a job's data needs {@link Ticket.encode}, and the process warns once
-   * with the code `QUORLOCK_TICKET_NOT_ENCODED`.
+   * Returns only the resource and the id, which are safe to log. The result cannot be adopted: use
+   * {@link Ticket.encode} for job data. The first call in a process emits the warning `QUORLOCK_TICKET_NOT_ENCODED`.
    */
   toJSON(): { readonly resource: string; readonly id: string } {
     if (!isWarned) {
       isWarned = true
       const message =
-        'a ticket was written as JSON without its secret, as logs need it: to hand a lock over, send ticket.encode()'
+        'a ticket was serialized as JSON, which omits its secret. To pass the lock to another process, send ticket.encode().'
       process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_TICKET_NOT_ENCODED' })
     }
     return { resource: this.resource, id: this.id }
@@ -85,7 +92,7 @@ export class Ticket {
   }
 }
 
-/** The ticket that the engine made. */
+/** Wraps a ticket from the engine. */
 export function ticketOf(report: TicketReport): Ticket {
   return make(report)
 }

@@ -1,27 +1,32 @@
-/** A framework that made a client has its warnings in its own log. */
-const logs = new WeakMap<object, (message: string) => void>()
+/** Emits a client's warnings, as process warnings or to a framework's logger, and suppresses repeats. */
 
-/** Has the warnings of `client` written by `log`, and not by the process. */
+/** The logger of each client that was created by a framework such as NestJS. */
+const loggers = new WeakMap<object, (message: string) => void>()
+
+/** Sends the warnings of `client` to `log` instead of `process.emitWarning`. */
 export function logWarnings(client: object, log: (message: string) => void): void {
-  logs.set(client, log)
+  loggers.set(client, log)
 }
 
-/** What one client warns of, each thing once in a while. */
+/** The warnings of one client, with the time at which each was last emitted. */
 export class Warnings {
   readonly #client: object
-  readonly #told = new Map<string, number>()
+  readonly #lastEmitted = new Map<string, number>()
 
   constructor(client: object) {
     this.#client = client
   }
 
-  /** Warns of `what` by `message`, unless it did so within `restMs`. */
-  warn(code: string, what: string, message: string, restMs = Infinity): void {
+  /**
+   * Emits `message`, unless a warning with the same `key` was emitted within `intervalMs`. By default, each is emitted
+   * once.
+   */
+  warn(code: string, key: string, message: string, intervalMs = Infinity): void {
     const now = performance.now()
-    const last = this.#told.get(what)
-    if (last !== undefined && now - last < restMs) return
-    this.#told.set(what, now)
-    const log = logs.get(this.#client)
+    const last = this.#lastEmitted.get(key)
+    if (last !== undefined && now - last < intervalMs) return
+    this.#lastEmitted.set(key, now)
+    const log = loggers.get(this.#client)
     if (log === undefined) process.emitWarning(message, { type: 'QuorlockWarning', code })
     else log(message)
   }

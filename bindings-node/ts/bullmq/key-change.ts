@@ -5,7 +5,7 @@
 import type { Job } from 'bullmq'
 
 import type { Client } from '../client.js'
-import { madeName } from '../names.js'
+import { computedNameOf } from '../names.js'
 import { saveData } from './delivery.js'
 import { withTicket, type JobLock, type Locked } from './locked-data.js'
 import { logToJob, warn } from './log.js'
@@ -22,8 +22,8 @@ function nameOf(job: Job, key: Key): string | undefined {
 }
 
 /**
- * Records in the job's data that `key` returns the name of the published lock. The mark is stored with the next update of
- * the data. Without it, a different name may only mean that `key` is meant for other jobs in the queue.
+ * Records in the job's data that `key` returns the name of the published lock. The mark is stored with the next update
+ * of the data. Without it, a different name may only mean that `key` is meant for other jobs in the queue.
  */
 export function markKeyed<T>(client: Client, job: Job<Locked<T>>, key: Key | undefined): void {
   const lock = job.data.quorlock
@@ -48,7 +48,7 @@ export function hasKeyChanged<T>(job: Job<Locked<T>>, key: Key | undefined): boo
 
 /** Replaces the job's lock with the one that `key` now returns, which the job has yet to acquire. */
 export async function followKey<T>(job: Job<Locked<T>>, key: Key): Promise<void> {
-  const resource = madeName('processor.key', key(job))
+  const resource = computedNameOf('processor.key', key(job))
   const data = withTicket(job.data, null)
   await saveData(job, { ...data, quorlock: { ...data.quorlock, resource } })
 }

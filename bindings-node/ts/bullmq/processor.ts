@@ -28,7 +28,7 @@ import {
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import { hold, type AcquireOptions, type Lock } from '../lock.js'
-import { madeName } from '../names.js'
+import { computedNameOf } from '../names.js'
 import { Ticket } from '../ticket.js'
 import {
   lockFromData,
@@ -90,7 +90,8 @@ export interface LockedProcessorOptions {
    */
   readonly busyMs?: number | undefined
   /**
-   * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes when
+   * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes
+   * when
    * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
    */
   readonly inspectResult?: boolean | undefined
@@ -430,7 +431,7 @@ async function tryAcquireJobLock<T, R>(
   const key = keyOf(options)
   if (!hasLock(job, options)) {
     if (key === undefined) throw missingLockError(job)
-    const name = madeName('processor.key', key(job))
+    const name = computedNameOf('processor.key', key(job))
     return unlessCompleted(job, await acquireUnlessBusy(client.mutex(name), options, signal))
   }
   const lock = job.data.quorlock

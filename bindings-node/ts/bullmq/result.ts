@@ -7,8 +7,8 @@ import type { Job } from 'bullmq'
 import { logToJob, warn } from './log.js'
 
 /**
- * Returns `result` if BullMQ can store it, and `undefined` otherwise. BullMQ fails and retries a job whose result is not
- * serializable, such as the logger that winston's `logger.info()` returns, even though the work has completed.
+ * Returns `result` if BullMQ can store it, and `undefined` otherwise. BullMQ fails and retries a job whose result is
+ * not serializable, such as the logger that winston's `logger.info()` returns, even though the work has completed.
  */
 export function storable<R>(job: Job, result: R): R | undefined {
   try {

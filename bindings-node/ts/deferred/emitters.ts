@@ -1,4 +1,10 @@
-/** Deferred results that are event emitters: Node.js streams, HTTP requests, child processes and workers. */
+/**
+ * Detects unfinished work in event emitters that a locked function returns: Node.js streams, HTTP requests, child
+ * processes and workers. The lock is held until that work finishes (see `../deferred-results.ts`).
+ *
+ * An emitter that existed before the function ran, such as a logger, is not the function's work and may never finish.
+ * `Origin` distinguishes the two cases.
+ */
 import { ChildProcess } from 'node:child_process'
 import { errorMonitor, type EventEmitter } from 'node:events'
 import { Readable, type Duplex } from 'node:stream'
@@ -11,20 +17,23 @@ export function isEmitter(value: object): value is EventEmitter {
   return has(value, 'on') && has(value, 'once') && has(value, 'listenerCount')
 }
 
-/** Returns the unfinished work of `emitter`. An emitter is stopped only if it is known to be new. */
+/**
+ * Returns the unfinished work of `emitter`, if any. If the lock is lost, the emitter is stopped only if the function
+ * created it.
+ */
 export function deferredEmitter(emitter: EventEmitter, origin: Origin): Deferred | undefined {
   const isNew = origin.isNew(emitter)
   if (has(emitter, 'pipe')) return deferredStream(emitter as Duplex, origin)
   if (isNew === false) return undefined
   if (emitter instanceof ChildProcess) {
     if (emitter.exitCode !== null || emitter.signalCode !== null) return undefined
-    return running('a child process', (progress) => {
+    return runningWork('a child process', (progress) => {
       progress.attach(emitter, { stop: isNew ? kill : undefined })
-      followProcess(emitter, progress)
+      trackProcess(emitter, progress)
     })
   }
   if (!(emitter instanceof Worker) || emitter.threadId < 0) return undefined
-  return running('a worker', (progress) => {
+  return runningWork('a worker', (progress) => {
     progress.attach(emitter, { stop: isNew ? terminate : undefined })
     emitter.once('exit', (code) => {
       progress.finish(code === 0 ? undefined : exitError('worker thread', `code ${code}`))
@@ -45,7 +54,7 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
   }
   // `http.get` returns a request that has been sent and is waiting for its response.
   if (has(stream, 'onSocket') && stream.writableEnded) {
-    return running('an HTTP request', (progress) => {
+    return runningWork('an HTTP request', (progress) => {
       progress.attach(stream, { stop })
       finishOn(stream, ['close'], progress)
     })
@@ -55,7 +64,7 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
     return {
       name: 'a stream',
       unreadMs: isBeingRead(stream) ? undefined : UNREAD_MS,
-      follow(progress) {
+      track(progress) {
         progress.attach(stream, { isStarted: isBeingRead, stop })
         finishOn(stream, ['end', 'close'], progress)
         return undefined
@@ -63,7 +72,7 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
     }
   }
   if (!isPipedInto || stream.writableFinished) return pendingWrites(stream, stop)
-  return running('a pipe', (progress) => {
+  return runningWork('a pipe', (progress) => {
     progress.attach(stream, { stop })
     finishOn(stream, ['finish', 'close'], progress)
     // With `{ end: false }` the destination stays open after its last source has ended.
@@ -76,25 +85,28 @@ function deferredStream(stream: Duplex, origin: Origin): Deferred | undefined {
   })
 }
 
-/** Follows a stream that has been ended and is still writing its buffered data. */
+/** Tracks a stream on which `end()` was called and that is still flushing its buffer. */
 function pendingWrites(stream: Duplex, stop: typeof destroy | undefined): Deferred | undefined {
   if (!stream.writableEnded || stream.writableFinished || stream.errored) return undefined
-  return running('a stream', (progress) => {
+  return runningWork('a stream', (progress) => {
     progress.attach(stream, { stop })
     finishOn(stream, ['finish', 'close'], progress)
   })
 }
 
-/** `pipe` listens for all of these events. Some streams, such as winston transports, listen for `unpipe` themselves. */
+/**
+ * Returns true if a stream is piped into `stream`. `pipe` listens for all three events. Checking only `unpipe` would
+ * also match streams that listen for it themselves, such as winston transports.
+ */
 function isPipeDestination(stream: Duplex): boolean {
   return ['unpipe', 'finish', 'close'].every((event) => stream.listenerCount(event) > 0)
 }
 
-/** Follows the new sources of a stream that is not the function's own, as in `file.pipe(response)`. */
+/** Tracks the new sources of a destination that the function did not create, as in `file.pipe(response)`. */
 function pipesInto(destination: Duplex, origin: Origin): Deferred | undefined {
   const sources = (origin.sourcesOf(destination) as Readable[]).filter((source) => source.readable)
   if (sources.length === 0) return undefined
-  return running('a pipe', (progress) => {
+  return runningWork('a pipe', (progress) => {
     const open = new Set(sources)
     const onUnpipe = (source: Readable): void => {
       if (!open.delete(source) || open.size > 0) return
@@ -126,11 +138,11 @@ function isBeingRead(stream: Readable): boolean {
   return stream.readableFlowing !== null || Readable.isDisturbed(stream)
 }
 
-function running(name: string, follow: (progress: Progress) => void): Deferred {
+function runningWork(name: string, follow: (progress: Progress) => void): Deferred {
   return {
     name,
     unreadMs: undefined,
-    follow(progress) {
+    track(progress) {
       follow(progress)
       return undefined
     },
@@ -149,7 +161,7 @@ function finishOn(emitter: EventEmitter, events: readonly string[], progress: Pr
   }
 }
 
-function followProcess(child: ChildProcess, progress: Progress): void {
+function trackProcess(child: ChildProcess, progress: Progress): void {
   child.once('exit', (code, signal) => {
     progress.finish(code === 0 ? undefined : exitError('process', signal ?? `code ${code}`))
   })

@@ -1,8 +1,10 @@
 /**
- * Deferred results that run when they are consumed: generators, other iterators, async iterables and Observables.
+ * Detects lazy results of a locked function, whose code runs only when the caller consumes them: generators, other
+ * iterators, async iterables and Observables. The lock is held until they finish (see `../deferred-results.ts`).
  *
- * Their age cannot be determined, so any of them may be shared. The caller gets a wrapper of a generator or an
- * Observable, and only the wrapper fails once the lock is gone. Other iterables are only observed.
+ * There is no way to know whether the function created such an object, so it may be shared with other code and must not
+ * be stopped. The caller gets a wrapper of a generator or an Observable, and only the wrapper fails if the lock is
+ * lost. Other iterables are only observed.
  */
 import { AsyncResource } from 'node:async_hooks'
 import { types } from 'node:util'
@@ -51,8 +53,8 @@ export function deferredIterable(value: object): Deferred | undefined {
   })
 }
 
-function lazy(name: string, follow: Deferred['follow']): Deferred {
-  return { name, unreadMs: UNREAD_MS, follow }
+function lazy(name: string, track: Deferred['track']): Deferred {
+  return { name, unreadMs: UNREAD_MS, track }
 }
 
 function wrapGenerator(generator: Required<Steps>, progress: Progress): object {
@@ -72,7 +74,7 @@ function wrapGenerator(generator: Required<Steps>, progress: Progress): object {
 /** Keeps the state of an observation alive for as long as the iterable or its iterator is. */
 const observations = new WeakMap<object, object>()
 
-/** Reports the first iteration of `iterable`, and removes its instrumentation afterwards. */
+/** Instruments `iterable` to report the progress of its first iteration, and removes the instrumentation afterwards. */
 function observeIterable(iterable: object, symbol: symbol, progress: Progress): void {
   const isAsync = symbol === Symbol.asyncIterator
   const iterate = Reflect.get(iterable, symbol) as (...args: unknown[]) => Steps
@@ -104,7 +106,7 @@ function restoreWhenFinished(restores: WeakRef<(() => void)[]>, progress: Progre
   })
 }
 
-/** Returns the methods of `iterator`, changed to report to `progress`. */
+/** Returns wrappers of the methods of `iterator` that report its start and end to `progress`. */
 function reportingSteps(iterator: Steps, isAsync: boolean, progress: Progress): Required<Steps> {
   // The body continues in the async context of the locked function, not in that of the reader.
   const context = new AsyncResource('QuorlockResult')

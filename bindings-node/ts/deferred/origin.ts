@@ -12,12 +12,12 @@ type Init = (this: object, ...args: unknown[]) => unknown
 
 const emitters = EventEmitter as unknown as { init: Init }
 
-/** The order in which the recorded emitters were created. */
+/** A sequence number for each recorded emitter, in order of creation. */
 const serials = new WeakMap<object, number>()
 let latest = 0
-/** Number of locked functions that are running. */
+/** The number of locked functions that are running. */
 let running = 0
-/** The wrapped hook, or `undefined` while the wrapper is not installed. */
+/** The original `EventEmitter.init`, or `undefined` while the wrapper is not installed. */
 let wrapped: Init | undefined
 let isSupported: boolean | undefined
 

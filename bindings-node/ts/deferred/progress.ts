@@ -1,21 +1,26 @@
-/** What every kind of deferred result has in common. */
+/**
+ * Tracks a deferred result: a value, such as a stream, whose work continues after the locked function has returned.
+ *
+ * The other files in this directory recognize each kind of result and report to a `Progress`. `../deferred-results.ts`
+ * releases the lock when all of them have finished.
+ */
 
-/** Time that the caller has to start reading a result, in milliseconds. */
+/** How long the caller has to start reading a result before its lock is released, in milliseconds. */
 export const UNREAD_MS = 10_000
 
 /** A result whose work continues after the locked function has returned. */
 export interface Deferred {
-  /** What the result is, for messages: "a generator". */
+  /** A description for messages, such as "a generator". */
   readonly name: string
-  /** Time that the caller has to start reading. `undefined` if the work is already running. */
+  /** How long the caller has to start reading, in milliseconds. `undefined` if the work is already running. */
   readonly unreadMs: number | undefined
-  /** True if callers often leave this result unread, so that no warning is due. */
+  /** True if callers often leave this result unread, so that doing so causes no warning. */
   readonly isOptional?: boolean
   /** Starts reporting to `progress`. Returns a replacement for the caller, or `undefined` to keep the result. */
-  follow(progress: Progress): object | undefined
+  track(progress: Progress): object | undefined
 }
 
-/** Operations on a result. They must not capture it, or it could never be garbage-collected. */
+/** Operations on a result. They must not capture the result in a closure, or it could never be garbage-collected. */
 export interface Controls<Target> {
   readonly isStarted?: (target: Target) => boolean
   readonly stop?: ((target: Target, reason: Error) => void) | undefined
@@ -29,7 +34,7 @@ const collected = new FinalizationRegistry<Progress>((progress) => {
 
 /** The state of one deferred result. It references the result only weakly. */
 export class Progress {
-  /** Why the result must not be read any further. */
+  /** The error that further reads fail with, set once the lock is gone. */
   reason: Error | undefined
   #isStarted = false
   #outcome: { readonly error: Error | undefined } | undefined
@@ -71,7 +76,9 @@ export class Progress {
     else listener(this.#outcome.error)
   }
 
-  /** Stops the work if that is allowed, because its lock is gone. */
+  /**
+   * Fails the result because its lock is gone. The work itself is stopped only if `attach` received a `stop` function.
+   */
   stop(reason: Error): void {
     this.reason = reason
     const target = this.#target?.deref()
@@ -82,13 +89,13 @@ export class Progress {
 
 /** Calls `listener` with the first error, if any, when all of `parts` have finished. */
 export function onAllFinished(parts: readonly Progress[], listener: Listener): void {
-  let left = parts.length
+  let remaining = parts.length
   let first: Error | undefined
-  if (left === 0) listener(undefined)
+  if (remaining === 0) listener(undefined)
   for (const part of parts) {
     part.onFinish((error) => {
       first ??= error
-      if (--left === 0) listener(first)
+      if (--remaining === 0) listener(first)
     })
   }
 }

@@ -1,8 +1,9 @@
 /**
- * Deferred results of the web platform: `ReadableStream` and `Response`.
+ * Detects a `ReadableStream` or `Response` that a locked function returns. The lock is held until the body has been
+ * read (see `../deferred-results.ts`).
  *
- * Their age cannot be determined, so they are never cancelled. The caller gets a wrapper, and only the wrapper fails
- * once the lock is gone.
+ * There is no way to know whether the function created the stream, so it may be shared and is never cancelled. The
+ * caller gets a wrapper, and only the wrapper fails if the lock is lost.
  */
 import { finished, Readable } from 'node:stream'
 import {
@@ -29,14 +30,14 @@ type Controller = ReadableStreamDefaultController & Partial<ReadableByteStreamCo
 export function deferredWebStream(stream: ReadableStream): Deferred | undefined {
   // A locked stream already has a reader, so the caller cannot read it.
   if (stream.locked) return undefined
-  return { name: 'a web stream', unreadMs: UNREAD_MS, follow: (progress) => wrap(stream, progress) }
+  return { name: 'a web stream', unreadMs: UNREAD_MS, track: (progress) => wrap(stream, progress) }
 }
 
 /** Returns the unfinished work of a `Response` whose body is a web stream. */
 export async function deferredResponse(response: Response): Promise<Deferred | undefined> {
   if (response.bodyUsed || response.body?.locked !== false) return undefined
   if (!canObserve()) {
-    // Cloudflare Workers close the client before the body is sent, so it is produced now.
+    // In a Cloudflare Worker, the client closes before the body is sent. Produce the body now, while the lock is held.
     await response.clone().body?.pipeTo(new WritableStream())
     return undefined
   }
@@ -49,7 +50,7 @@ export async function deferredResponse(response: Response): Promise<Deferred | u
     name: 'a Response',
     unreadMs: isFetched ? FETCHED_UNREAD_MS : UNREAD_MS,
     isOptional: isFetched,
-    follow(progress) {
+    track(progress) {
       if (isPlain) return new Response(wrap(body, progress), response)
       // A copy would lose the URL or the subclass.
       observe(body, progress)
@@ -61,7 +62,7 @@ export async function deferredResponse(response: Response): Promise<Deferred | u
 /** Some Node.js versions cancel the body of a response when its clone is garbage-collected. */
 const clones = new WeakMap<Response, Response>()
 
-/** Returns whether the whole body is available without I/O, as that of `Response.json()`. */
+/** Returns true if the whole body is available without I/O, as it is for `Response.json()`. */
 async function isComplete(response: Response): Promise<boolean> {
   const clone = response.clone()
   clones.set(response, clone)

@@ -17,7 +17,7 @@ import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
 import { ACQUIRE_OPTIONS, callOf, hold, type AcquireOptions, type Lock } from '../lock.js'
-import { madeName } from '../names.js'
+import { computedNameOf } from '../names.js'
 import type { Mode } from '../reports.js'
 import { Holder, holdersOf } from './current-guard.js'
 import { checkMethod, injectedClient } from './injected.js'
@@ -67,8 +67,9 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    */
   readonly whenHeld?: 'wait' | 'skip' | undefined
   /**
-   * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released when
-   * the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default: `true`.
+   * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released
+   * when the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default:
+   * `true`.
    */
   readonly inspectResult?: boolean | undefined
 }
@@ -257,9 +258,9 @@ function namesOf<Args extends readonly unknown[]>(
   if (typeof key === 'string') return fillTemplate(key, args)
   if (typeof key !== 'function') return key.map((one) => fillTemplate(one, args))
   const computed = key(...args)
-  if (typeof computed === 'string') return madeName('locked.key', computed)
+  if (typeof computed === 'string') return computedNameOf('locked.key', computed)
   if (!Array.isArray(computed)) throw invalid('locked.key', 'must be a string or an array')
-  return computed.map((one) => madeName('locked.key', one))
+  return computed.map((one) => computedNameOf('locked.key', one))
 }
 
 /** Rejects braces that are not placeholders. They would stay in the name, and all calls would share one lock. */

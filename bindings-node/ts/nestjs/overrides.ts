@@ -15,8 +15,8 @@ export function registerLocked(prototype: object, property: string | symbol): vo
 }
 
 /**
- * Returns another guard for the caller's lock if a locked override awaits `super.method()` and already holds all `names`.
- * Returns `undefined` for any other call.
+ * Returns another guard for the caller's lock if a locked override awaits `super.method()` and already holds all
+ * `names`. Returns `undefined` for any other call.
  */
 export async function reenterOverride(
   holders: readonly Holder[],
