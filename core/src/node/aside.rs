@@ -1,4 +1,4 @@
-//! Work that may block for long: it has a thread of its own, so that the engine's goes on.
+//! Runs blocking work, such as DNS lookups and file reads, on a separate thread so that it cannot stall the engine.
 
 use std::thread;
 
@@ -6,9 +6,10 @@ use tokio::sync::oneshot;
 
 use crate::platform::{HAS_THREADS, spawn_without_signals};
 
-/// What `work` gives; nothing where the system has no thread for it, or it panicked. Not on one of the runtime's
-/// threads: that panics where the system has none to give, and takes the node with it. It cannot be interrupted, and
-/// goes on where nobody waits for it any more.
+/// Runs `work` on a new thread and returns its result. Returns `None` if the thread cannot start or `work` panics.
+///
+/// Tokio's `spawn_blocking` is not used: it panics if the system is out of threads, which would kill the node's driver.
+/// Dropping the future does not interrupt `work`. On platforms without threads, `work` runs inline.
 pub(crate) async fn run_on_thread<T: Send + 'static>(
     name: &str,
     stack_bytes: usize,
@@ -19,7 +20,7 @@ pub(crate) async fn run_on_thread<T: Send + 'static>(
     }
     let (tell, told) = oneshot::channel();
     let work = move || {
-        // Nobody listens where the client is gone.
+        // The receiver is gone if the caller timed out or the client was closed.
         let _ = tell.send(work());
     };
     let thread = thread::Builder::new()

@@ -1,29 +1,31 @@
-//! Bounds on what a server may send, checked before the client library sees a byte.
+//! Enforces size and nesting limits on RESP replies before they reach the parser.
 //!
-//! The library's parser reserves memory by the lengths a reply announces and recurses into nested
-//! ones; a hostile or broken server must get neither.
+//! The `redis` crate's parser allocates whatever length a reply announces and recurses into nested replies. A broken or
+//! hostile server could exhaust the client's memory or stack that way. [`Scanner`] follows the framing of the byte
+//! stream, finds the end of each reply, and rejects replies that exceed the limits below.
 
 use std::fmt;
 
-/// The longest bulk string; a longer one comes as an empty one. Under the name of a lock there may be anything.
+/// The maximum size of a bulk string. A longer one is replaced with an empty string instead of failing the connection,
+/// because another application may have stored a large value under a lock's key.
 const BULK_BYTES_MAX: usize = 256 * 1024;
-/// The longest line, such as a status or an error.
+/// The maximum size of a one-line value, such as a status or an error.
 const LINE_BYTES_MAX: usize = 16 * 1024;
-/// The most bytes of one reply with all that is in it.
+/// The maximum size of a reply, including its nested values.
 const REPLY_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most elements that one reply may announce in all its lists together.
+/// The maximum number of elements in a reply, summed over all of its aggregates.
 const ELEMENTS_MAX: usize = 64 * 1024;
-/// The deepest nesting of lists.
+/// The maximum nesting depth of aggregates (arrays, maps and sets).
 const DEPTH_MAX: usize = 8;
 
-/// How a server broke the bounds; never holds what it sent.
+/// A description of how the server violated the protocol or a limit. Never contains data from the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Violation(&'static str);
 
 impl Violation {
-    /// More replies than commands.
+    /// The server sent more replies than it received commands.
     pub(super) const UNSOLICITED: Violation = Violation("a reply nobody asked for");
-    /// What the parser cannot read though its shape is that of a reply.
+    /// The reply has valid framing, but the parser rejected it.
     pub(super) const UNPARSABLE: Violation = Violation("an unreadable reply");
 }
 
@@ -35,24 +37,24 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Follows the shape of a stream of RESP replies, however it is cut into pieces.
+/// An incremental scanner for a stream of RESP replies. The input may be split at any byte.
 #[derive(Debug)]
 pub(super) struct Scanner {
     state: State,
-    /// What every open list still waits for; the first `depth` count.
+    /// The number of elements that each open aggregate still expects. Only the first `depth` entries are in use.
     remaining: [usize; DEPTH_MAX],
     depth: usize,
     bytes: usize,
     elements: usize,
-    /// True where the beginning of a string's length was not passed on.
+    /// Whether the previous input ended inside a bulk string's length header, which has not been copied to `out` yet.
     is_length_withheld: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// A value begins.
+    /// Before the type byte of a value.
     Start,
-    /// A length that ends with a line break.
+    /// Inside a length header, which ends with CRLF.
     Length {
         kind: u8,
         value: usize,
@@ -60,13 +62,13 @@ enum State {
         negative: bool,
         cr: bool,
     },
-    /// A value that is one line.
+    /// Inside a one-line value.
     Line { bytes: usize, cr: bool },
-    /// The bytes of a bulk string.
+    /// Inside the payload of a bulk string.
     Bulk { left: usize },
-    /// The bytes of one that is too long.
+    /// Inside the payload of an oversized bulk string, which is discarded.
     Skipped { left: usize },
-    /// The line break behind them.
+    /// At the CRLF after a bulk string's payload.
     BulkEnd { cr: bool },
 }
 
@@ -83,20 +85,21 @@ impl Scanner {
         }
     }
 
-    /// True where the next byte begins a reply.
+    /// Returns true if the next byte starts a new reply.
     pub(super) fn is_at_reply_start(&self) -> bool {
         self.bytes == 0
     }
 
-    /// Takes bytes up to the end of one reply or push, and passes on to `out` what is to be read of them;
-    /// tells how many it took, and whether the end was among them. After a violation the stream is lost.
+    /// Consumes `bytes` up to the end of one reply or push message, and appends the bytes to parse to `out`.
+    ///
+    /// Returns the number of bytes consumed and whether the reply is complete. After an error, close the connection.
     pub(super) fn feed(
         &mut self,
         bytes: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(usize, bool), Violation> {
         let (mut ended, mut at, mut passed_on) = (false, 0, 0);
-        // Where the length of a string begins that has not ended yet.
+        // The offset of an incomplete bulk string length header, if there is one.
         let mut length_at = self.is_length_withheld.then_some(0);
         while at < bytes.len() && !ended {
             if let State::Bulk { left } | State::Skipped { left } = &mut self.state {
@@ -136,7 +139,7 @@ impl Scanner {
                 passed_on = at;
             }
         }
-        // Not before it is known whether the string will be passed on.
+        // Withhold an incomplete header: if the string turns out to be oversized, its length is rewritten to 0.
         self.is_length_withheld = length_at.is_some();
         out.extend_from_slice(&bytes[passed_on..length_at.unwrap_or(at)]);
         Ok((at, ended))
@@ -151,7 +154,7 @@ impl Scanner {
         }
     }
 
-    /// One byte; true where a value that holds no others ended with it.
+    /// Consumes one byte. Returns true if the byte completes a scalar or an empty aggregate.
     fn step(&mut self, byte: u8) -> Result<bool, Violation> {
         match &mut self.state {
             State::Start => self.begin(byte).map(|()| false),
@@ -178,7 +181,7 @@ impl Scanner {
                 match byte {
                     b'\r' => *cr = true,
                     b'-' if *digits == 0 && !*negative => *negative = true,
-                    // Nine digits are past every bound and far from an overflow.
+                    // Nine digits exceed every limit and cannot overflow.
                     b'0'..=b'9' if *digits < 9 => {
                         *value = *value * 10 + usize::from(byte - b'0');
                         *digits += 1;
@@ -232,10 +235,10 @@ impl Scanner {
         Ok(())
     }
 
-    /// A length is complete; true where it was a value of its own.
+    /// Handles a complete length header. Returns true if the header is the whole value: a null or an empty aggregate.
     fn length(&mut self, kind: u8, value: usize, negative: bool) -> Result<bool, Violation> {
         if negative {
-            // RESP2 writes "nothing" so; every other negative length is nonsense.
+            // RESP2 encodes null as `$-1` or `*-1`. Any other negative length is invalid.
             let nothing = value == 1 && matches!(kind, b'$' | b'*');
             return if nothing {
                 Ok(true)
@@ -259,7 +262,7 @@ impl Scanner {
         }
         let elements = match kind {
             b'%' => value * 2,
-            // An attribute stands before the value it belongs to.
+            // An attribute map is followed by the value that it annotates.
             b'|' => value * 2 + 1,
             b'>' if value == 0 => return Err(Violation("empty push")),
             _ => value,
@@ -280,7 +283,7 @@ impl Scanner {
         Ok(false)
     }
 
-    /// A value ended, and with it perhaps the lists it was the last of; true at the reply's end.
+    /// Counts a completed value and closes the aggregates that it fills. Returns true if the whole reply is complete.
     fn end_value(&mut self) -> bool {
         self.state = State::Start;
         while let Some(level) = self.depth.checked_sub(1) {
@@ -298,7 +301,7 @@ impl Scanner {
 mod tests {
     use super::*;
 
-    /// Feeds all of `bytes`; how many replies and pushes ended in them.
+    /// Feeds all of `bytes` and returns the number of completed replies and push messages.
     fn feed(scanner: &mut Scanner, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Violation> {
         let (mut at, mut replies) = (0, 0);
         while at < bytes.len() {
@@ -443,7 +446,7 @@ mod tests {
 
     #[test]
     fn random_bytes_never_panic_and_pieces_make_no_difference() {
-        // A small generator of its own (xorshift): the same input in every run.
+        // Xorshift with a fixed seed, so that every run has the same input.
         let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
         let mut random = move || {
             seed ^= seed << 13;
@@ -467,7 +470,7 @@ mod tests {
                 Ok(())
             });
             assert_eq!(whole, pieces.map(|()| count), "{bytes:?}");
-            // Of a length that has not ended nothing is passed on.
+            // An incomplete length header is withheld, so one output may be a prefix of the other.
             let is_same = read.starts_with(&read_in_pieces) || read_in_pieces.starts_with(&read);
             assert!(
                 whole.is_err() || is_same,

@@ -1,4 +1,7 @@
-//! One server as the engine sees it: commands go in, answers come out, in order.
+//! The [`Node`] trait: one entry in the client's node list, with one vote in the quorum.
+//!
+//! A node accepts commands and responds to them in order. It knows nothing about quorums. `redis` implements the trait
+//! for real servers, Sentinel groups and clusters, and `memory` for the in-process server behind `memory://`.
 
 mod aside;
 mod limits;
@@ -29,42 +32,41 @@ pub(crate) use standing::ALTERNATING_SERVERS;
 pub use standing::{LastMarkerCheck, MarkerConfig, VoteStatus};
 pub use submission::{CancelFlag, Listener, Mailbox, Responder, Response, Submission};
 
-/// One server.
+/// A server, or a group of servers, that has one vote.
 ///
-/// `submit` never blocks and never waits: it queues the command behind all that this client
-/// submitted to this node before, and the node runs it to its end whatever becomes of the caller.
-/// Every submission is answered exactly once.
+/// [`Node::submit`] never blocks. It queues the command after all earlier commands from this client, and the node
+/// processes the command even if the caller stops waiting. Every submission gets exactly one response.
 pub trait Node: Send + Sync + 'static {
-    /// The node's address without user, password or query, for errors and events.
+    /// Returns the node's address for errors and events, without user, password or query.
     fn address(&self) -> &str;
 
     /// Queues a command.
     fn submit(&self, submission: Submission);
 
-    /// Whether the node can be reached, and what it can do.
+    /// Subscribes to the node's connection state.
     fn connection_state(&self) -> watch::Receiver<ConnectionState>;
 
-    /// The number of the present connection, if there is one.
+    /// Returns the current connection's number, which changes on every reconnect, or `None` while disconnected.
     fn epoch(&self) -> Option<u64> {
         self.connection_state().borrow().epoch()
     }
 
-    /// What the server and the user can do, while there is a connection.
+    /// Returns the features that the server supports and the ACL user may use, or `None` while disconnected.
     fn capabilities(&self) -> Option<Capabilities> {
         self.connection_state().borrow().capabilities()
     }
 
-    /// Where the node stands, while there is a connection.
+    /// Returns whether and why the node's votes count, or `None` while disconnected.
     fn vote_status(&self) -> Option<VoteStatus> {
         self.connection_state().borrow().vote_status().cloned()
     }
 
-    /// True where there is a connection and its answers count.
+    /// Returns true if the node is connected and its votes count.
     fn votes(&self) -> bool {
         self.connection_state().borrow().votes()
     }
 
-    /// True where there is a connection, and whether its answers count is about to be known.
+    /// Returns true if the node is connected and the restart guard has yet to decide whether its votes count.
     fn is_unsettled(&self) -> bool {
         let standing = self.vote_status();
         standing.as_ref().is_some_and(VoteStatus::is_unsettled)
@@ -76,42 +78,42 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
-    /// Ends the connection once everything submitted so far is answered; later submissions are
-    /// answered with [`crate::error::FaultClass::Closed`].
+    /// Closes the connection after all earlier submissions have completed. Later submissions fail with
+    /// [`crate::error::FaultClass::Closed`].
     fn close(&self);
 }
 
-/// The state of the way to a node.
+/// The state of the connection to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// Not tried yet, or a connection is being made.
+    /// The first connection attempt has not finished.
     Connecting,
-    /// Connected.
+    /// The node is connected and the handshake is complete.
     Up {
-        /// Counts connections, so that a reconnect shows.
+        /// The connection's number, which changes on every reconnect.
         epoch: u64,
-        /// What the server and the user can do.
+        /// The features that the server supports and the ACL user may use.
         capabilities: Capabilities,
-        /// Whether its answers count.
+        /// Whether the node's votes count.
         vote_status: VoteStatus,
-        /// Why its votes may not count though it is there.
+        /// A problem that can cost votes even though the node is connected.
         degradation: Option<Degradation>,
     },
-    /// The last try to connect failed, or the connection broke.
+    /// The connection was lost, or the latest connection attempt failed.
     Down(Fault),
 }
 
-/// What is wrong with a node that is there.
+/// A problem with a node that is connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Degradation {
-    /// Its answers take so long, which is longer than `node_timeout`, again and again.
+    /// Replies repeatedly take longer than `node_timeout`. Contains the latency of a recent reply.
     Slow(Duration),
-    /// One of its servers is away, and with it the locks that it keeps.
+    /// One shard of the cluster is down, so the node cannot vote on the locks in that shard's slots.
     ShardDown(Fault),
 }
 
 impl ConnectionState {
-    /// See [`Node::epoch`].
+    /// Returns the connection's number, or `None` while disconnected.
     pub fn epoch(&self) -> Option<u64> {
         match self {
             ConnectionState::Up { epoch, .. } => Some(*epoch),
@@ -119,7 +121,7 @@ impl ConnectionState {
         }
     }
 
-    /// See [`Node::abilities`].
+    /// Returns the connection's capabilities, or `None` while disconnected.
     pub fn capabilities(&self) -> Option<Capabilities> {
         match self {
             ConnectionState::Up {
@@ -130,7 +132,7 @@ impl ConnectionState {
         }
     }
 
-    /// See [`Node::standing`].
+    /// Returns the vote status, or `None` while disconnected.
     pub fn vote_status(&self) -> Option<&VoteStatus> {
         match self {
             ConnectionState::Up {
@@ -141,12 +143,12 @@ impl ConnectionState {
         }
     }
 
-    /// See [`Node::votes`].
+    /// Returns true if the node is connected and its votes count.
     pub fn votes(&self) -> bool {
         self.vote_status().is_some_and(VoteStatus::votes)
     }
 
-    /// What is wrong with a node that is there.
+    /// Returns the problem of a connected node, if it has one.
     pub fn degradation(&self) -> Option<&Degradation> {
         match self {
             ConnectionState::Up {

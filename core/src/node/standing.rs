@@ -1,4 +1,11 @@
-//! Whether a node's answers count: the same rule for every kind of node.
+//! Decides whether a node's replies count as votes. Redis nodes and in-memory nodes share these rules.
+//!
+//! A server that lost its data has forgotten the locks it granted, and could grant them again. The *restart guard*
+//! prevents that. Each server stores a *restart marker*, a key that identifies the server process and records the
+//! longest TTL in use. If the marker is missing or stale, the node may not vote until those TTLs have passed.
+//!
+//! [`VoteStatus`] applies the latest marker to commands and replies. [`MarkerConfig`] decides when to read the marker
+//! again. Decisions that need the markers of all nodes are made in `quorum`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,25 +16,25 @@ use crate::error::{Fault, FaultClass};
 use crate::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, RenewStatus, Reply};
 use crate::types::{Entropy, Ttl, random_hex};
 
-/// What is wrong where a run of a server is back that another had replaced.
+/// The error message for a server process that reappears after another process had replaced it at the same address.
 pub(crate) const ALTERNATING_SERVERS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
                            they cannot keep locks; name one of them";
 
-/// Where a node stands, as far as its present connection knows.
+/// Whether a node may vote, according to the restart marker that its current connection last read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoteStatus {
-    /// Nobody asks: `restart_guard` is off, or the node cannot lose data.
+    /// The node always votes: `restart_guard` is off, or the node cannot lose data.
     Unguarded,
-    /// The user may not keep the marker, so the node votes whatever it lost.
+    /// The ACL user may not maintain the marker, so the node votes even after it has lost data.
     MarkerDenied,
-    /// The marker could not be read.
+    /// Reading the marker failed. The node does not vote.
     MarkerUnreadable(Fault),
-    /// The node's marker.
+    /// The marker was read. The node votes if the marker's state is `Open`.
     Marked(Arc<Marker>),
 }
 
 impl VoteStatus {
-    /// True where the node's answers count.
+    /// Returns true if the node's votes count.
     pub fn votes(&self) -> bool {
         match self {
             VoteStatus::Unguarded | VoteStatus::MarkerDenied => true,
@@ -36,30 +43,30 @@ impl VoteStatus {
         }
     }
 
-    /// True where it may change at once, as soon as the other nodes have been asked.
+    /// Returns true if the node was just found without its data, and the other nodes' markers have yet to be compared.
     pub fn is_unsettled(&self) -> bool {
         let fresh = |marker: &Marker| matches!(marker.state, MarkerState::New | MarkerState::Lost);
         matches!(self, VoteStatus::Marked(marker) if fresh(marker))
     }
 
-    /// True where an older state of the node cannot be told from the present one: it votes whatever it forgot, unless
-    /// it forgot all.
+    /// Returns true if the marker has no server process id. Then only a complete loss of data is detected, and a
+    /// restart from an old snapshot is not.
     pub fn lacks_server_id(&self) -> bool {
         self.marker().is_some_and(|marker| marker.run.is_none())
     }
 
-    /// True where the node does not vote because a run of it is back that another had replaced.
+    /// Returns true if the node may not vote because several server processes alternate behind its address.
     pub fn has_alternating_servers(&self) -> bool {
         self.marker().is_some_and(|marker| marker.runs_alternate)
     }
 
-    /// How long the node will not vote, where that is so.
+    /// Returns the time until the node votes again, or `None` if it votes now or has no marker.
     pub fn not_voting_for(&self) -> Option<Duration> {
         let marker = self.marker().filter(|_| !self.votes())?;
         Some(Duration::from_millis(marker.left_ms))
     }
 
-    /// The marker, where there is one.
+    /// Returns the restart marker, if it was read.
     pub fn marker(&self) -> Option<&Arc<Marker>> {
         match self {
             VoteStatus::Marked(marker) => Some(marker),
@@ -67,7 +74,7 @@ impl VoteStatus {
         }
     }
 
-    /// Why `command` must not be sent: its answer would not count. Nothing where it may be.
+    /// Returns a fault if `command` must not be sent because its reply would not count.
     pub fn rejection(&self, command: &Command) -> Option<Fault> {
         if !command.votes() || self.renews_while_guarded(command) {
             return None;
@@ -91,8 +98,8 @@ impl VoteStatus {
         ) && self.marker().is_some_and(was_restarted)
     }
 
-    /// Marks the renewals of a guarded node as such. A missing key proves nothing there, so it counts as no answer.
-    /// Returns the guard's fault if no key was renewed.
+    /// Converts the renewal results of a node that may not vote. A key that survived is still valid evidence. A missing
+    /// key proves nothing, so it counts as unconfirmed. Returns the guard's fault if no key was renewed.
     fn guarded_renewals(&self, mut words: Vec<RenewStatus>) -> Result<Reply, Fault> {
         for word in &mut words {
             *word = match word {
@@ -111,7 +118,8 @@ impl VoteStatus {
         }
     }
 
-    /// An answer as it counts, given what the node turned out to be meanwhile.
+    /// Replaces a successful `result` with a fault if it does not count. The status may have changed since `command`
+    /// was sent.
     pub fn filter_result(
         &self,
         command: &Command,
@@ -131,15 +139,15 @@ impl VoteStatus {
         }
     }
 
-    /// Why an answer does not count though the node votes: it would not remember, for as long as the lease can
-    /// live, how long another that lost its data has to be kept from voting.
+    /// Returns a fault if the marker does not record the TTL of `command`. Such a vote must not count: if another node
+    /// loses its data, this marker determines how long that node has to wait.
     fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
         let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
         let why = "the node has not taken note of the ttl";
         (ttl.as_millis() > known).then(|| Fault::refused(FaultClass::Guarded, why))
     }
 
-    /// Why its answers do not count, where that is so.
+    /// Returns the reason why the node's votes do not count, or `None` if they count.
     pub fn fault(&self) -> Option<Fault> {
         if self.votes() {
             return None;
@@ -167,25 +175,25 @@ impl VoteStatus {
     }
 }
 
-/// So old may the last look at the marker be where an answer is to count.
+/// The maximum time between the latest marker check and a voting command.
 const MARKER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// So many ttls longer than its own a client tells apart.
+/// The maximum number of above-default TTLs that a client tracks separately.
 const LONGER_TTLS_MAX: usize = 16;
 
-/// How one client keeps nodes that lost data from voting, shared by its nodes.
+/// The restart marker's key and the TTLs that one client uses. All nodes of the client share this state.
 #[derive(Debug, Clone)]
 pub struct MarkerConfig {
-    /// The key of the markers.
+    /// The key under which each server stores its marker.
     pub key: Arc<str>,
-    /// How long this client's leases live unless told otherwise.
+    /// The client's default TTL.
     ttl: Ttl,
-    /// Longer ones that it used, each with the time until which such a lease can live.
+    /// The above-default TTLs in use, each with the time at which the last such lease expires.
     longer_ttls: Arc<Mutex<Vec<(Ttl, Instant)>>>,
 }
 
 impl MarkerConfig {
-    /// Markers at `key`, of a client whose leases live for `ttl` unless told otherwise.
+    /// Creates the configuration for markers at `key`. `ttl` is the client's default TTL.
     pub fn new(key: String, ttl: Ttl) -> Self {
         MarkerConfig {
             key: key.into(),
@@ -194,7 +202,7 @@ impl MarkerConfig {
         }
     }
 
-    /// The longest ttl with which a lease of this client can still live.
+    /// Returns the longest TTL among this client's leases that may not have expired yet, or the default TTL if longer.
     pub fn ttl_max(&self) -> Ttl {
         self.ttl_max_at(Instant::now())
     }
@@ -208,7 +216,7 @@ impl MarkerConfig {
         live.map(|(ttl, _)| *ttl).fold(self.ttl, Ttl::max)
     }
 
-    /// Notes that this client is about to use `ttl`.
+    /// Records that this client is about to use `ttl`.
     fn record_ttl(&self, ttl: Ttl, now: Instant) {
         if ttl <= self.ttl {
             return;
@@ -221,7 +229,7 @@ impl MarkerConfig {
         longer.retain(|(other, end)| *end > now && (*other > ttl || *end > until));
         let mut ttl = ttl;
         if longer.len() >= LONGER_TTLS_MAX {
-            // Too long is safe.
+            // Merge all entries into their maximum. Overestimating a TTL only makes a restarted node wait longer.
             for (other, end) in longer.drain(..) {
                 (ttl, until) = (ttl.max(other), until.max(end));
             }
@@ -229,7 +237,7 @@ impl MarkerConfig {
         longer.push((ttl, until));
     }
 
-    /// A mark with what this client knows by itself.
+    /// Builds a marker update with this client's TTL. The connection fills in the server's identity later.
     pub fn mark(&self, word: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
         let ttl = self.ttl_max();
         MarkerUpdate {
@@ -244,7 +252,9 @@ impl MarkerConfig {
         }
     }
 
-    /// The look at the marker that has to go ahead of `command`, if one is due.
+    /// Returns the marker check to send before `command`, or `None` if no check is due.
+    ///
+    /// A check is due if the last one is too old, or if `command` uses a TTL that the marker has not recorded.
     pub fn check_before(
         &self,
         watch: &mut LastMarkerCheck,
@@ -260,7 +270,8 @@ impl MarkerConfig {
         }
         let ttl = command.ttl_max().map_or(self.ttl, |ttl| ttl.max(self.ttl));
         self.record_ttl(ttl, now);
-        // Where others told it, the vote counts; and is this client's to tell again, before the node forgets.
+        // Another client may have recorded this TTL already. Announce it anyway, because that record can expire before
+        // this client's lease does.
         let is_told = ttl <= watch.announced_ttl && ttl.as_millis() <= marker.recorded_ttl_ms;
         if is_told && now.duration_since(watch.sent_at) < MARKER_CHECK_INTERVAL {
             return None;
@@ -277,7 +288,7 @@ impl MarkerConfig {
     }
 }
 
-/// When a connection looked at the marker, and what it told there.
+/// When a connection last checked the restart marker, and the TTL that it announced then.
 #[derive(Debug)]
 pub struct LastMarkerCheck {
     sent_at: Instant,
@@ -285,7 +296,7 @@ pub struct LastMarkerCheck {
 }
 
 impl LastMarkerCheck {
-    /// The connection began with a look of its client, not before `asked`.
+    /// Records the handshake's marker check, which was sent no earlier than `sent_at`.
     pub fn new(terms: &MarkerConfig, asked: Instant) -> Self {
         LastMarkerCheck {
             sent_at: asked,
@@ -346,7 +357,7 @@ mod tests {
             let counted = standing.filter_result(&extend, Ok(Reply::Extended(Vec::new())));
             match class {
                 None => assert!(counted.is_ok(), "{standing:?}"),
-                // It was run all the same.
+                // The server ran the command, even though the reply does not count.
                 Some(_) => assert!(counted.is_err_and(|fault| fault.may_have_run)),
             }
         }
@@ -406,7 +417,7 @@ mod tests {
         for (at, longest) in [(0, 60), (59, 60), (61, 30), (79, 30), (81, 10)] {
             assert_eq!(terms.ttl_max_at(after(at)), seconds(longest), "{at} s");
         }
-        // Many different ones take no more room, and none is forgotten for that.
+        // Many distinct TTLs use bounded memory, and the longest is never forgotten.
         for one in 0..1000 {
             terms.record_ttl(seconds(4000 - 2 * one), after(100 + one));
             assert!(terms.longer_ttls.lock().expect("no panic").len() <= LONGER_TTLS_MAX);
@@ -450,7 +461,7 @@ mod tests {
             (104, 60, 60_000, None),
             (105, 10, 60_000, None),
             (300, 10, 60_000, Some(10)),
-            // Others told it; this client has to tell it again all the same.
+            // Another client recorded this TTL, but this client must still announce it.
             (301, 60, 60_000, Some(60)),
         ];
         for (at, ttl, told_ms, expected) in steps {

@@ -1,4 +1,7 @@
-//! A command on its way to a node, and its answer on the way back.
+//! The types that carry a command to a node and its response back.
+//!
+//! A node passes each response directly to a [`Listener`], because a channel for each round of votes would cost more
+//! than the round. Every [`Submission`] gets exactly one response, even if the node drops it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -11,20 +14,20 @@ use tokio::time::Instant;
 use crate::error::{Fault, FaultClass};
 use crate::protocol::{Reply, Request};
 
-/// A command handed to a node.
+/// A command submitted to a node.
 pub struct Submission {
-    /// What is asked.
+    /// The command. It is encoded once and shared by all nodes.
     pub command: Arc<Request>,
-    /// Until when it may wait for a connection that is being made.
+    /// The deadline for waiting on a connection attempt. After it, the command fails without being sent.
     pub connect_by: Instant,
-    /// Set once the caller has given up, before its clean-up is submitted: a void command that
-    /// leaves state is not sent any more, and not sent again.
+    /// Set when the caller abandons the attempt, before the caller submits the clean-up. A cancelled command that would
+    /// create state on the server is neither sent nor retried.
     pub cancelled: CancelFlag,
-    /// Where the answer goes.
+    /// The destination of the response.
     pub responder: Responder,
 }
 
-/// Whether an attempt was given up; shared by its submissions.
+/// A flag that cancels all submissions of one attempt.
 #[derive(Debug, Clone)]
 pub struct CancelFlag(Option<Arc<AtomicBool>>);
 
@@ -35,49 +38,49 @@ impl Default for CancelFlag {
 }
 
 impl CancelFlag {
-    /// The mark of what is seen through: setting it does nothing.
+    /// Returns a flag for commands that cannot be cancelled. Setting it has no effect.
     pub const fn never() -> Self {
         CancelFlag(None)
     }
 
-    /// Gives the attempt up.
+    /// Cancels the attempt.
     pub fn set(&self) {
         if let Some(given_up) = &self.0 {
             given_up.store(true, Ordering::SeqCst);
         }
     }
 
-    /// True once the attempt was given up.
+    /// Returns true if the attempt was cancelled.
     pub fn is_set(&self) -> bool {
         let given_up = self.0.as_ref();
         given_up.is_some_and(|given_up| given_up.load(Ordering::SeqCst))
     }
 }
 
-/// One node's answer.
+/// One node's response to a command.
 #[derive(Debug)]
 pub struct Response {
-    /// The node's place in the client's list.
+    /// The node's index in the client's node list.
     pub node: usize,
-    /// What it said, or why it could not.
+    /// The reply, or the reason why there is none.
     pub result: Result<Reply, Fault>,
 }
 
-/// Somebody who is told answers as they come, on the node's task: it must be quick.
+/// A receiver of responses. It runs on the node's driver task, so it must not block.
 pub trait Listener: Send + Sync {
-    /// One node has answered.
+    /// Handles one node's response.
     fn on_response(&self, answered: Response);
 }
 
-/// The way back for one answer. Dropped unused, it answers that the matter is unresolved, so that
-/// no caller waits for an answer that cannot come.
+/// The sender of one response. If it is dropped unused, it responds with a `Closed` fault, so that no caller waits
+/// forever.
 pub struct Responder {
     node: usize,
     listener: Option<Arc<dyn Listener>>,
 }
 
 impl Responder {
-    /// An answer of the node at `node` in the client's list.
+    /// Creates a responder for the node at index `node` in the client's node list.
     pub fn new(node: usize, listener: Arc<dyn Listener>) -> Self {
         Responder {
             node,
@@ -85,7 +88,7 @@ impl Responder {
         }
     }
 
-    /// Answers.
+    /// Passes `result` to the listener.
     pub fn respond(mut self, result: Result<Reply, Fault>) {
         self.send(result);
     }
@@ -109,26 +112,26 @@ impl Drop for Responder {
     }
 }
 
-/// Answers kept until one reader takes them, in the order they came. Much smaller than a channel,
-/// which matters where every round has its own.
+/// A FIFO queue of responses with a single reader. It is much smaller than a channel, which matters because every round
+/// of votes allocates one.
 #[derive(Debug, Default)]
 pub struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Debug, Default)]
 struct MailboxState {
-    /// The oldest. By itself, because there is seldom another, and a queue would need memory of its own.
+    /// The oldest response. It is stored inline, so that the usual case of one pending response does not allocate.
     first: Option<Response>,
     later: VecDeque<Response>,
     reader: Option<Waker>,
 }
 
 impl Mailbox {
-    /// An empty one.
+    /// Creates an empty mailbox.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// The next answer. Ask only while one can still come.
+    /// Waits for the next response. Never returns if no response is outstanding.
     pub async fn next(&self) -> Response {
         poll_fn(|context| {
             let mut letters = self.lock();

@@ -1,18 +1,21 @@
-//! How long to wait before the next dial.
+//! Exponential backoff with jitter for reconnects.
+//!
+//! The first pause is at most 5 ms, so that a dropped connection fails no queued command. Later pauses double from 20
+//! ms to 1 s. The jitter keeps clients that lost the same server from reconnecting at the same instant.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::types::Entropy;
 
-/// So long at most after a break: many clients that lose one server shall not dial in one instant.
+/// The maximum of the first pause.
 const FIRST_PAUSE_MAX: Duration = Duration::from_millis(5);
-/// The bound of the second pause; it doubles from there.
+/// The maximum of the second pause. It doubles with each further attempt.
 const SECOND_PAUSE_MAX: Duration = Duration::from_millis(20);
-/// The bound of every pause.
+/// The maximum of any pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Counts dials since the server last did something useful.
+/// The number of connection attempts since the last success.
 pub(super) struct Backoff {
     entropy: Arc<dyn Entropy>,
     attempts: u32,
@@ -26,8 +29,7 @@ impl Backoff {
         }
     }
 
-    /// The pause before the next dial. The first after a working connection is short, and commands
-    /// may wait for it; `None` takes its place at the very start.
+    /// Counts an attempt and returns the pause before it.
     pub(super) fn next(&mut self) -> Pause {
         let dials = self.attempts;
         self.attempts = self.attempts.saturating_add(1);
@@ -42,12 +44,12 @@ impl Backoff {
         }
     }
 
-    /// The server did something useful.
+    /// Starts again from the first pause, after a success.
     pub(super) fn reset(&mut self) {
         self.attempts = 0;
     }
 
-    /// From 0 to 1.
+    /// Returns a random number from 0 to 1.
     fn random_fraction(&self) -> f64 {
         let mut bytes = [0; 4];
         self.entropy.fill(&mut bytes);
@@ -55,12 +57,12 @@ impl Backoff {
     }
 }
 
-/// A pause before a dial.
+/// The pause before a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Pause {
-    /// So short that commands wait for its end.
+    /// A pause during which commands stay queued.
     Short(Duration),
-    /// Commands are answered at once meanwhile.
+    /// A pause during which commands fail immediately.
     Long(Duration),
 }
 

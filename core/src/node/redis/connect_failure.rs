@@ -1,5 +1,3 @@
-//! Adds the cause to errors about a connection that could not be made.
-
 use crate::config::{Endpoint, Target};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::owner::Dialer;

@@ -1,8 +1,10 @@
-//! One connection: words out in order, values in. The one file that knows the `redis` crate, which
-//! reads the values.
+//! A RESP connection: buffers outgoing commands, parses incoming replies and dispatches Pub/Sub messages.
 //!
-//! The crate's own connection costs a future, a channel and several copies per batch; here a command
-//! is a piece of one buffer.
+//! This is the only file that uses the `redis` crate, and only for its parser. The crate's own connection costs a
+//! future, a channel and several copies for each batch. Here a command is appended to one buffer, so commands stay in
+//! order and dropping a future cannot remove one.
+//!
+//! A connection has no task. Its owner polls it, and matches replies to commands by their order.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -19,45 +21,45 @@ use crate::node::limits::{Scanner, Violation};
 use crate::node::redis::tls::complaint;
 use crate::protocol::{Encoded, Frame, RespValue, classify};
 
-/// A byte stream of any kind.
+/// A byte stream to a server: TCP, TLS or a Unix socket.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Told the payload of every message on the client's channel.
+/// A callback that receives the payload of each Pub/Sub message.
 pub(super) type OnMessage = Box<dyn Fn(&[u8]) + Send>;
 
-/// The most that is read at a time.
+/// The maximum number of bytes in one read.
 const READ_BYTES: usize = 16 * 1024;
-/// A buffer that once was larger is not kept.
+/// The capacity to which a buffer shrinks after a large command or reply.
 const BUFFER_CAPACITY_MAX: usize = 64 * 1024;
 
-/// A connection to a server. Whoever owns it moves its bytes, by [`Connection::poll_replies`].
+/// A connection to a server. It makes progress only while its owner calls [`Connection::poll_replies`].
 pub(super) struct Connection {
     stream: Box<dyn Stream>,
-    /// What is to be sent; the first `written` bytes are.
+    /// The write buffer. The first `written` bytes have been sent.
     out: Vec<u8>,
     written: usize,
     scanner: Scanner,
     parser: Parser,
-    /// What has come of the next value.
+    /// The bytes received so far of an incomplete reply.
     partial_value: Vec<u8>,
-    /// Replies that were asked for and have not come. One that nobody asked for would be taken for
-    /// the answer to the next command.
+    /// The number of replies that the server owes. An extra reply is a protocol error, because it would be mistaken for
+    /// the reply to the next command.
     expected_replies: usize,
     replies: VecDeque<RespValue>,
-    /// A subscription was asked for: a push confirms it.
+    /// Whether a `SUBSCRIBE` or `UNSUBSCRIBE` is pending. RESP3 confirms those with a push message instead of a reply.
     subscribing: bool,
     channel: String,
-    /// Messages on every subscribed channel go to `on_message`.
+    /// Whether `on_message` receives messages from every subscribed channel, and not only from `channel`.
     has_all_channels: bool,
     on_message: OnMessage,
-    /// Why nothing can be sent any more; what has come may still be read.
+    /// The error of a failed write. Replies that have already arrived can still be read.
     write_error: Option<Fault>,
 }
 
 impl Connection {
-    /// A connection over `stream`, before any word. Messages on `channel` go to `on_message`.
+    /// Wraps `stream` without sending anything. Messages on `channel` are passed to `on_message`.
     pub(super) fn new(stream: Box<dyn Stream>, channel: String, on_message: OnMessage) -> Self {
         Connection {
             stream,
@@ -84,7 +86,7 @@ impl Connection {
         }
     }
 
-    /// Logs in, and so makes the server speak RESP3. Gives what it tells of itself.
+    /// Sends `HELLO 3`, which authenticates and switches to RESP3. Returns the server's reply.
     pub(super) async fn log_in(&mut self, login: &Login) -> Result<RespValue, Fault> {
         let mut hello = vec!["HELLO", "3"];
         if *login != Login::default() {
@@ -110,28 +112,28 @@ impl Connection {
         }
     }
 
-    /// Asks for the messages of the channel: the next reply tells whether they will come.
+    /// Treats the next subscribe or unsubscribe push message as a reply. Call this before sending either command.
     pub(super) fn expect_subscription(&mut self) {
         self.subscribing = true;
     }
 
-    /// Puts a command behind all earlier ones; its bytes go as [`Connection::poll_replies`] is called.
+    /// Appends one command to the write buffer. With `with_source`, a script is sent by `EVAL` instead of `EVALSHA`.
     pub(super) fn enqueue(&mut self, speech: &Encoded, line: Frame, with_text: bool) {
         speech.write(line, with_text, &mut self.out);
         self.expected_replies += 1;
     }
 
-    /// How many bytes wait to be sent.
+    /// Returns the number of buffered bytes that have not been written.
     pub(super) fn unsent_bytes(&self) -> usize {
         self.out.len() - self.written
     }
 
-    /// The next reply that has come.
+    /// Removes and returns the oldest received reply.
     pub(super) fn next_reply(&mut self) -> Option<RespValue> {
         self.replies.pop_front()
     }
 
-    /// Asks and waits for all answers; for the handshake, before anything else is said.
+    /// Sends `commands` and waits for all their replies. No other command may be outstanding.
     pub(super) async fn exchange(
         &mut self,
         questions: &[Encoded],
@@ -154,7 +156,7 @@ impl Connection {
         Ok(answers)
     }
 
-    /// Sends what can be sent; true where that is all there is.
+    /// Writes as much as possible without blocking. Returns true if the write buffer is now empty.
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) -> bool {
         let sent = match self.write_error {
             None => self.poll_write(cx),
@@ -166,18 +168,18 @@ impl Connection {
         matches!(sent, Poll::Ready(Ok(())))
     }
 
-    /// Sends what can be sent and reads what has come: ready once there are replies or messages, or
-    /// with what ended the connection once all that came before it is read.
+    /// Writes buffered commands and reads from the stream. Returns `Ready(Ok)` when a reply or a message has arrived.
+    /// Returns an error only after everything received before the error has been read.
     pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         self.flush(cx);
         loop {
             match self.poll_read(cx) {
                 Poll::Ready(Ok(None)) => return Poll::Ready(Err(disconnected())),
-                // A part of a value is none yet.
+                // Only part of a reply has arrived. Keep reading.
                 Poll::Ready(Ok(Some(0))) => {}
                 Poll::Ready(Ok(Some(_))) => return Poll::Ready(Ok(())),
                 Poll::Ready(Err(fault)) => return Poll::Ready(Err(fault)),
-                // What cannot be sent will never be answered.
+                // After a write error, the outstanding replies will never arrive.
                 Poll::Pending => {
                     return match &self.write_error {
                         Some(fault) => Poll::Ready(Err(fault.clone())),
@@ -201,11 +203,11 @@ impl Connection {
             self.out.clear();
             self.out.shrink_to(BUFFER_CAPACITY_MAX);
         }
-        // A layer below may keep bytes back, as TLS does.
+        // TLS buffers bytes internally.
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Reads once: how many values became complete, or nothing at the stream's end.
+    /// Reads once. Returns the number of completed values, or `None` at the end of the stream.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<usize>, Fault>> {
         let mut room = [std::mem::MaybeUninit::uninit(); READ_BYTES];
         let mut room = ReadBuf::uninit(&mut room);
@@ -222,7 +224,7 @@ impl Connection {
         }
     }
 
-    /// Takes what has come: how many values became complete.
+    /// Processes received bytes and returns the number of values that they complete.
     fn consume(&mut self, mut bytes: &[u8]) -> Result<usize, Violation> {
         let mut values = 0;
         while !bytes.is_empty() {
@@ -236,7 +238,7 @@ impl Connection {
                 (values, bytes) = (values + 1, &bytes[length..]);
                 continue;
             }
-            // Before the parser sees them: it makes room for what they announce.
+            // Check the limits first, because the parser allocates whatever length a reply announces.
             let (taken, ended) = self.scanner.feed(bytes, &mut self.partial_value)?;
             bytes = &bytes[taken..];
             if ended {
@@ -247,7 +249,7 @@ impl Connection {
         Ok(values)
     }
 
-    /// Takes one value, which has come in whole.
+    /// Parses the complete value in `partial_value` and dispatches it as a reply or a Pub/Sub message.
     fn parse(&mut self) -> Result<(), Violation> {
         let value = self.parser.parse_value(&self.partial_value[..]);
         self.partial_value.clear();
@@ -268,7 +270,7 @@ impl Connection {
                 }
                 _ => {}
             },
-            // As servers say it that know no pushes.
+            // Some servers deliver messages as RESP2 arrays even after `HELLO 3`.
             Value::Array(items) if self.expected_replies == 0 && !self.channel.is_empty() => {
                 match &items[..] {
                     [
@@ -296,7 +298,8 @@ impl Connection {
     }
 }
 
-/// The value that `bytes` begin with, and its length, where it is one of the few that nearly all answers are.
+/// Parses the most frequent replies without the general parser: `OK`, null, and integers below 100. Returns the value
+/// and its length in bytes.
 fn parse_common_reply(bytes: &[u8]) -> Option<(RespValue, usize)> {
     match bytes {
         [b':', digit @ b'0'..=b'9', b'\r', b'\n', ..] => {

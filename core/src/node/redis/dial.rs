@@ -27,26 +27,27 @@ use crate::node::redis::tls_failure::TlsFailure;
 use crate::platform::connect_to_path;
 use crate::protocol::{Encoded, RespValue, classify, waiter_number};
 
-/// A connection ready for commands.
+/// A connection that has completed the handshake and is ready for commands.
 pub(super) struct Session {
     pub(super) connection: Connection,
     pub(super) handshake: Handshake,
-    /// Where the channel has a connection of its own.
+    /// The separate Pub/Sub connection, if the server needs one.
     pub(super) subscriber: Option<Subscriber>,
-    /// When the login runs out.
+    /// When the connection's credentials expire.
     pub(super) credentials_expire_at: Option<Instant>,
     /// Set if sentinels named the server.
     pub(super) primary: Option<Primary>,
 }
 
-/// What was reached.
+/// What a connection attempt found at the node's address.
 pub(super) enum Opened {
     Server(Box<Session>),
-    /// Several servers, to each of which there has to be a connection.
+    /// A cluster, which needs one connection for each shard.
     Cluster(ClusterKind),
 }
 
-/// Connects and logs in. `previous` is our earlier connection, which the server may still serve.
+/// Connects, logs in and runs the handshake. `previous` is the node's last connection, which may still be open on the
+/// server.
 pub(super) async fn open_session(
     plan: &Arc<Dialer>,
     previous: Option<ClientInfo>,
@@ -58,7 +59,7 @@ pub(super) async fn open_session(
     let logged_in = establish(plan, stream, previous, &own_end, &identity, primary);
     let session = within(plan.settings.connect_timeout, late, logged_in).await;
     match (session, &plan.address.target) {
-        // A server that once was spoken to is down, and no other than was thought.
+        // Suspect a wrong URL scheme only if no earlier connection is on record. Otherwise the server is just down.
         (Err(fault), Target::Tcp { at, tls: false }) if is_first => {
             Err(probe_for_tls(plan, at, fault).await)
         }
@@ -74,7 +75,7 @@ pub(super) async fn open_session(
     }
 }
 
-/// A connection for the client's channel alone.
+/// Opens a connection that only subscribes to the client's wake-up channel.
 pub(super) async fn listen(plan: &Dialer) -> Result<Connection, Fault> {
     let identity = plan.identity(&plan.address).await?;
     let (stream, ..) = reach_node(plan, &identity).await?;
@@ -126,7 +127,7 @@ async fn reach_node(
     Ok((stream, own_end, None))
 }
 
-/// A stream to a server, with TLS or without, and our end of it.
+/// Connects to `at`, with TLS if `tls` is given. Returns the stream and its local address.
 pub(super) async fn reach(
     plan: &Dialer,
     at: &Endpoint,
@@ -141,7 +142,8 @@ pub(super) async fn reach(
     let name = plan.address.tls_name(at);
     let late = "no end of the TLS handshake in time";
     let mut handshake = pin!(within(bound, late, tls.handshake(name, stream)));
-    // A server without TLS may wait for the end of what it takes for a command.
+    // A plain-text server may read the TLS hello as an incomplete command and never reply. Probe for that if the
+    // handshake is slow.
     let secured = match timeout(bound / 4, &mut handshake).await {
         Ok(secured) => secured,
         Err(_) => match probe_for_plain_text(plan, at).await {
@@ -165,7 +167,7 @@ pub(super) async fn reach(
     }
 }
 
-/// Asks one question of a server that is not the node itself, over a connection made for it.
+/// Sends one command to `at` over a temporary connection and returns the reply.
 pub(super) async fn ask(
     plan: &Dialer,
     at: &Endpoint,
@@ -198,8 +200,8 @@ pub(super) async fn within<T>(
     }
 }
 
-/// Resolves the name, afresh every time, and tries its addresses in turn; none may take more than
-/// its share of the time.
+/// Resolves the host name and tries its addresses in order. The remaining time is split evenly among the remaining
+/// addresses, so that one unreachable address cannot use all of `connect_timeout`.
 pub(super) async fn tcp(plan: &Dialer, at: &Endpoint) -> Result<TcpStream, Fault> {
     let deadline = Instant::now() + plan.settings.connect_timeout;
     let unknown = |detail| Fault::refused(FaultClass::Unreachable, detail);
@@ -212,7 +214,7 @@ pub(super) async fn tcp(plan: &Dialer, at: &Endpoint) -> Result<TcpStream, Fault
         let share = left / u32::try_from(addresses.len() - index).unwrap_or(u32::MAX);
         match timeout_at(Instant::now() + share, connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            // Of a host that looks names up itself.
+            // In WebAssembly the host runtime resolves the name while it connects.
             Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 last = unknown("the host's name is not known");
             }
@@ -238,12 +240,12 @@ fn unreachable(error: &io::Error) -> Fault {
     Fault::refused(FaultClass::Unreachable, detail)
 }
 
-/// A connection before any word, whose messages are for the waiters.
+/// Wraps `stream` in a connection that forwards wake-up messages to the client's waiters.
 fn connection(plan: &Dialer, stream: Box<dyn Stream>) -> Connection {
     let (channel, wake) = (plan.settings.wake_channel.clone(), plan.wake.clone());
     let on_message = move |payload: &[u8]| {
         if let Some(number) = waiter_number(payload) {
-            // Nobody listens any more once the client is closed.
+            // The receiver is gone once the client is closed.
             let _ = wake.send(number);
         }
     };
@@ -265,7 +267,7 @@ async fn establish(
             .logins
             .record_login(logged_in, &plan.settings.sources)?;
         let outcome = run_handshake(&mut connection, plan, &told, previous, own_end).await?;
-        // The sentinels may know of a failover later than the server, or earlier.
+        // During a failover, the sentinels or the cluster may still name a server that has been demoted.
         if let HandshakeOutcome::Server(handshake) = &outcome
             && plan.address.is_group()
             && handshake.info.role.as_deref() == Some("slave")
@@ -278,7 +280,7 @@ async fn establish(
         }
         Ok(outcome)
     };
-    // The handshake leaves nothing behind, whatever became of it.
+    // No caller's command was sent, so none of them may have run.
     let outcome = outcome.await.map_err(|fault| Fault {
         may_have_run: false,
         ..fault

@@ -1,6 +1,8 @@
-//! The client's channel on a connection of its own, for servers that take nothing else on a subscribed one.
+//! A separate Pub/Sub connection, for servers that reject other commands on a subscribed connection.
 //!
-//! It begins and ends with the connection that serves, and is made again where it ends before. Waiters ask meanwhile.
+//! A client receives a wake-up message on its private channel when a lock that it waits for is released. Normally the
+//! command connection subscribes too, as RESP3 allows. A [`Subscriber`] lives as long as its command connection, and
+//! reconnects with backoff if it fails earlier. While it is disconnected, waiters poll.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -16,10 +18,10 @@ use crate::node::redis::connection::Connection;
 use crate::node::redis::dial::listen;
 use crate::node::redis::owner::Dialer;
 
-/// One that held so long worked: it is made again at once.
+/// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// A subscribed connection, or the next on its way.
+/// A subscribed connection, or the attempt to open one.
 pub(super) struct Subscriber {
     dialer: Arc<Dialer>,
     state: State,
@@ -35,8 +37,8 @@ enum State {
 type Dialling = Pin<Box<dyn Future<Output = Result<Connection, Fault>> + Send>>;
 
 impl Subscriber {
-    /// Begins to dial, and waits for the end of that for a moment: who waits for a lock is to know at once whether it
-    /// will be called.
+    /// Starts connecting, and waits up to a quarter of `connect_timeout` for the result. The first waiters then usually
+    /// know whether they will be notified or have to poll.
     pub(super) async fn open(plan: &Arc<Dialer>) -> Self {
         let mut first = connect_after(plan, Duration::ZERO);
         let heard = timeout(plan.settings.connect_timeout / 4, &mut first).await;
@@ -54,12 +56,12 @@ impl Subscriber {
         ear
     }
 
-    /// True while calls are heard.
+    /// Returns true while the subscription is active.
     pub(super) fn is_listening(&self) -> bool {
         matches!(self.state, State::Listening(_))
     }
 
-    /// Hears what has come, or dials; true where it began to listen, or ceased to.
+    /// Dispatches received messages or continues connecting. Returns true if [`Subscriber::is_listening`] has changed.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         let was_listening = self.is_listening();
         loop {

@@ -1,21 +1,24 @@
-//! The faults that a connection gives by itself, and those that end it.
+//! The faults that the connection layer itself produces, and the rule for which server errors force a reconnect.
+//!
+//! A fault records whether the command may have run. `Fault::refused` means that it certainly did not.
+//! `Fault::unresolved` means that it may have, so the caller has to clean up.
 
 use crate::error::{Fault, FaultClass};
 
-/// True where another connection may do better: the reply made no sense, or the name may stand for
-/// another server by now.
+/// Returns true if a new connection may fix `fault`: the reply was invalid, or the address may now lead to another
+/// server.
 pub(super) fn ends_connection(fault: &Fault) -> bool {
     match fault.class {
         FaultClass::Protocol => true,
         FaultClass::Topology => fault.detail.starts_with("MOVED"),
-        // Whoever stands between has gone on with a server that does not know us.
+        // A proxy has switched to a server on which this connection is not authenticated.
         FaultClass::Permission => fault.detail.starts_with("NOAUTH"),
         FaultClass::Operator => fault.detail.starts_with("READONLY"),
         _ => false,
     }
 }
 
-/// The fault of a command that was sent and not answered when the connection ended.
+/// Returns the fault for a command that was unanswered when the connection closed because of `end`.
 pub(super) fn in_flight(end: &Fault) -> Fault {
     match end.class {
         FaultClass::Protocol | FaultClass::Closed => Fault {
@@ -29,23 +32,23 @@ pub(super) fn in_flight(end: &Fault) -> Fault {
     }
 }
 
-/// The connection goes to another server than it did.
+/// Returns the fault for a connection that now leads to a different server process.
 pub(super) fn replaced() -> Fault {
     let why = "another server has taken the node's place behind the connection";
     Fault::unresolved(FaultClass::Disconnected, why)
 }
 
-/// The caller gave up first.
+/// Returns the fault for a command that was cancelled before it was sent.
 pub(super) fn cancelled() -> Fault {
     Fault::refused(FaultClass::Timeout, "given up before it was sent")
 }
 
-/// The server hangs, and what is asked of it now might run much later.
+/// Returns the fault for a command that is not sent because the server is not replying and might run it much later.
 pub(super) fn stalled() -> Fault {
     Fault::refused(FaultClass::Stalled, "an older command is unanswered")
 }
 
-/// The server was given up.
+/// Returns the fault for a connection that is closed because the server stopped replying.
 pub(super) fn unresponsive() -> Fault {
     Fault::unresolved(FaultClass::Timeout, "the server fell silent")
 }

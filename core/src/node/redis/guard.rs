@@ -1,10 +1,3 @@
-//! The guard of one connection: whether the server behind it still has its data.
-//!
-//! A restarted server ends its connections, so its marker is compared at the beginning of each. Data
-//! can also go under a connection: somebody flushes them, or a proxy goes on with another server. So
-//! the marker is looked at again ahead of claims, at most so long after the last look, in the same write, and
-//! behind them who is there (`promises`).
-
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -23,8 +16,8 @@ use crate::protocol::{
     RespValue, parse,
 };
 
-/// The mark that a connection begins with; nothing where there is no guard or the user may not keep a
-/// marker.
+/// Returns the handshake's check of the restart marker, or `None` if the restart guard is off or the ACL user cannot
+/// run the marker script.
 pub(super) fn first_mark(
     plan: &Dialer,
     run: &ServerId,
@@ -35,19 +28,19 @@ pub(super) fn first_mark(
     (can.scripts && can.time).then(|| run.apply_to(mark))
 }
 
-/// A mark in words.
+/// Encodes a marker update as a script call.
 pub(super) fn encode_mark(mark: &MarkerUpdate) -> Encoded {
     let can = Capabilities {
         scripts: true,
         time: true,
         ..Capabilities::default()
     };
-    // With these abilities there are words for it.
+    // Encoding cannot fail with these capabilities.
     let said = Request::from(Command::Marker(mark.clone())).encode(&can, Encoded::clone);
     said.unwrap_or_default()
 }
 
-/// Where the node stands by the answer to a mark.
+/// Derives the node's vote status from the reply to the handshake's marker check.
 pub(super) fn parse_vote_status(
     mark: &MarkerUpdate,
     run: &ServerId,
@@ -57,7 +50,7 @@ pub(super) fn parse_vote_status(
     let is_error = matches!(answer, Some(RespValue::Error(..)));
     match parse(&Command::Marker(mark.clone()), can, answer) {
         Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::new(run.adjust_marker(*marker))),
-        // Its rights do not suffice.
+        // The ACL denies a command that the marker script needs.
         Err(fault)
             if is_error && fault.class.is_permanent() && fault.class != FaultClass::Topology =>
         {
@@ -71,14 +64,14 @@ pub(super) fn parse_vote_status(
     }
 }
 
-/// What the owner asked for itself, it has heard already.
+/// A listener for the connection's internal commands. The driver has processed their replies already.
 struct IgnoreResponse;
 
 impl Listener for IgnoreResponse {
     fn on_response(&self, _: Response) {}
 }
 
-/// A command of the owner's own.
+/// Wraps a command that the connection sends for itself.
 fn internal_submission(command: Command, now: Instant) -> Submission {
     Submission {
         command: command.into(),
@@ -89,7 +82,10 @@ fn internal_submission(command: Command, now: Instant) -> Submission {
 }
 
 impl Dialer {
-    /// A look at the marker, where `command` needs one whose answer comes before its own.
+    /// Returns the check of the restart marker to send before `command`, if one is due.
+    ///
+    /// A restart closes the connection, and the next handshake reads the marker. But `FLUSHALL`, or a proxy that
+    /// switches servers, loses data while the connection stays open. The marker is therefore read again periodically.
     pub(super) fn due_marker_check(
         &self,
         watch: &mut Option<LastMarkerCheck>,
@@ -103,7 +99,7 @@ impl Dialer {
         Some(internal_submission(Command::Marker(mark), now))
     }
 
-    /// A question to a server that nobody has asked anything for a while: one that hangs is noticed by it.
+    /// Returns a ping for an idle connection, which reveals a hung server.
     pub(super) fn ping(&self) -> Submission {
         let key = self.probe_key().into();
         internal_submission(Command::Ping { key }, Instant::now())
@@ -111,7 +107,8 @@ impl Dialer {
 }
 
 impl Driver {
-    /// Takes in a marker, or that it could not be read. A fault where another connection has to compare it.
+    /// Updates the vote status if `result` is a restart marker or a failure to read one. Returns a fault if the marker
+    /// belongs to a different server process, which only a new handshake can verify.
     pub(super) fn apply_marker_reply(
         &mut self,
         handshake: &mut Handshake,
@@ -145,7 +142,7 @@ impl Driver {
         }
     }
 
-    /// Tells everybody who watches the link how things are.
+    /// Publishes the current capabilities, vote status and latency as the node's connection state.
     pub(super) fn publish_state(&self, handshake: &Handshake) {
         self.state.send_replace(ConnectionState::Up {
             epoch: self.epoch,

@@ -1,4 +1,13 @@
-//! The handshake on a connection: who the server is, and what this user may do there.
+//! The handshake on a new connection: finds out what the server is and what the ACL user may do on it.
+//!
+//! Version numbers are not reliable, because ACLs, proxies and managed services disable commands. The handshake
+//! therefore tries each optional command on a key that never exists. It takes two pipelined round trips after `HELLO`:
+//!
+//! 1. Select the database, probe the commands, read the server's id and clock, and subscribe to wake-ups.
+//! 2. Kill the node's previous connection, check the proxy's routing, and read the restart marker (the key that reveals
+//!    whether the server has lost data).
+//!
+//! Replies are matched by position, so the code must read them in the order in which it sent the commands.
 
 use tokio::time::Instant;
 
@@ -19,58 +28,60 @@ use crate::protocol::{
 };
 use crate::types::{FIRST_AND_LAST_SLOT_TAGS, fence_key};
 
-/// What a handshake found behind an address.
+/// What the handshake found at an address.
 pub(super) enum HandshakeOutcome {
-    /// One server, ready for commands.
+    /// A single server that is ready for commands.
     Server(Box<Handshake>),
-    /// Several: its keys are in slots, each of which is on one of them.
+    /// A cluster, which spreads keys over several shards by hash slot.
     Cluster(ClusterKind),
 }
 
-/// How the servers behind one address are reached.
+/// How the shards of a cluster are reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterKind {
-    /// The cluster tells where each of its servers is.
+    /// Each shard has its own address, which `CLUSTER SLOTS` returns.
     Announced,
-    /// All by this address, which hides them.
+    /// All shards are reached through the node's address, for example through a proxy.
     SingleEndpoint,
 }
 
-/// What the handshake found out about the server and about our user.
+/// What the handshake found out about the server and the ACL user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Handshake {
     pub(super) capabilities: Capabilities,
-    /// From the login, whose answer every user gets; `INFO` knows more but may be refused.
+    /// The server details in the reply to `HELLO`. `INFO` has more, but the ACL may deny it.
     pub(super) info: ServerInfo,
     /// This connection as the server knows it, if the next connection can recognize it.
     pub(super) peer: Option<ClientInfo>,
-    /// The server's clock, if it may be asked.
+    /// The server's clock, or `None` if `TIME` is denied.
     clock: Option<ServerClock>,
-    /// Whether the node's answers count.
+    /// Whether the node's votes count. Updated each time the restart marker is read.
     pub(super) vote_status: VoteStatus,
-    /// What is known of this run of the server.
+    /// The identity of the server process.
     pub(super) server_id: ServerId,
     /// True if no command of the previous connection can still run.
     pub(super) killed_previous: bool,
 }
 
-/// What a server's clock said, and when it was asked.
+/// A reply to `TIME`, and the local time at which the command was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ServerClock {
     sent_at: Instant,
     micros: u64,
 }
 
-/// Servers keep sorted sets of up to 128 short names in one piece, where each change is a search and a move. One
-/// name of more than 64 bytes makes the set of fencing counters one that is quick to change from the start.
+/// A member that switches the sorted set of fencing counters to the skip list encoding. Redis stores up to 128 short
+/// members in a listpack, where each update takes linear time. One member of more than 64 bytes prevents that. The text
+/// is stored on servers, so it must not change.
 const LONG_MEMBER: &str =
     "a name so long that the server keeps these counters where each is found at once";
 
-/// The digest of no script: a server that may be asked for one by digest says that it has none.
+/// A digest that matches no script. A server that supports `EVALSHA` replies to it with `NOSCRIPT`.
 const UNKNOWN_DIGEST: &str = "0000000000000000000000000000000000000000";
 
-/// Asks all that must be known before the first command. Nothing in it is a secret, so that a
-/// server that echoes words in an error gives none away.
+/// Runs the handshake on a connection that has logged in. `login` is the reply to `HELLO`.
+///
+/// No command here contains a secret, so a server that echoes arguments in an error cannot leak one.
 pub(super) async fn run_handshake(
     connection: &mut Connection,
     plan: &Dialer,
@@ -100,8 +111,8 @@ pub(super) async fn run_handshake(
     let mut probe = Encoded::new();
     probe.call_script(&PROBE, [&key].into_iter());
     probe.arg(channel.as_bytes());
-    // Where shards hide behind the address, a script may not have keys of several slots. The first slot and the last
-    // are never on one shard.
+    // Detect shards behind a single endpoint, which reject a script whose keys are in different slots. The first and
+    // the last slot are never on the same shard.
     let mut across = Encoded::new();
     let ends = FIRST_AND_LAST_SLOT_TAGS.map(|tag| tagged_key(&key, Some(tag)));
     across.call_script(&DELETE, ends.iter());
@@ -109,7 +120,7 @@ pub(super) async fn run_handshake(
     questions.push(probe);
     questions.extend(tag.is_none().then_some(across));
     questions.extend([
-        // With a key: there are servers that take no script without one.
+        // Pass a key, because some servers reject scripts without one.
         Encoded::plain(&["EVALSHA", UNKNOWN_DIGEST, "1", &key]),
         Encoded::plain(&["CLIENT", "INFO"]),
         Encoded::plain(&["DELIFEQ", &key, "x"]),
@@ -117,9 +128,10 @@ pub(super) async fn run_handshake(
         Encoded::plain(&["ZADD", &key, "XX", "GT", "CH", "1", "x"]),
         Encoded::plain(&["EXISTS", &key]),
         Encoded::plain(&["MSETEX", "1", &key, "x", "XX"]),
-        // The time is never valid, which only a server says that knows the options before it.
+        // `PX 0` is invalid, so nothing is written. An "invalid expire time" reply shows that the server accepts `NX`
+        // with `GET`.
         Encoded::plain(&["SET", &key, "x", "NX", "GET", "PX", "0"]),
-        // Of servers that never shorten a key's life by it.
+        // `GT` extends an expiry and never shortens it.
         Encoded::plain(&["PEXPIRE", &key, "1", "GT"]),
         Encoded::plain(&["MGET", &key]),
         Encoded::plain(&["TIME"]),
@@ -130,7 +142,7 @@ pub(super) async fn run_handshake(
         questions.push(Encoded::plain(&["INFO", "server"]));
     }
     questions.extend(KillEvidence::commands(previous.as_ref(), channel));
-    // Last, with a question that was answered before: some servers take nothing else on a subscribed connection.
+    // Subscribe last, then repeat a command. Some servers reject other commands on a subscribed connection.
     questions.push(Encoded::plain(&["SUBSCRIBE", channel]));
     questions.push(Encoded::plain(&["EXISTS", &key]));
     let asked = Instant::now();
@@ -151,13 +163,13 @@ pub(super) async fn run_handshake(
     let (counts, looks) = (is_allowed(next()), is_allowed(next()));
     let in_words = counts && looks;
     let mut abilities = match probed {
-        // A cluster that does not call itself one.
+        // A cluster whose `HELLO` reply does not report cluster mode.
         Err(fault) if tag.is_none() && fault.detail.starts_with("MOVED") => {
             return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
                 &plan.address.target,
             )));
         }
-        // It serves other commands: only scripts are refused, in words that nobody else has.
+        // `EXISTS` works, so the server only rejects scripts, with an error that is not recognized.
         Err(fault) if fault.class == FaultClass::Unknown && looks => Capabilities::default(),
         found => found?,
     };
@@ -165,13 +177,14 @@ pub(super) async fn run_handshake(
         return Ok(HandshakeOutcome::Cluster(ClusterKind::SingleEndpoint));
     }
     if !knows_digests {
-        // Scripts cannot be called, and with them goes all that is done by scripts only.
+        // Without `EVALSHA`, no feature that needs a script is available.
         abilities = Capabilities::default();
     }
     abilities.sharded = tag.is_some();
     abilities.compare_delete = compare_delete;
     abilities.msetex = is_allowed(next());
-    // A server that takes no writes says only that.
+    // A server that currently rejects all writes does not report the invalid expiry. Every server with a
+    // compare-and-delete command also supports `NX` with `GET`.
     let says_so = matches!(next(), RespValue::Error(_, text) if text.contains("expire"));
     abilities.set_nx_get = says_so || compare_delete.is_some();
     let (lengthens, reads_many) = (is_allowed(next()), matches!(next(), RespValue::List(_)));
@@ -197,8 +210,9 @@ pub(super) async fn run_handshake(
     abilities.dedicated_subscriber = may_listen && is_shut;
     abilities.wake = may_listen && !is_shut;
 
-    // What the old connection still holds must not run behind what this one says. Claims in plain
-    // words see no tombstone, so they go only where that is sure.
+    // Commands that are still buffered on the old connection must not run after commands on this one. A plain-command
+    // acquire does not check for a tombstone (the key that blocks a late acquire), so it is enabled only if the next
+    // connection can kill this one.
     let peer = peer.and_then(|peer| peer.identified(&evidence, own_end, abilities.wake));
     let end_old = evidence.kill_command(&mut previous);
     let mark = first_mark(plan, &run, &abilities);
@@ -208,7 +222,7 @@ pub(super) async fn run_handshake(
         connection.expect_subscription();
         questions.push(Encoded::plain(&["UNSUBSCRIBE", channel]));
     }
-    // In a cluster there are few counters in each slot. Without it they are slower, no more.
+    // Only an optimization, so the reply is ignored. A cluster has few counters in each slot and does not need it.
     if tag.is_none() {
         questions.push(Encoded::plain(&["ZADD", &fence, "NX", "1", LONG_MEMBER]));
     }
@@ -219,7 +233,7 @@ pub(super) async fn run_handshake(
     let unread = questions.len();
     questions.push(end_old);
     questions.extend(mark.iter().map(encode_mark));
-    // The marker was compared with this run only where it is still there.
+    // Confirm that the marker was read from the same server process as the id in the first round trip.
     questions.extend(run.recheck_commands());
     let mut ended = connection.exchange(&questions).await?;
     if is_shut && matches!(ended.first(), Some(RespValue::Error(..))) {
@@ -245,7 +259,8 @@ pub(super) async fn run_handshake(
         && peer.is_some()
         && clock.is_some()
         && matches!(ended[..], [RespValue::Int(_)]);
-    // Nothing of the lease may come between the commands, which one from an earlier connection could.
+    // A renewal by `PEXPIRE` takes several commands. It is safe only if no command from an earlier connection can run
+    // between them.
     abilities.pexpire_gt = abilities.plain && lengthens && reads_many;
     Ok(HandshakeOutcome::Server(Box::new(Handshake {
         capabilities: abilities,
@@ -258,7 +273,8 @@ pub(super) async fn run_handshake(
     })))
 }
 
-/// True where the server did not do it and never will; each has words of its own for keys of several slots.
+/// Returns true for an error that is not temporary and not about permissions. Servers word their cross-slot errors
+/// differently, so the text cannot be matched.
 fn is_rejected_permanently(answer: &RespValue) -> bool {
     match answer {
         RespValue::Error(code, text) => {
@@ -273,18 +289,18 @@ fn is_rejected_permanently(answer: &RespValue) -> bool {
 }
 
 impl ClusterKind {
-    /// How the servers of the cluster are reached that was found at `target`.
+    /// Returns how to reach the shards of a cluster that was found at `target`.
     fn of_cluster(target: &Target) -> Self {
         match target {
             Target::Tcp { .. } => ClusterKind::Announced,
-            // Of a server behind a socket or a sentinel it is not known how the others are reached.
+            // Behind a Unix socket or a sentinel, the announced addresses may not be reachable.
             _ => ClusterKind::SingleEndpoint,
         }
     }
 }
 
-/// True where the user may run the command that was answered so. A server that refuses all writes for the moment
-/// has looked at that before.
+/// Returns true if `reply` shows that the probed command is supported and permitted. Errors such as `OOM` and
+/// `READONLY` count as permitted, because the server checks the ACL first.
 fn is_allowed(answer: RespValue) -> bool {
     match answer {
         RespValue::Int(_) => true,
@@ -293,7 +309,7 @@ fn is_allowed(answer: RespValue) -> bool {
     }
 }
 
-/// The server's clock as it was when we asked.
+/// Parses the reply to a `TIME` command that was sent at `sent_at`.
 fn parse_time(answer: &RespValue, asked: Instant) -> Option<ServerClock> {
     let RespValue::List(parts) = answer else {
         return None;
@@ -312,14 +328,14 @@ fn parse_time(answer: &RespValue, asked: Instant) -> Option<ServerClock> {
 }
 
 impl Handshake {
-    /// A time before which nothing but the login was said.
+    /// Returns a time that is no later than the handshake's marker check.
     pub(super) fn started_at(&self) -> Instant {
         let asked = self.clock.as_ref().map(|clock| clock.sent_at);
         asked.unwrap_or_else(Instant::now)
     }
 
-    /// What can be done with `command`: a claim whose proposal is too far ahead of the server's clock
-    /// goes to a script, which cuts it.
+    /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token is too far ahead of
+    /// the server's clock must use the script, which caps the token.
     pub(super) fn capabilities_for(&self, command: &Command) -> Capabilities {
         let mut can = self.capabilities;
         if let Command::Acquire(Claim {
@@ -335,8 +351,8 @@ impl Handshake {
 }
 
 impl ServerClock {
-    /// The largest proposal of a fencing token at this time: a second ahead of the server, and as
-    /// much more as the clocks may have run apart.
+    /// Returns the largest fencing token that a client may propose now: one second ahead of the server's clock, plus an
+    /// allowance for clock drift since the handshake.
     fn proposals_max(&self) -> u64 {
         max_proposal(self.micros, self.sent_at.elapsed())
     }
@@ -354,7 +370,7 @@ fn check_select(answer: &RespValue) -> Result<(), Fault> {
     }
 }
 
-/// What `HELLO` tells.
+/// Parses the reply to `HELLO`. Keeps only printable characters, because the values appear in logs.
 fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
     let list = match answer {
         RespValue::List(list) => list,
@@ -374,7 +390,7 @@ fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
         server: field("server"),
         version: Some(field("version").ok_or_else(invalid_reply)?),
         mode: field("mode"),
-        // `INFO` has the older word for it.
+        // Use the same term as `INFO`.
         role: field("role").map(|role| {
             if role == "replica" {
                 "slave".into()
@@ -386,7 +402,8 @@ fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
     })
 }
 
-/// What the probe script found, or what its refusal means.
+/// Parses the reply to the probe script. A server that denies scripts has no script capabilities, which is not an
+/// error.
 fn parse_probe(answer: &RespValue) -> Result<Capabilities, Fault> {
     match answer {
         RespValue::List(flags) => {
@@ -418,7 +435,7 @@ fn parse_probe(answer: &RespValue) -> Result<Capabilities, Fault> {
                 return Err(Fault::refused(FaultClass::Permission, why));
             }
             match fault.class {
-                // No scripts; whether plain commands may serve instead is asked next.
+                // Scripts are unavailable. The other probes show whether plain commands can replace them.
                 FaultClass::Permission | FaultClass::Unsupported => Ok(Capabilities::default()),
                 _ => Err(fault),
             }
@@ -427,7 +444,7 @@ fn parse_probe(answer: &RespValue) -> Result<Capabilities, Fault> {
     }
 }
 
-/// The handshake leaves nothing behind, whatever became of it.
+/// Marks `fault` as having had no effect: the handshake sends no caller's command.
 fn never_ran(fault: Fault) -> Fault {
     Fault {
         may_have_run: false,

@@ -1,5 +1,8 @@
-//! What a connection logs in with and shows of itself, as it is when the connection is made: as the URL and the
-//! options say, read anew from files, or asked for.
+//! Supplies the credentials and TLS configuration for each connection, and refreshes credentials that expire.
+//!
+//! There are three sources, in increasing precedence: the URL and options, files such as `password_file`, and the
+//! `credentials` callback (the *provider*). Files and the provider are consulted for every new connection, so secrets
+//! can be rotated without restarting the client. Error messages never contain a secret.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -18,36 +21,36 @@ use crate::node::redis::owner::Dialer;
 use crate::node::redis::tls::{Tls, check_tls, preload};
 use crate::node::run_on_thread;
 
-/// So long may whoever is asked for credentials take: a service that gives tokens can be slow to wake.
+/// The time limit for the provider. A token service can be slow on a cold start.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After so long without an answer it is asked once more, beside the first time.
+/// The time after which a provider call that has not returned is joined by another call.
 const PROVIDER_RETRY_AFTER: Duration = Duration::from_secs(3);
 
-/// The pause after the first call that gave nothing, and the longest after more of them.
+/// The pause after a provider call fails. It doubles with each failure, up to [`PROVIDER_PAUSE_MAX`].
 const PROVIDER_PAUSE_MIN: Duration = Duration::from_millis(200);
 const PROVIDER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// A login that has never worked may be one that is being written for so long.
+/// How long a rejection of credentials that have never worked counts as transient. The file may be in mid-update.
 const FIRST_LOGIN_GRACE: Duration = Duration::from_secs(1);
 
-/// Stack of a thread that reads files.
+/// The stack size of the thread that reads the files.
 const STACK_BYTES: usize = 256 * 1024;
 
-/// The options of TLS that a file can stand for, and those that name it.
+/// Each TLS option that takes PEM text, and the equivalent option that takes a path.
 const PEM_FILES: [(&str, &str); 3] = [
     ("tls_ca_pem", "tls_ca_file"),
     ("tls_cert_pem", "tls_cert_file"),
     ("tls_key_pem", "tls_key_file"),
 ];
 
-/// What one connection has.
+/// The credentials and TLS configuration for one connection.
 #[derive(Clone)]
 pub(super) struct Identity {
     pub(super) login: Login,
-    /// Nothing where the address asks for no TLS.
+    /// `None` if the URL does not use TLS.
     pub(super) tls: Option<Tls>,
-    /// When the login runs out.
+    /// When the credentials expire, if they do.
     pub(super) expires_at: Option<Instant>,
 }
 
@@ -75,14 +78,15 @@ impl Identity {
         })
     }
 
-    /// As the URL and the options say, once and for all.
+    /// Builds the identity from the URL and options alone.
     pub(super) fn fixed(address: &NodeAddress, settings: &RedisSettings) -> Result<Self, Fault> {
         Identity::new(address.login.clone(), address, settings, &settings.tls)
     }
 }
 
 impl Dialer {
-    /// What a connection to the server at `address` has that is made now.
+    /// Returns the identity for a new connection to `address`. Reads the files and calls the provider, if there are
+    /// any.
     pub(super) async fn identity(&self, address: &NodeAddress) -> Result<Identity, Fault> {
         let sources = &self.settings.sources;
         if sources.is_empty() {
@@ -148,7 +152,8 @@ impl Dialer {
     }
 }
 
-/// Asks once more beside a call that hangs: the next may answer at once, and locks run out meanwhile.
+/// Calls the provider and returns the first result. Starts another call whenever the earlier ones hang for
+/// [`PROVIDER_RETRY_AFTER`], because held locks expire while the node is disconnected.
 async fn call_provider(
     provider: &CredentialsProvider,
     request: &CredentialsRequest,
@@ -164,13 +169,13 @@ async fn call_provider(
     }
 }
 
-/// The fault of a node whose login or certificate cannot be had for now.
+/// Returns the fault for credentials or certificates that are currently unavailable.
 fn credentials_unavailable(why: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
     Fault::refused(FaultClass::Operator, why)
 }
 
-/// Checks logins and certificates without connecting, and reads each file for the first time; the error names the
-/// option that is wrong.
+/// Validates the credential and TLS options without connecting, and reads each file for the first time. An error names
+/// the invalid option.
 pub fn check_identity(
     sources: &mut SecretSources,
     tls: &TlsSettings,
@@ -204,7 +209,7 @@ pub fn check_identity(
     apply_files(sources, &mut login, &mut tls)
 }
 
-/// An error where the URL of a node names a login that an option stands for.
+/// Returns an error if a node's URL contains a user or password that a file or the provider also supplies.
 pub fn check_urls(sources: &SecretSources, nodes: &[NodeAddress]) -> Result<()> {
     let password = match sources.credentials {
         Some(_) => Some("credentials"),
@@ -228,7 +233,7 @@ pub fn check_urls(sources: &SecretSources, nodes: &[NodeAddress]) -> Result<()> 
     Ok(())
 }
 
-/// Puts in what the files say now.
+/// Overwrites `login` and `tls` with the current contents of the configured files.
 fn apply_files(sources: &SecretSources, login: &mut Login, tls: &mut TlsSettings) -> Result<()> {
     if let Some(file) = sources.file("user_file") {
         login.user = Some(file.line()?);
@@ -245,10 +250,10 @@ fn apply_files(sources: &SecretSources, login: &mut Login, tls: &mut TlsSettings
     check_tls(tls).map_err(|error| name_file_options(sources, error))
 }
 
-/// An error over a text in PEM in the words of whoever named a file instead.
+/// Rewrites an error about a `tls_*_pem` option to name the `tls_*_file` option that the user set.
 fn name_file_options(sources: &SecretSources, error: Error) -> Error {
     let is_named = |option| sources.file(option).is_some();
-    // Where one of the two is missing, the other one tells how the user names them.
+    // If half of the certificate and key pair is missing, name it in the same style as the other half.
     let is_pair = is_named("tls_cert_file") || is_named("tls_key_file");
     let mut message = error.message().to_owned();
     for (pem, file) in PEM_FILES.into_iter().filter(|(_, file)| is_named(file)) {
@@ -265,17 +270,17 @@ fn name_file_options(sources: &SecretSources, error: Error) -> Error {
     }
 }
 
-/// What became of the logins at one node.
+/// The recent results of one node's logins and provider calls.
 #[derive(Default)]
 pub(super) struct LoginHistory(Mutex<LoginState>);
 
 #[derive(Default)]
 struct LoginState {
-    /// Since when all were refused.
+    /// When the current streak of rejected logins began.
     rejected_since: Option<Instant>,
-    /// One was taken once.
+    /// Whether any login has succeeded.
     has_worked: bool,
-    /// How often in a row nobody gave any.
+    /// The number of consecutive provider calls that returned no credentials.
     provider_failures: u32,
 }
 
@@ -284,7 +289,7 @@ impl LoginHistory {
         self.with_state(|record| record.rejected_since.is_some())
     }
 
-    /// How long to leave alone who gave no credentials: each call may be a command, or a request that costs.
+    /// Returns the backoff before the next provider call. A call may start a process or make a billed request.
     fn pause(&self) -> Duration {
         let missing = self.with_state(|record| record.provider_failures);
         let pause = PROVIDER_PAUSE_MIN * 2u32.saturating_pow(missing.saturating_sub(1).min(8));
@@ -295,7 +300,7 @@ impl LoginHistory {
         }
     }
 
-    /// Takes note of a call for credentials.
+    /// Records whether a provider call returned credentials.
     fn record_provider_call(&self, is_given: bool) {
         self.with_state(|record| {
             record.provider_failures = if is_given {
@@ -310,8 +315,9 @@ impl LoginHistory {
         with(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Takes note of how a login ended. One that comes from where it changes may be another the next time, and then
-    /// its refusal is no reason to give up.
+    /// Records the result of a login and returns it. A rejection becomes a transient fault if the credentials come from
+    /// a file or a provider, because the next attempt may get new ones. Credentials that have never worked get this
+    /// treatment only for [`FIRST_LOGIN_GRACE`].
     pub(super) fn record_login<T>(
         &self,
         ended: Result<T, Fault>,

@@ -1,15 +1,13 @@
-//! Renewals without scripts that may still arrive over a closed connection.
-//!
-//! `SET … IFEQ … PX` always sets the expiry, and the server cannot detect that it is late. If such a renewal was never
-//! answered and its connection could not be killed, the key can drop to that renewal's TTL at any time. This node's
-//! confirmation of a longer TTL for the same owner therefore does not count.
-
 use crate::error::Fault;
 use crate::node::redis::pipe::InFlight;
 use crate::protocol::{Command, RenewStatus, Reply};
 use crate::types::{OwnerToken, Ttl};
 
-/// The unanswered renewals of one node.
+/// The script-less renewals that may still arrive over a closed connection to one node.
+///
+/// `SET … IFEQ … PX` always sets the expiry, and the server cannot detect that it is late. If such a renewal was never
+/// answered and its connection could not be killed, the key can drop to that renewal's TTL at any time. This node's
+/// confirmation of a longer TTL for the same owner therefore does not count.
 #[derive(Default)]
 pub(super) struct LateRenewals(Vec<Unanswered>);
 

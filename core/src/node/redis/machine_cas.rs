@@ -1,5 +1,3 @@
-//! Loads the certificate authorities (CAs) that the machine trusts.
-
 use std::env;
 use std::fs;
 use std::path::Path;

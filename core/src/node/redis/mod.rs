@@ -62,52 +62,55 @@ use send_queue::SendQueue;
 #[cfg(target_family = "wasm")]
 pub use tls_failure::TlsFailure;
 
-/// How a node is reached and watched.
+/// The connection settings that all Redis nodes of a client share.
 #[derive(Clone)]
 pub struct RedisSettings {
-    /// The most time for each phase of connecting: to reach the server, TLS, the login.
+    /// The time limit for each phase of connecting: DNS and TCP, TLS, and the login with the handshake.
     pub connect_timeout: Duration,
-    /// After so long without a reply to what was sent, nothing that leaves state is sent.
+    /// How long a command may go unanswered before the connection counts as stalled. A stalled connection rejects new
+    /// commands that would create state on the server.
     pub stall_after: Duration,
-    /// Whom to trust, and what to show, where the server speaks TLS.
+    /// The trusted CAs and the client certificate.
     pub tls: TlsSettings,
-    /// Logins and certificates that change.
+    /// The files and the callback that supply rotating credentials and certificates.
     pub sources: SecretSources,
-    /// The channel that wake-ups of this client's waiters come on.
+    /// The client's private Pub/Sub channel, on which servers notify its waiters.
     pub wake_channel: String,
-    /// What every key of this client begins with.
+    /// The prefix of all keys that this client uses.
     pub key_prefix: String,
-    /// False puts every claim to a script, as users get it whose rights do not suffice for more.
+    /// Whether locks may be acquired with plain commands. If false, scripts are used, as for ACL users who lack the
+    /// permissions for plain commands.
     pub plain_claims: bool,
-    /// What keeps this node from voting once it lost data; `None` lets it vote whatever happens.
+    /// The restart guard, which keeps a node from voting after it has lost data. With `None`, the node always votes.
     pub restart_guard: Option<MarkerConfig>,
-    /// What is special about a server that is one of a cluster's.
+    /// Set if the server is one shard of a cluster.
     pub shard: Option<ShardSettings>,
-    /// Where the jitter of reconnects comes from.
+    /// The source of randomness for reconnect jitter and marker ids.
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// One server of a cluster.
+/// The additional settings of a server that is one shard of a cluster.
 #[derive(Clone)]
 pub struct ShardSettings {
-    /// The tag of its own keys: a number whose digits are in one of its slots.
+    /// A number that, used as a hash tag, maps to one of this shard's slots. Per-server keys such as the restart marker
+    /// carry this tag. It changes when slots move.
     tag: Arc<AtomicU32>,
-    /// The hosts that the cluster's URL names. A server may be named by address elsewhere, and its certificate be for
-    /// one of these.
+    /// The host names in the cluster's URL. A shard that is announced by IP address may present a certificate for one
+    /// of these names.
     hosts: Arc<[String]>,
     /// True if the server's address comes from the cluster and is not in the URL.
     is_announced: bool,
 }
 
 impl RedisSettings {
-    /// The tag that this server's own keys have now, if it has any.
+    /// Returns the current hash tag for per-server keys, or `None` if the server is not a cluster shard.
     fn tag(&self) -> Option<u32> {
         let shard = self.shard.as_ref();
         shard.map(|shard| shard.tag.load(Ordering::Relaxed))
     }
 }
 
-/// The name of one of a server's own keys.
+/// Appends the hash tag to a per-server key, so that the key maps to one of the shard's own slots.
 fn tagged_key(key: &str, tag: Option<u32>) -> String {
     match tag {
         Some(tag) => format!("{key}:{{{tag}}}"),
@@ -115,10 +118,10 @@ fn tagged_key(key: &str, tag: Option<u32>) -> String {
     }
 }
 
-/// How much is under way at a time.
+/// The pipelining limit of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct RedisPipeline {
-    /// The most commands sent and not yet answered.
+    /// The maximum number of commands that are sent but not yet answered.
     pub commands_max: usize,
 }
 
@@ -128,7 +131,7 @@ impl Default for RedisPipeline {
     }
 }
 
-/// One Redis or Valkey server.
+/// A node at a Redis or Valkey address: a single server, a Sentinel group, or a cluster that is detected on connect.
 pub struct RedisNode {
     display_address: String,
     send_queue: Arc<SendQueue>,
@@ -137,10 +140,10 @@ pub struct RedisNode {
 }
 
 impl RedisNode {
-    /// A node and the future that drives it. Nothing happens until the driver is polled; it dials
-    /// at once then, and ends after [`Node::close`] or when the node is dropped.
+    /// Creates a node and the future that drives it.
     ///
-    /// The numbers of waiters that a server wakes go to `wake`.
+    /// The node connects when the future is first polled. The future completes after [`Node::close`], or when the node
+    /// is dropped. When a server notifies a waiter, the waiter's number is sent to `wake`.
     pub fn new(
         address: NodeAddress,
         settings: RedisSettings,
@@ -149,7 +152,7 @@ impl RedisNode {
         Self::with_pipeline(address, settings, wake, RedisPipeline::default())
     }
 
-    /// The same with another pipeline than the usual one.
+    /// Creates a node like [`RedisNode::new`], with a custom pipelining limit.
     pub fn with_pipeline(
         address: NodeAddress,
         settings: RedisSettings,

@@ -25,23 +25,22 @@ use crate::node::redis::send_queue::{Completions, SendQueue};
 use crate::node::redis::sentinel::{Sentinels, watch_sentinels};
 use crate::node::redis::{RedisPipeline, RedisSettings, closed, tagged_key};
 
-/// A connection that held so long worked, even if nobody asked anything of it.
+/// A connection that lasts this long resets the backoff, even if it carried no commands.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// What stays the same over all connections.
+/// Opens connections for one node, and holds the state that those connections share.
 pub(super) struct Dialer {
     pub(super) address: NodeAddress,
     pub(super) display_address: String,
     pub(super) settings: RedisSettings,
     pub(super) pipeline: RedisPipeline,
-    /// What every connection has where nothing changes.
     pub(super) identity: Result<Identity, Fault>,
     pub(super) logins: LoginHistory,
     pub(super) wake: mpsc::UnboundedSender<u64>,
     pub(super) resolver: Resolver,
     pub(super) tls_probe: TlsProbe,
     pub(super) sentinels: Sentinels,
-    /// See [`crate::node::Node::last_run`].
+    /// The id of the server process that the latest handshake reached. See [`crate::node::Node::last_server_id`].
     pub(super) last_server_id: watch::Sender<Option<Arc<str>>>,
 }
 
@@ -69,19 +68,19 @@ impl Dialer {
         }
     }
 
-    /// A key that never exists, behind the client's prefix.
+    /// Returns a key under the client's prefix that never exists. Probes use it to test commands without side effects.
     pub(super) fn probe_key(&self) -> String {
         let key = format!("{}quorlock:probe", self.settings.key_prefix);
         tagged_key(&key, self.settings.tag())
     }
 }
 
-/// The state that outlives a connection.
+/// The background task of one node. Holds the state that outlives a connection.
 pub(super) struct Driver {
     pub(super) dialer: Arc<Dialer>,
     pub(super) send_queue: Arc<SendQueue>,
     pub(super) state: watch::Sender<ConnectionState>,
-    /// Set once the node is to end: by when it must have.
+    /// The time by which the driver must stop. Set when the node is closed.
     pub(super) close_deadline: Option<Instant>,
     pub(super) backoff: Backoff,
     pub(super) latency: LatencyTracker,
@@ -111,7 +110,6 @@ impl Driver {
         }
     }
 
-    /// Runs the node until it is closed.
     pub(super) async fn run(self) {
         let plan = Arc::clone(&self.dialer);
         tokio::select! {
@@ -122,7 +120,7 @@ impl Driver {
     }
 
     async fn stay_connected(mut self) {
-        // The very first dial waits for nobody.
+        // The first attempt starts immediately, and uses up the backoff's short pause.
         let mut pause = Duration::ZERO;
         self.backoff.next();
         loop {
@@ -148,7 +146,7 @@ impl Driver {
                 }
                 Connected::Closed => None,
             };
-            // Whatever waits was never sent.
+            // The queued commands were never sent, whatever happened to the connection.
             let fault = fault.map(|fault| Fault {
                 may_have_run: false,
                 ..fault
@@ -173,7 +171,7 @@ impl Driver {
         }
     }
 
-    /// Dials after `pause`. Commands wait meanwhile, each until its own limit.
+    /// Connects after `pause`. Queued commands wait, each until its own deadline.
     async fn connect(&mut self, pause: Duration) -> Connected {
         let (plan, previous) = (Arc::clone(&self.dialer), self.previous.clone());
         let link = self.state.clone();
@@ -233,7 +231,7 @@ impl Driver {
         Connected::Session(session)
     }
 
-    /// Waits for the next dial. Whoever comes meanwhile is told at once what happened to the last.
+    /// Sleeps until the next connection attempt. Meanwhile, commands fail immediately with the last attempt's `fault`.
     async fn wait_to_reconnect(&mut self, pause: Duration, fault: &Fault) {
         let mut over = std::pin::pin!(sleep(pause));
         loop {
@@ -249,11 +247,11 @@ impl Driver {
         }
     }
 
-    /// Answers those whose limit for a connection has passed; gives the earliest that has not.
+    /// Fails the queued commands whose connect deadline has passed. Returns the earliest remaining deadline.
     fn reject_expired(&mut self) -> Option<Instant> {
         let (now, mut told) = (Instant::now(), Completions::default());
         let late = || match &*self.state.borrow() {
-            // What kept the last connection from being made says more than that this one takes long.
+            // The previous attempt's error is more useful than "still connecting".
             ConnectionState::Down(fault) => fault.clone(),
             _ => self.dialer.still_connecting(),
         };
@@ -272,7 +270,7 @@ impl Driver {
         limits.min()
     }
 
-    /// Answers everybody in the queue.
+    /// Fails all queued commands with `fault`.
     fn reject_all(&self, fault: &Fault) {
         let mut told = Completions::default();
         for submission in self.send_queue.lock().queue.drain(..) {
@@ -280,8 +278,8 @@ impl Driver {
         }
     }
 
-    /// Waits for submissions; gives how many joined the queue since the last time. Not to be called once
-    /// closing.
+    /// Waits until a command is submitted or the node is closed, and returns the number of new commands. Once the node
+    /// is closed this returns immediately, so do not call it in a loop then.
     async fn wait_for_submissions(&mut self) -> usize {
         let fresh = poll_fn(|cx| self.send_queue.lock().poll_unseen(cx)).await;
         let is_closed = self.send_queue.lock().is_closed;
@@ -289,7 +287,7 @@ impl Driver {
         fresh
     }
 
-    /// Sets by when it must have ended, once the node is closed. True the first time.
+    /// Sets the close deadline if the node has just been closed. Returns true if it set the deadline.
     pub(super) fn begin_closing(&mut self, is_closed: bool) -> bool {
         let is_news = is_closed && self.close_deadline.is_none();
         if is_news {
@@ -300,7 +298,7 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Answers everybody left and says good-bye, also where the runtime ends that it ran on.
+    /// Fails all remaining commands and publishes the closed state. This also runs if the runtime shuts down.
     fn drop(&mut self) {
         let mut told = Completions::default();
         let mut send_queue = self.send_queue.lock();
@@ -320,14 +318,12 @@ enum Connected {
     Closed,
 }
 
-/// Several servers that were found behind the address.
 struct Group {
     node: ClusterNode,
     driver: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 impl Group {
-    /// Finds them, and connects to them if that is possible.
     async fn connected(
         plan: &Dialer,
         grouping: ClusterKind,
@@ -339,7 +335,6 @@ impl Group {
         let (address, settings) = (plan.address.clone(), plan.settings.clone());
         let (node, driver) =
             ClusterNode::discovered(address, grouping, settings, plan.wake.clone(), link);
-        // Each of its servers has an owner of its own, with such a group in its type.
         let mut driver: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(driver);
         tokio::select! {
             biased;

@@ -1,5 +1,8 @@
-//! Whether a server answers in time: a vote that comes late does not count, and whoever runs the server has to hear of
-//! it. One that nobody asks anything is asked now and then whether it is there.
+//! Detects a server that is consistently slow, and schedules pings on an idle connection.
+//!
+//! A vote that arrives after the node timeout does not count, so a slow server reduces fault tolerance without causing
+//! errors. The driver publishes the result in the connection state, so that it can be reported to operators. Pings keep
+//! the result current, and reveal a hung server before a lock needs it.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,25 +13,24 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::protocol::Command;
 
-/// After so long without an answer a server is asked for one. It costs a server with 1,000 idle clients 100 reads in a
-/// second.
+/// The idle time before a ping. With 1,000 idle clients, a server handles 100 pings per second.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// The same where the last answers speak against what was thought of it.
+/// The idle time before a ping while recent replies contradict the current slow or fast state.
 const PING_INTERVAL_FAST: Duration = Duration::from_secs(1);
-/// One late answer says little, and neither do many that were asked for at once: so many answers in a row have to say
-/// the same, over so long.
+/// The state changes only after this many consecutive replies contradict it, over at least [`STREAK_DURATION_MIN`]. One
+/// late reply, or one late batch, is not enough.
 const STREAK_REPLIES_MIN: u32 = 3;
 const STREAK_DURATION_MIN: Duration = Duration::from_secs(1);
 
-/// How fast a server answers, over all its connections.
+/// The latency state of one node. It is kept across reconnects.
 pub(super) struct LatencyTracker {
-    /// What comes later does not count.
+    /// The latency above which a reply is late.
     threshold: Duration,
-    /// How long its answers take, where they are late.
+    /// The latency of the reply that marked the server as slow, or `None` if the server is fast.
     late: Option<Duration>,
-    /// Since when answers say otherwise, and how many have.
+    /// The start time and the length of the current streak of replies that contradict `late`.
     streak: Option<(Instant, u32)>,
-    /// Rings when it may be time to ask.
+    /// The timer for the next ping.
     ping_timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -42,15 +44,15 @@ impl LatencyTracker {
         }
     }
 
-    /// How long answers take, where they come late again and again.
+    /// Returns the server's latency if it is consistently slow.
     pub(super) fn late(&self) -> Option<Duration> {
         self.late
     }
 
-    /// Takes in that `command` was answered `now`, after `took`; true where the server has become slow with that, or is
-    /// no longer.
+    /// Records that the reply to `command` arrived at `now`, after `took`. Returns true if the server changed between
+    /// slow and fast.
     pub(super) fn record(&mut self, command: &Command, took: Duration, now: Instant) -> bool {
-        // Others may be quick where votes wait for a disk.
+        // Only votes and pings count. Other commands can be fast while writes wait for the disk.
         if !command.votes() && !matches!(command, Command::Ping { .. }) {
             return false;
         }
@@ -69,7 +71,7 @@ impl LatencyTracker {
         true
     }
 
-    /// Ready once it is time to ask a server whose last answer came at `last`, and that owes none.
+    /// Returns `Ready` when an idle connection is due for a ping. `last` is the time of its latest reply.
     pub(super) fn poll_ping(&mut self, cx: &mut Context<'_>, last: Instant) -> Poll<()> {
         let pause = match self.streak {
             Some(_) => PING_INTERVAL_FAST,
@@ -86,7 +88,7 @@ impl LatencyTracker {
                 alarm.as_mut().reset(now + PING_INTERVAL_FAST);
                 return Poll::Ready(());
             }
-            // It has answered others since the alarm was set.
+            // A reply has arrived since the timer was set.
             alarm.as_mut().reset(due);
         }
     }
@@ -106,7 +108,7 @@ mod tests {
             let is_news = pace.record(&ping, took, began + at);
             is_news.then(|| pace.late().is_some())
         };
-        // Many at once are one answer; and one in time between two late ones begins the count anew.
+        // A burst of late replies is not enough, and one timely reply resets the streak.
         for (took_ms, at_ms, expected) in [
             (80, 0, None),
             (80, 1, None),

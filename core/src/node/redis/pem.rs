@@ -1,15 +1,13 @@
-//! The certificates and the key in the options of TLS, as far as their texts can be read.
-
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::{TlsSettings, normalize_pem};
 use crate::error::{Error, Result};
 
-/// The certificates that a client shows of itself, and the private key of the first.
+/// A client certificate chain, and the private key of its first certificate.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// What the client has to show, if anything.
+/// Parses the client certificate and key. Returns `None` if neither is set, and an error if only one is.
 pub(super) fn client_identity(settings: &TlsSettings) -> Result<Option<Identity>> {
     let (cert, key) = match (&settings.cert_pem, &settings.key_pem) {
         (None, None) => return Ok(None),
@@ -32,7 +30,7 @@ pub(super) fn client_identity(settings: &TlsSettings) -> Result<Option<Identity>
     Ok(Some((chain, key)))
 }
 
-/// The certificates in the text of an option: at least one, and nothing that cannot be read.
+/// Parses the certificates in the option `field`. Returns an error if there are none or any of them is malformed.
 pub(super) fn certificates(field: &'static str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
     let all: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(normalize_pem(pem).as_bytes()).collect();

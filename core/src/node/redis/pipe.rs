@@ -1,4 +1,10 @@
-//! What is under way on one connection: commands put into words in order, and replies matched to them.
+//! Tracks the commands in flight on one connection, from encoding to the last reply.
+//!
+//! Redis replies in order, so [`InFlight`] keeps a FIFO of sent commands and the number of replies that each expects.
+//! When it writes commands, it also inserts the connection's own: a check of the restart marker (the key that reveals
+//! data loss) before a vote, and confirmations such as `WAIT` after a batch.
+//!
+//! The driver reads the replies. Either the driver or a submitting caller may write, under the send queue's lock.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,60 +26,60 @@ use crate::node::redis::sentinel::Primary;
 use crate::node::{LastMarkerCheck, Submission};
 use crate::protocol::{Capabilities, Command, Frame, Reply, RespValue, joint};
 
-/// While so much waits for a slow server, commands stay in the queue, where they can still be refused.
+/// The write buffer size above which commands stay in the send queue, where they can still be cancelled.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
-/// So many answers of a slow node may be open while a command is still said by whoever hands it in: those of one
-/// caller that does not wait for the last node. With more under way, what leaves together is cheaper.
+/// The maximum number of unanswered commands at which a caller still writes its command directly. One sequential caller
+/// leaves about this many on a slow node. With more traffic, it is cheaper to let the driver batch the writes.
 const QUIET_COMMANDS_MAX: usize = 3;
 
-/// A command that was sent or is to be sent again.
+/// A command that was sent, or that is waiting to be sent again.
 pub(super) struct Entry {
     pub(super) submission: Submission,
-    /// Replies that belong to it.
+    /// The number of replies that the command expects.
     pub(super) reply_count: usize,
-    /// The abilities it was put into words for.
+    /// The capabilities that the command was encoded with. Parsing its replies needs the same ones.
     pub(super) capabilities: Capabilities,
-    /// True where its script goes with its text once more, because the server had lost it.
+    /// Whether this is a retry after `NOSCRIPT`, which includes the script's source.
     pub(super) resend_script: bool,
-    /// True where something was asked behind it that promises wait for.
+    /// Whether the confirmation commands were sent directly after this command.
     pub(super) precedes_confirmation: bool,
-    /// For how many releases its first line stands, itself included, where they are [`joint`]; else 0.
+    /// For the first release in a merged script call, the number of releases in that call. Otherwise 0.
     pub(super) batch_size: usize,
-    /// When it was sent.
+    /// When the command was written to the buffer.
     pub(super) sent_at: Instant,
 }
 
-/// What is under way on one connection.
+/// An open connection and the commands in flight on it.
 pub(super) struct InFlight {
     pub(super) connection: Connection,
     pub(super) handshake: Handshake,
-    /// Where the channel has a connection of its own.
+    /// The separate Pub/Sub connection, if the server needs one.
     pub(super) subscriber: Option<Subscriber>,
     /// Set if sentinels named the server.
     pub(super) primary: Option<Primary>,
-    /// Sent and not answered, oldest first.
+    /// The commands that await replies, oldest first.
     pub(super) sent: VecDeque<Entry>,
-    /// The replies to the oldest, as far as they have come.
+    /// The replies received so far for the oldest command.
     pub(super) replies: Vec<RespValue>,
-    /// The first words of the next releases, which came in one reply.
+    /// The remaining per-release results of a merged release call.
     batch_replies: std::vec::IntoIter<RespValue>,
-    /// Commands whose scripts were missing; they go before everything in the queue.
+    /// The commands that failed with `NOSCRIPT`. They are sent again before any queued command.
     pub(super) retries: VecDeque<Entry>,
-    /// The scripts that were sent with their text on this connection. Only those may go by digest:
-    /// a script the server does not know would run later than what was sent behind it.
+    /// The scripts whose source was sent on this connection. Only these are called by digest, because a retry after
+    /// `NOSCRIPT` would run after commands that were submitted later.
     loaded_scripts: Vec<&'static str>,
     pub(super) last_reply: Instant,
     pub(super) stalled: bool,
     last_marker_check: Option<LastMarkerCheck>,
     pub(super) confirmations: Confirmations,
-    /// Set once the connection is found to go to another server: it ends when all that was sent is answered, so
-    /// that nothing of it runs behind what the next one says.
+    /// Set when a different server is detected behind the connection. No more commands are sent. The connection closes
+    /// only after all replies have arrived, so that none of its commands can run after those of the next connection.
     pub(super) outdated: Option<Fault>,
     pub(super) auth_refresh: AuthRefresh,
-    /// True while the owner looks at the clock without being told to.
+    /// Whether the driver's timeout timer is running. If not, a caller that writes a command must wake the driver.
     pub(super) is_timer_armed: bool,
-    /// Something was said since it last did.
+    /// Whether a command was sent since the last timeout check.
     pub(super) was_used: bool,
 }
 
@@ -104,24 +110,24 @@ impl InFlight {
         }
     }
 
-    /// True once everything sent is answered, and what was asked behind it.
+    /// Returns true if all commands and confirmations have been answered.
     pub(super) fn is_drained(&self) -> bool {
         self.sent.is_empty() && self.confirmations.asked_at().is_none()
     }
 
-    /// True where everything before is said, and more may follow at once.
+    /// Returns true if nothing is waiting to be written and the connection accepts more commands.
     pub(super) fn is_ready_to_write(&self) -> bool {
         let is_said = self.retries.is_empty() && self.connection.unsent_bytes() == 0;
         let goes_on = self.outdated.is_none() && !self.confirmations.is_blocking();
         is_said && goes_on
     }
 
-    /// True where most of what was said is answered.
+    /// Returns true if few commands are unanswered.
     pub(super) fn is_quiet(&self) -> bool {
         self.sent.len() <= QUIET_COMMANDS_MAX
     }
 
-    /// Logs in anew behind what was said, once it is time.
+    /// Sends `AUTH` if refreshed credentials are ready.
     pub(super) fn refresh_auth(&mut self, cx: &mut Context<'_>) {
         if let Some(words) = self.auth_refresh.poll_command(cx, self.sent.len()) {
             for line in words.frames() {
@@ -130,7 +136,7 @@ impl InFlight {
         }
     }
 
-    /// Puts into words what may be sent now.
+    /// Moves as many commands as the limits allow from `queue` to the write buffer, followed by their confirmations.
     pub(super) fn fill(
         &mut self,
         queue: &mut VecDeque<Submission>,
@@ -139,7 +145,7 @@ impl InFlight {
     ) {
         let most = plan.pipeline.commands_max.max(1);
         let mut clock = None;
-        // A server that waits for its replicas runs nothing else: what comes now leaves together afterwards.
+        // `WAIT` blocks the connection. Hold commands back meanwhile, so that they share the next `WAIT`.
         while self.outdated.is_none()
             && !self.confirmations.is_blocking()
             && self.sent.len() < most
@@ -161,7 +167,7 @@ impl InFlight {
             let fresh = || queue.pop_front().map(|one| Entry::new(one, at));
             if let Some(entry) = again.or_else(fresh) {
                 let command = &entry.submission.command;
-                // Ahead of it, so that its answer is there first.
+                // The marker check goes first, so that its result is known when the command's reply arrives.
                 if let Some(look) =
                     plan.due_marker_check(&mut self.last_marker_check, &self.handshake, command, at)
                     && let Some(look) = self.write_entry(Entry::new(look, at), told)
@@ -175,7 +181,7 @@ impl InFlight {
                 }
             }
         }
-        // Once behind all of it.
+        // One set of confirmations covers the whole batch.
         let Some(last) = self.sent.back_mut() else {
             return;
         };
@@ -187,7 +193,8 @@ impl InFlight {
         }
     }
 
-    /// Says the releases that `queue` begins with, `most` of them, if they can share a call.
+    /// Merges up to `limit` releases at the front of `queue` into one script call. Returns false if they cannot be
+    /// merged.
     fn write_release_batch(
         &mut self,
         queue: &mut VecDeque<Submission>,
@@ -222,7 +229,7 @@ impl InFlight {
         true
     }
 
-    /// The next word that has come, as if each release had had a call of its own.
+    /// Returns the next reply. The reply to a merged release call is split into one reply for each release.
     pub(super) fn next_reply(&mut self) -> Option<RespValue> {
         if !self.replies.is_empty() || self.confirmations.is_next || self.auth_refresh.is_next() {
             return self.connection.next_reply();
@@ -235,7 +242,7 @@ impl InFlight {
             .or_else(|| self.connection.next_reply())
     }
 
-    /// Says what an entry says; nothing where it is answered already and not sent.
+    /// Encodes `entry` into the write buffer. If it must not be sent, fails it and returns `None`.
     fn write_entry(&mut self, mut entry: Entry, told: &mut Completions) -> Option<Entry> {
         let submission = &entry.submission;
         let fault = if is_cancelled(submission) {
@@ -269,8 +276,8 @@ impl InFlight {
         None
     }
 
-    /// The connection has ended so: what was sent and not answered is unresolved from now on. What the server
-    /// refused goes back to the `queue`, for the next connection.
+    /// Closes the connection because of `end`. Unanswered commands fail with an unknown outcome. Commands that got
+    /// `NOSCRIPT` did not run, so they return to `queue` for the next connection.
     pub(super) fn end(self, end: &Fault, queue: &mut VecDeque<Submission>, told: &mut Completions) {
         let InFlight {
             connection,
@@ -279,7 +286,7 @@ impl InFlight {
             retries: again,
             ..
         } = self;
-        // The bytes stop here.
+        // Close the socket first, so that no buffered command is sent after its caller has seen it fail.
         drop(connection);
         promises.fail(&in_flight(end), told);
         for entry in sent {
@@ -305,7 +312,7 @@ impl Entry {
     }
 }
 
-/// True the first time a connection hears of a script.
+/// Returns true if `frame` calls a script that this connection has not sent yet, and records the script as sent.
 fn needs_source(line: Frame, taught: &mut Vec<&'static str>) -> bool {
     let Some(script) = line
         .script
@@ -317,7 +324,7 @@ fn needs_source(line: Frame, taught: &mut Vec<&'static str>) -> bool {
     true
 }
 
-/// The result as it is told: facts come from the handshake where the user may not ask for more.
+/// Substitutes the details from `HELLO` if a request for server information was denied or is unsupported.
 pub(super) fn with_info_fallback(
     result: Result<Reply, Fault>,
     command: &Command,
@@ -332,7 +339,7 @@ pub(super) fn with_info_fallback(
     }
 }
 
-/// True where the caller gave up, so that running the command now would leave something behind.
+/// Returns true if the caller has cancelled a command that would create state on the server.
 pub(super) fn is_cancelled(submission: &Submission) -> bool {
     submission.cancelled.is_set() && submission.command.leaves_state()
 }

@@ -1,14 +1,14 @@
-//! Answers that count only once what was asked behind them is answered.
+//! Holds back votes until follow-up commands confirm them. Completed-job records are confirmed in the same way.
 //!
-//! *The replicas*: a server answers before they have heard anything. `WAIT` tells how many have all that was said before
-//! it on its connection. A server looks at the end of a `WAIT` only now and then: with `hz 10`, its default, too few
-//! replicas may be told up to 100 ms late. So that is decided here, while whoever asked still listens.
+//! There are two checks. Each is optional, and is sent once after each batch of commands.
 //!
-//! *The run*: a proxy may go on with another server and keep its clients' connections. So who is there is asked
-//! again, except where the connection certainly ends at the server: an answer before that counts where it is still the
-//! run whose marker was compared when the connection began.
+//! **Replication** (`min_replicas`). A primary replies before its replicas have the write. `WAIT` returns how many
+//! replicas have all earlier writes of the connection. The server checks `WAIT` timeouts only every 100 ms by default
+//! (`hz 10`), so the client applies its own timeout to report the failure while the caller is still waiting.
 //!
-//! Both are asked once behind everything that leaves in one write.
+//! **Server identity.** A proxy can switch to another server without closing the client's connection. Unless the
+//! connection is known to be direct, the server's id is read again. The votes count only if the id is still the one
+//! whose restart marker the handshake checked.
 
 use std::time::Duration;
 
@@ -22,32 +22,33 @@ use crate::node::redis::send_queue::Completions;
 use crate::node::{Responder, Submission};
 use crate::protocol::{Command, Encoded, Reply, RespValue, classify};
 
-/// What the server of one connection has promised.
+/// The confirmation state of one connection.
 pub(super) struct Confirmations {
-    /// How many replicas must have a promise; with 0 nobody is asked.
+    /// The number of replicas that must acknowledge a vote. With 0, `WAIT` is not sent.
     min_replicas: u8,
-    /// After so long without an answer they did not have it in time.
+    /// How long the client waits for the reply to `WAIT`.
     replica_timeout: Duration,
-    /// All that is said behind promises.
+    /// The commands to send after each batch. Empty if no check is needed.
     questions: Vec<Encoded>,
-    /// Something was promised since that was asked last.
+    /// Whether a command that needs confirmation was sent since the last check.
     is_due: bool,
-    /// How often it was asked and not answered, and when for the last time.
+    /// The number of checks that await replies. The next field is the time at which the latest was sent.
     outstanding: usize,
     asked_at: Instant,
-    /// True where the next words are the answers.
+    /// Whether the next replies on the connection belong to a check.
     pub(super) is_next: bool,
-    /// Those that have come.
+    /// The replies received so far for the current check.
     replies: Vec<RespValue>,
-    /// Promises that the server gave and that are not confirmed.
+    /// The replies that are held back until the check completes.
     held: Vec<(Responder, Reply)>,
 }
 
 impl Confirmations {
-    /// Half of the node timeout is the replicas', so that whoever waits still hears what is missing.
+    /// Creates the state for a new connection. `WAIT` gets half of `node_timeout`, so that the caller sees the
+    /// replication error before its own timeout.
     pub(super) fn new(wanted: u8, node_timeout: Duration, run: &ServerId) -> Self {
         let ms = u64::try_from(node_timeout.as_millis() / 2).unwrap_or(u64::MAX);
-        // For ever is 0.
+        // `WAIT` with a timeout of 0 would block forever.
         let ms = ms.max(1).to_string();
         let wait = Encoded::plain(&["WAIT", &wanted.to_string(), &ms]);
         let wait = (wanted > 0).then_some(wait);
@@ -64,12 +65,12 @@ impl Confirmations {
         }
     }
 
-    /// Takes note of a command that was just said.
+    /// Records that `command` was written.
     pub(super) fn record_sent(&mut self, command: &Command) {
         self.is_due |= !self.questions.is_empty() && needs_confirmation(command);
     }
 
-    /// What to say behind the commands noted since the last time.
+    /// Returns the commands to send after the current batch, and counts them as sent. Empty if no check is due.
     pub(super) fn questions(&mut self) -> &[Encoded] {
         if !std::mem::take(&mut self.is_due) {
             return &[];
@@ -79,7 +80,7 @@ impl Confirmations {
         &self.questions
     }
 
-    /// Gives an answer, or keeps it until it is confirmed.
+    /// Completes `submission`, or holds its reply back if the reply needs confirmation.
     pub(super) fn complete_or_hold(
         &mut self,
         submission: Submission,
@@ -87,7 +88,7 @@ impl Confirmations {
         told: &mut Completions,
     ) {
         match result {
-            // What was refused is no promise.
+            // A refusal grants nothing, so it needs no confirmation.
             Ok(reply)
                 if !self.questions.is_empty()
                     && needs_confirmation(&submission.command)
@@ -99,28 +100,28 @@ impl Confirmations {
         }
     }
 
-    /// When it was asked that is not answered.
+    /// Returns when the latest check was sent, or `None` if all checks have been answered.
     pub(super) fn asked_at(&self) -> Option<Instant> {
         (self.outstanding > 0).then_some(self.asked_at)
     }
 
-    /// True while the server waits for its replicas and runs nothing else.
+    /// Returns true while a `WAIT` blocks the connection.
     pub(super) fn is_blocking(&self) -> bool {
         self.min_replicas > 0 && self.outstanding > 0
     }
 
-    /// When replicas that were asked will be late.
+    /// Returns when the outstanding `WAIT` times out, if there is one.
     pub(super) fn replica_deadline(&self) -> Option<Instant> {
         self.is_blocking()
             .then(|| self.asked_at + self.replica_timeout)
     }
 
-    /// How often to look whether they are late, where there are any.
+    /// Returns the interval for checking the `WAIT` timeout, or `None` if `WAIT` is not used.
     pub(super) fn check_interval(&self) -> Option<Duration> {
         (self.min_replicas > 0).then_some(self.replica_timeout / 4)
     }
 
-    /// The fault of all that is to wait for them, where they are late.
+    /// Returns a fault if the outstanding `WAIT` has timed out.
     pub(super) fn timeout_fault(&self, now: Instant) -> Option<Fault> {
         self.replica_deadline()
             .filter(|late_at| *late_at <= now)
@@ -133,7 +134,8 @@ impl Confirmations {
             })
     }
 
-    /// Takes in the next answer to what was asked behind promises; a fault where the connection is of no more use.
+    /// Handles one reply to a check. After the last one, completes the held replies. Returns a fault if the server was
+    /// replaced, so that the connection must be closed.
     pub(super) fn on_reply(
         &mut self,
         word: RespValue,
@@ -156,7 +158,7 @@ impl Confirmations {
         end
     }
 
-    /// Why the answer to `WAIT` does not do.
+    /// Returns a fault unless the reply to `WAIT` reports enough replicas.
     fn wait_fault(&self, word: RespValue) -> Option<Fault> {
         let wanted = i64::from(self.min_replicas);
         match word {
@@ -176,7 +178,7 @@ impl Confirmations {
         }
     }
 
-    /// They will not be confirmed in time, or the connection ended before.
+    /// Fails all held replies, after a timeout or a disconnect.
     pub(super) fn fail(&mut self, fault: &Fault, told: &mut Completions) {
         for (answer, _) in self.held.drain(..) {
             told.add(answer, Err(fault.clone()));
@@ -184,8 +186,8 @@ impl Confirmations {
     }
 }
 
-/// A fault where the server cannot be asked for its replicas, though votes are to wait for them: told when a
-/// connection begins, and not by a lock that is lost.
+/// Returns a fault if `min_replicas` is set but `WAIT` is unavailable. This reports the misconfiguration on connect,
+/// instead of through a lost lock.
 pub(super) async fn check_wait_allowed(
     connection: &mut Connection,
     wanted: u8,
@@ -193,7 +195,7 @@ pub(super) async fn check_wait_allowed(
     if wanted == 0 {
         return Ok(());
     }
-    // Nobody is waited for.
+    // Waiting for 0 replicas returns immediately.
     let mut answers = connection
         .exchange(&[Encoded::plain(&["WAIT", "0", "1"])])
         .await?;
@@ -214,7 +216,8 @@ pub(super) async fn check_wait_allowed(
     })
 }
 
-/// True where the answer is relied on later: votes, and that a job is done.
+/// Returns true if safety depends on the command's write: a vote, or the record of a completed job. The health check's
+/// trial write is confirmed too, so that it fails whenever a lock would.
 fn needs_confirmation(command: &Command) -> bool {
     match command.inner() {
         Command::Release(release) => release.spent.is_some(),

@@ -1,5 +1,3 @@
-//! A connection that logs in anew before its login runs out, so that the server need not end it.
-
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,22 +12,22 @@ use crate::node::redis::identity::Identity;
 use crate::node::redis::owner::Dialer;
 use crate::protocol::{Encoded, RespValue, classify};
 
-/// Whoever is asked for credentials is left alone for so long at least.
+/// The minimum time between two refreshes.
 const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 type Fetching = Pin<Box<dyn Future<Output = Result<Identity, Fault>> + Send>>;
 
-/// The next login of one connection.
+/// Re-authenticates an open connection before its credentials expire, so that the server does not close it.
 pub(super) struct AuthRefresh {
     plan: Arc<Dialer>,
-    /// Waits until it is time, and asks.
+    /// The timer for the next refresh, followed by the call that fetches the credentials.
     fetching: Option<Fetching>,
-    /// How many commands are to be answered before the login is, and until when it is good.
+    /// While an `AUTH` is in flight: the number of unanswered commands before it, and the new credentials' expiry.
     pending_auth: Option<(usize, Option<Instant>)>,
 }
 
 impl AuthRefresh {
-    /// For a connection whose login is good `until` then.
+    /// Schedules the first refresh for credentials that expire at `until`. With `None`, never refreshes.
     pub(super) fn new(plan: &Arc<Dialer>, until: Option<Instant>) -> Self {
         let mut relogin = AuthRefresh {
             plan: Arc::clone(plan),
@@ -40,7 +38,7 @@ impl AuthRefresh {
         relogin
     }
 
-    /// Asks when three quarters of the time are over: there is time left to ask again where that fails.
+    /// Schedules a refresh after three quarters of the remaining lifetime, which leaves time for retries.
     fn schedule_before(&mut self, until: Option<Instant>) {
         if let Some(until) = until {
             let left = until.saturating_duration_since(Instant::now());
@@ -56,7 +54,7 @@ impl AuthRefresh {
         }));
     }
 
-    /// What to say now to log in anew, if it is time; so many commands are unanswered.
+    /// Returns an `AUTH` command when new credentials are ready. `unanswered` is the number of commands in flight.
     pub(super) fn poll_command(
         &mut self,
         cx: &mut Context<'_>,
@@ -71,7 +69,7 @@ impl AuthRefresh {
                 let words = auth_command(&identity.login);
                 match words {
                     Some(_) => self.pending_auth = Some((unanswered, identity.expires_at)),
-                    // A certificate alone is looked at when a connection begins.
+                    // A client certificate is checked only on connect, so there is nothing to send.
                     None => self.schedule_before(identity.expires_at),
                 }
                 words
@@ -83,19 +81,20 @@ impl AuthRefresh {
         }
     }
 
-    /// A command was answered.
+    /// Records that the oldest command in flight has completed.
     pub(super) fn on_command_completed(&mut self) {
         if let Some((ahead, _)) = &mut self.pending_auth {
             *ahead = ahead.saturating_sub(1);
         }
     }
 
-    /// True where the next word is the answer to the login.
+    /// Returns true if the next reply on the connection belongs to `AUTH`.
     pub(super) fn is_next(&self) -> bool {
         matches!(self.pending_auth, Some((0, _)))
     }
 
-    /// Takes in the answer. The old login holds until the server ends the connection.
+    /// Handles the reply to `AUTH`. After a rejection, the old login stays valid until the server closes the
+    /// connection.
     pub(super) fn on_reply(&mut self, word: &RespValue) {
         let until = self.pending_auth.take().and_then(|(_, until)| until);
         let ended = match word {

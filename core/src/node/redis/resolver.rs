@@ -1,5 +1,3 @@
-//! The addresses of a server's name.
-
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
@@ -12,20 +10,20 @@ use futures_util::future::{BoxFuture, Shared};
 use crate::config::Endpoint;
 use crate::node::aside::run_on_thread;
 
-/// What a name stands for, or why that is not known.
+/// The addresses of a host name, or the reason why the lookup failed.
 type Addresses = Result<Vec<SocketAddr>, &'static str>;
 type Lookup = Shared<BoxFuture<'static, Addresses>>;
 
-/// Stack of a thread that asks the system's resolver, which may load modules.
+/// The stack size of a lookup thread. The system resolver may load NSS modules.
 const STACK_BYTES: usize = 1024 * 1024;
 
-/// Looks up the names of one node. The system's resolver cannot be interrupted, and keeps a thread until it answers:
-/// whoever asks again meanwhile waits for the same answer.
+/// The DNS lookups in progress for one node. A lookup cannot be interrupted and occupies a thread until it returns, so
+/// later requests for the same name share it.
 #[derive(Default)]
 pub(super) struct Resolver(Mutex<HashMap<Endpoint, Lookup>>);
 
 impl Resolver {
-    /// Asked afresh each time, as a name may move.
+    /// Resolves `of`. Results are not cached.
     pub(super) async fn addresses(&self, of: &Endpoint) -> Addresses {
         if let Ok(ip) = of.host.parse() {
             return Ok(vec![SocketAddr::new(ip, of.port)]);
@@ -67,7 +65,7 @@ fn describe_lookup_error(error: &io::Error) -> &'static str {
     // The texts of EAI_AGAIN in glibc and musl. The standard library does not expose the code.
     let text = error.to_string();
     let is_temporary = text.contains("Temporary failure") || text.contains("Try again");
-    // The resolver's own errors carry no number of the system's.
+    // Resolver errors have no OS error code, so a code means that a system call failed.
     match error.raw_os_error() {
         Some(_) => "the system could not look up the host's name",
         None if is_temporary => "the DNS lookup of the host name failed: no name server replied",
@@ -168,7 +166,7 @@ mod tests {
         assert!(found.iter().all(|address| address.ip().is_loopback()));
         let unknown = resolver.addresses(&at("no.such.invalid")).await;
         assert!(unknown.is_err());
-        // No system has so much room for a stack.
+        // No system can allocate a stack of this size.
         let refused = system_lookup(at("localhost"), usize::MAX / 4).await;
         let told = "the system has no thread to look up the host's name";
         assert_eq!(refused, Err(told));

@@ -1,19 +1,18 @@
-//! Detects a proxy that spreads keys over several servers and routes each script by its first key, as Envoy does.
-//!
-//! Such a proxy runs a script on a server that does not own the script's other keys, and reports no error. Locks and
-//! completed-job records would be written to one server and read from another, so the node is rejected.
-//!
-//! The check loads one script on the server that owns the fencing counters, and calls the script by digest with many
-//! different first keys. Another server either does not know the script or does not have the counters. The check writes
-//! nothing, so it also works on a server that is out of memory.
-
 use crate::error::{Fault, FaultClass};
 use crate::protocol::{Encoded, ROUTING, RespValue};
 
 /// The number of first keys. With two shards, the chance that all keys are routed to one shard is 1 in 65,536.
 const ROUTING_SAMPLES: u64 = 16;
 
-/// Returns the commands of the check. `member` is a member of `fence` that only plain commands write.
+/// Returns commands that detect a proxy that spreads keys over several servers and routes each script by its first key,
+/// as Envoy does. `member` is a member of `fence` that only plain commands write.
+///
+/// Such a proxy runs a script on a server that does not own the script's other keys, and reports no error. Locks and
+/// completed-job records would be written to one server and read from another, so the node is rejected.
+///
+/// The check loads one script on the server that owns the fencing counters, and calls the script by digest with many
+/// different first keys. Another server either does not know the script or does not have the counters. The check writes
+/// nothing, so it also works on a server that is out of memory.
 pub(super) fn routing_probe(probe_key: &str, fence: &str, member: &str) -> Vec<Encoded> {
     let mut load = Encoded::new();
     load.call_script(&ROUTING, [fence, fence].into_iter());
@@ -30,7 +29,7 @@ pub(super) fn routing_probe(probe_key: &str, fence: &str, member: &str) -> Vec<E
     commands
 }
 
-/// Returns a fault if the replies to [`commands`] come from more than one server.
+/// Returns a fault if the replies to [`routing_probe`] come from more than one server.
 pub(super) fn check_routing(replies: &[RespValue]) -> Result<(), Fault> {
     // If the last call differs from the first, the script cache or the data changed during the check.
     let [first @ RespValue::Int(_), samples @ .., last] = replies else {

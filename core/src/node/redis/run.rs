@@ -1,4 +1,10 @@
-//! By what one run of a server is told from the next: the best that it tells of itself.
+//! Identifies the server process behind a connection, so that a restart or a failover can be detected.
+//!
+//! The restart guard stores this id in the *restart marker*, a key on the server. A different id on a later connection
+//! means that the server may have lost locks. Managed services hide some fields, so the id is the first available of
+//! `run_id`, the replication id and the start time.
+//!
+//! A proxy can switch servers without closing the connection. [`ServerId::recheck_commands`] detects that.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,27 +15,27 @@ use crate::protocol::{
     is_same_run,
 };
 
-/// What is known of the run of a server.
+/// The identity and durability of one server process.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ServerId {
-    /// What it is called in the marker; `None` where nothing tells it from others.
+    /// The id as it is stored in the marker, or `None` if the server reveals nothing that identifies it.
     id: Option<Arc<str>>,
     is_durable: Option<bool>,
-    /// See [`crate::node::RedisSettings::shard`]: as it was when the connection began.
+    /// The cluster hash tag for per-server keys at the time of the handshake.
     pub(super) tag: Option<u32>,
-    /// True where other servers hide behind the address, whose runs nobody tells.
+    /// Whether several shards share this address. The id then covers only one of them.
     pub(super) hides_shards: bool,
-    /// True where the connection may go on with another run and nobody would say so.
+    /// Whether the id can change while the connection stays open, so that it must be checked again.
     may_change: bool,
 }
 
-/// Something that is another after each start of a server, best first.
+/// A value that changes when a server restarts, in order of preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum IdSource {
     RunId,
-    /// A primary has a new one after each start and each promotion, and sometimes without: it then looks restarted.
+    /// Changes on every restart and promotion. It sometimes changes without one, which is then treated as a restart.
     ReplicationId,
-    /// When it began, by its own wall clock.
+    /// The start time in seconds, by the server's wall clock.
     StartTime,
 }
 
@@ -40,7 +46,7 @@ impl IdSource {
         IdSource::StartTime,
     ];
 
-    /// Which sign a run was called by.
+    /// Returns the source of `id`, by its prefix.
     fn of(id: &str) -> Self {
         let is_called =
             |sign: &IdSource| !sign.prefix().is_empty() && id.starts_with(sign.prefix());
@@ -48,7 +54,8 @@ impl IdSource {
         sign.unwrap_or(IdSource::RunId)
     }
 
-    /// So that words of two kinds are never equal. A run id stands for itself, as in the first release.
+    /// Returns the prefix that keeps ids from different sources distinct. A `run_id` has none, for compatibility with
+    /// stored markers.
     const fn prefix(self) -> &'static str {
         match self {
             IdSource::RunId => "",
@@ -57,7 +64,7 @@ impl IdSource {
         }
     }
 
-    /// What to ask a server.
+    /// Returns the commands that read this value.
     const fn commands(self) -> &'static [&'static [&'static str]] {
         match self {
             IdSource::RunId => &[&["INFO", "server"]],
@@ -66,7 +73,7 @@ impl IdSource {
         }
     }
 
-    /// What the answers call the run.
+    /// Builds the id from the replies to [`IdSource::commands`].
     fn read(self, answers: &[&RespValue]) -> Option<Arc<str>> {
         let word = match (self, answers) {
             (IdSource::RunId, [server]) => run_id(server)?.to_owned(),
@@ -92,20 +99,20 @@ pub(super) fn run_id(info: &RespValue) -> Option<&str> {
     unless_zeroed(info_field(info, "run_id")?)
 }
 
-/// Nothing where a service hides a number behind zeros.
+/// Returns `None` for an id of only zeros, which some services return instead of the real id.
 fn unless_zeroed(word: &str) -> Option<&str> {
     word.bytes().any(|byte| byte != b'0').then_some(word)
 }
 
 impl ServerId {
-    /// What to ask a server, besides its `TIME`.
+    /// The commands whose replies [`ServerId::read`] needs, in addition to `TIME`.
     pub(super) const COMMANDS: [&'static [&'static str]; 3] = [
         &["INFO", "server"],
         &["INFO", "replication"],
         &["CONFIG", "GET", "*append*"],
     ];
 
-    /// What the answers tell. `is_direct` is true where the connection certainly ends at the server.
+    /// Parses the replies to [`ServerId::COMMANDS`] and `TIME`. `is_direct` means that there is no proxy in between.
     pub(super) fn read(
         [server, replication, config]: [RespValue; 3],
         time: &RespValue,
@@ -115,8 +122,8 @@ impl ServerId {
             .read(&[&server])
             .or_else(|| IdSource::ReplicationId.read(&[&replication]))
             .or_else(|| IdSource::StartTime.read(&[&server, time]));
-        // A replica knows less than was acknowledged, so a server that has any, or was one, may turn
-        // out to be less than it was.
+        // A replica can lag behind acknowledged writes. A server that has replicas, or was one, can therefore lose data
+        // in a failover.
         let alone = info_field(&replication, "role").map(|role| {
             role == "master"
                 && info_field(&replication, "connected_slaves") == Some("0")
@@ -126,12 +133,12 @@ impl ServerId {
         let synced = config_value(&config, "appendonly")
             .zip(config_value(&config, "appendfsync"))
             .map(|(on, fsync)| on == "yes" && fsync == "always")
-            // Else nothing is synced while the file is written anew.
+            // With this setting, the server skips fsync during an AOF rewrite.
             .map(|synced| {
                 synced && config_value(&config, "no-appendfsync-on-rewrite") != Some("yes")
             });
         let keeps = alone.zip(synced).map(|(alone, synced)| alone && synced);
-        // Other signs than a run id may change while a server lives.
+        // Only a `run_id` is constant for the lifetime of a process.
         let lasts = is_direct
             && id
                 .as_deref()
@@ -154,7 +161,8 @@ impl ServerId {
         is_random.then_some(id)
     }
 
-    /// A marker as this client knows it: what others could tell of the run does not guard its connections.
+    /// Removes the server id from `marker` if this connection cannot verify it. An id that another client stored does
+    /// not protect this client.
     pub(super) fn adjust_marker(&self, marker: Marker) -> Marker {
         Marker {
             run: marker
@@ -164,7 +172,7 @@ impl ServerId {
         }
     }
 
-    /// What tells whether the connection still goes to this run; nothing where that is certain, or cannot be told.
+    /// Returns the commands that read the id again. Empty if the id is unknown or cannot change.
     pub(super) fn recheck_commands(&self) -> Vec<Encoded> {
         let id = self.id.as_deref().filter(|_| self.may_change);
         let questions = id.map_or(&[][..], |id| IdSource::of(id).commands());
@@ -174,7 +182,7 @@ impl ServerId {
             .collect()
     }
 
-    /// True where the answers to [`ServerRun::questions`] are of this run, or nothing had to be asked.
+    /// Returns true if the replies to [`ServerId::recheck_commands`] show the same process, or if no check is needed.
     pub(super) fn is_unchanged(&self, answers: &[RespValue]) -> bool {
         let answers: Vec<&RespValue> = answers.iter().collect();
         let same = |id: &str| {
@@ -185,20 +193,21 @@ impl ServerId {
         asked.is_none_or(same)
     }
 
-    /// True where somebody found another run behind the marker since this connection compared it.
+    /// Returns true if another client has stored a different server id in `marker` since this connection's handshake.
     pub(super) fn is_outdated_by(&self, marker: &Marker) -> bool {
         let is_other = |id: &str| {
             let run = marker.run.as_ref();
-            // A start may be a proxy's own.
+            // A start time may be that of a proxy, so it can differ between clients.
             IdSource::of(id) != IdSource::StartTime && run.is_some_and(|run| !is_same_run(run, id))
         };
         self.may_change && self.id.as_deref().is_some_and(is_other)
     }
 
-    /// A command about the server itself with what is known of it; nothing for any other.
+    /// Adds this server's id and hash tag to a marker or trial command. Returns `None` for other commands.
     pub(super) fn specialize(&self, command: &Command) -> Option<Request> {
         let completed = match command {
-            // The marker may be another server's by now.
+            // The connection may lead to another server by now, so the handshake's id must not be compared with its
+            // marker.
             Command::Marker(mark) if self.may_change => Command::Marker(MarkerUpdate {
                 compares_run: false,
                 is_durable: None,
@@ -219,7 +228,7 @@ impl ServerId {
         Some(completed.into())
     }
 
-    /// A mark that compares this run with the marker's.
+    /// Adds this server's id, durability and hash tag to a marker update.
     pub(super) fn apply_to(&self, mark: MarkerUpdate) -> MarkerUpdate {
         MarkerUpdate {
             key: tagged_key(&mark.key, self.tag).into(),
@@ -230,7 +239,7 @@ impl ServerId {
     }
 }
 
-/// Our end of a connection.
+/// The client's end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LocalAddr {
     Tcp(Option<SocketAddr>),
@@ -238,7 +247,7 @@ pub(super) enum LocalAddr {
 }
 
 impl LocalAddr {
-    /// True where a server sees this very end: nobody stands between.
+    /// Returns true if `address`, from `CLIENT INFO`, is this address. Then no proxy or NAT is in between.
     pub(super) fn is_seen_as(&self, address: &str) -> bool {
         match self {
             LocalAddr::Tcp(own) => {
@@ -246,7 +255,7 @@ impl LocalAddr {
                 let seen = address.parse().ok();
                 own.is_some() && own.as_ref().map(plain) == seen.as_ref().map(plain)
             }
-            // Valkey takes it for an address of version 6, and puts that in brackets once more.
+            // Valkey formats the path like an IPv6 address, in brackets and with a second port.
             LocalAddr::Unix(path) => {
                 let plain = format!("{path}:0");
                 address == plain || address == format!("[{plain}]:0")
@@ -255,14 +264,14 @@ impl LocalAddr {
     }
 }
 
-/// One line of an `INFO` reply.
+/// Returns the value of a field in a reply to `INFO`.
 fn info_field<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
     let RespValue::Bytes(bytes) = answer else {
         return None;
     };
     let mut lines = std::str::from_utf8(bytes).ok()?.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-    // It becomes a word of the marker.
+    // The value is stored in the marker, so it must be short and contain no separator.
     let is_word = !value.is_empty()
         && value.len() <= 64
         && value.bytes().all(|b| b.is_ascii_graphic() && b != b',');

@@ -1,8 +1,3 @@
-//! A port that speaks TLS where the URL says that it does not, or the other way round.
-//!
-//! Neither side understands the other then: the server hangs up, or waits for more, and that looks like any other
-//! failure. So the port is asked in the other way, in a word that is no secret, and the right scheme is named.
-
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -15,7 +10,10 @@ use crate::node::redis::dial::tcp;
 use crate::node::redis::owner::Dialer;
 use crate::node::redis::tls::Tls;
 
-/// What is known of the ports behind one URL.
+/// Detects a URL with the wrong scheme: `redis://` for a TLS port, or `rediss://` for a plain-text port.
+///
+/// In both cases the server disconnects or hangs, which looks like any other failure. The probe connects again with the
+/// other protocol, without sending credentials, so that the error can name the correct scheme.
 #[derive(Default)]
 pub(super) struct TlsProbe {
     failures: AtomicU32,
@@ -23,8 +21,8 @@ pub(super) struct TlsProbe {
 }
 
 impl TlsProbe {
-    /// Whether the port speaks the other way, which `ask` finds out: at the first failure, the second, the fourth and
-    /// so on, because a server that is down is not to be dialled twice as often.
+    /// Counts a failure and returns whether the scheme is wrong. Runs `probe` only on the 1st, 2nd, 4th, 8th...
+    /// failure, so that probing does not double the connection attempts to a server that is down.
     async fn is_wrong(&self, ask: impl Future<Output = bool>) -> bool {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
         if failures.is_power_of_two() {
@@ -34,11 +32,11 @@ impl TlsProbe {
     }
 }
 
-/// The fault of a port that was asked for TLS and answers in plain text, if it does.
+/// Returns a fault that names the correct scheme if the port replies in plain text. Call this when TLS fails or hangs.
 pub(super) async fn probe_for_plain_text(plan: &Dialer, at: &Endpoint) -> Option<Fault> {
     let answers = async {
         let mut stream = tcp(plan, at).await.ok()?;
-        // Every server answers it, if only that a password is needed.
+        // Every server replies to `PING`, at least with `NOAUTH`.
         stream.write_all(b"*1\r\n$4\r\nPING\r\n").await.ok()?;
         stream.read_u8().await.ok()
     };
@@ -50,14 +48,14 @@ pub(super) async fn probe_for_plain_text(plan: &Dialer, at: &Endpoint) -> Option
     is_wrong.then(|| wrong_scheme("the port speaks no TLS", plan, at, false))
 }
 
-/// The fault of a port that was asked in plain text and speaks TLS, if it does.
+/// Replaces the `fault` of a plain-text connection with one that names the correct scheme, if the port uses TLS.
 pub(super) async fn probe_for_tls(plan: &Dialer, at: &Endpoint, fault: Fault) -> Fault {
-    // An answer that makes sense is no sign of it.
+    // Any other fault means that the server replied in plain text or was not reached.
     if !matches!(fault.class, FaultClass::Disconnected | FaultClass::Protocol) {
         return fault;
     }
     let answers = async {
-        // Nothing is said over this connection, so it does not matter who is there.
+        // No data is sent over this connection, so the certificate need not be verified.
         let settings = TlsSettings {
             verify: false,
             ..TlsSettings::default()
@@ -79,7 +77,7 @@ pub(super) async fn probe_for_tls(plan: &Dialer, at: &Endpoint, fault: Fault) ->
 
 fn wrong_scheme(what: &str, plan: &Dialer, at: &Endpoint, tls: bool) -> Fault {
     let scheme = match (&plan.address.target, tls) {
-        // The sentinels do as the URL says, and the primary that they name does not.
+        // The sentinels match the URL's scheme, but the primary does not. No scheme would work.
         (Target::Sentinel { sentinels, .. }, _) if !sentinels.contains(at) => {
             let why = "the primary that the sentinels name speaks no TLS, and rediss+sentinel:// is for groups in \
                        which all do";

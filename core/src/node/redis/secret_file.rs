@@ -1,5 +1,3 @@
-//! Files with a user, a password or certificates, as people and services save them.
-
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -9,9 +7,10 @@ use crate::error::Error;
 use crate::node::redis::limited_read::{LOGIN_BYTES_MAX, PEM_BYTES_MAX, read_limited};
 
 impl SecretFile {
-    /// Reads it for the first time. What can be read only once, as a shell's `<(command)`, is kept.
+    /// Reads the file for the first time. Caches the contents of a pipe, such as a shell's `<(command)`, which can be
+    /// read only once.
     pub(super) fn open(&mut self) -> Result<(), Error> {
-        // A daemon goes to another folder later.
+        // A daemon may change its working directory later.
         if let Ok(path) = std::path::absolute(&self.path) {
             self.path = path;
         }
@@ -22,8 +21,7 @@ impl SecretFile {
         Ok(())
     }
 
-    /// The one line in it. What people and their editors put around it is no part of it: a byte-order mark, blanks,
-    /// line breaks, quotation marks.
+    /// Returns the file's single line, without a byte-order mark, surrounding whitespace or surrounding quotes.
     pub(super) fn line(&self) -> Result<String, Error> {
         let text = match &*self.read()? {
             wide @ ([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => decode_text(wide),
@@ -41,7 +39,7 @@ impl SecretFile {
         Ok(line.to_owned())
     }
 
-    /// The whole text in it. What is no text in a comment does not matter.
+    /// Returns the file's text. Invalid UTF-8 is replaced, because it can occur in the comments of a PEM file.
     pub(super) fn text(&self) -> Result<String, Error> {
         self.read().map(|bytes| decode_text(&bytes))
     }
@@ -56,7 +54,7 @@ impl SecretFile {
         }
     }
 
-    /// What is in it now, and whether it can be read once more.
+    /// Returns the current contents, and whether this is a regular file that can be read again.
     fn read_from_disk(&self) -> Result<(Arc<[u8]>, bool), Error> {
         let bytes_max = match self.option {
             "user_file" | "password_file" => LOGIN_BYTES_MAX,
@@ -81,19 +79,19 @@ impl SecretFile {
         })
     }
 
-    /// True where the path may be the secret itself, given in the place of its file, and is not to be repeated.
+    /// Returns true if the user may have passed the secret itself instead of a path. Errors must not print such a path.
     fn may_be_secret(&self) -> bool {
         let is_text = self.path.to_string_lossy().contains(['\n', '\r']);
         is_text || matches!(self.option, "password_file" | "tls_key_file")
     }
 
-    /// An error that names the option and the file, and holds nothing of what is in it.
+    /// Returns an error that names the option and the path, but not the contents.
     pub(super) fn error(&self, why: &str) -> Error {
         Error::config(self.option, format!("{:?} {why}", self.path))
     }
 }
 
-/// In UTF-16 where it begins so, as some editors and PowerShell write it.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as PowerShell and some editors write it.
 fn decode_text(bytes: &[u8]) -> String {
     let wide = |order: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| order([pair[0], pair[1]]));

@@ -1,8 +1,13 @@
-//! The queue of commands for one node. Its callers share it with the owner of the connection, and with it the connection
-//! while there is one.
+//! The queue of unsent commands for one node, shared by the callers and the node's driver task.
 //!
-//! A caller that submits a command while little else is under way sends it at once, because waking the owner for that
-//! takes longer. Callers that poll their own calls also send when much is under way, in batches.
+//! One mutex protects both the queue and the open connection, so commands are written in the order of submission,
+//! whichever thread writes them. A command reaches the socket in one of three ways:
+//!
+//! * On a quiet connection, the caller writes it directly, which is faster than waking the driver.
+//! * Inside [`Batch::collect`], the caller's thread writes all collected commands at once.
+//! * Otherwise the driver is woken and writes everything that has accumulated.
+//!
+//! Only the driver reads replies. Responses are delivered after the mutex is released.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -18,40 +23,40 @@ use crate::node::{Node, Responder, Submission};
 use crate::platform::were_descriptors_closed;
 use crate::protocol::Reply;
 
-/// The commands for one node that are not sent yet, and the connection that they go to.
+/// The unsent commands of one node, and its open connection.
 pub(super) struct SendQueue {
     plan: Arc<Dialer>,
     state: Mutex<QueueState>,
-    /// Who serves instead, once several servers were found behind the address.
+    /// The node that receives all commands instead, once the address has turned out to be a cluster.
     group: OnceLock<ClusterNode>,
 }
 
-/// What callers and the owner share.
+/// The state that callers and the driver share.
 #[derive(Default)]
 pub(super) struct QueueState {
-    /// Arrived and not yet sent, in order.
+    /// The unsent commands, oldest first.
     pub(super) queue: VecDeque<Submission>,
-    /// How many of them, the last ones, the owner has not seen yet.
+    /// The number of commands at the end of the queue that the driver has not seen.
     pub(super) unseen: usize,
-    /// All of them wait for their batch. The owner leaves them to it when an answer wakes it, or each answer would
-    /// cut a batch in two and bring two answers.
+    /// Whether all queued commands belong to an open [`Batch`]. The driver then leaves them alone if a reply wakes it.
+    /// Otherwise each reply would split a batch into two writes, which cause two more wake-ups.
     pub(super) is_batched: bool,
-    /// The connection that serves.
+    /// The open connection, or `None` while disconnected.
     pub(super) in_flight: Option<InFlight>,
-    /// Nothing more is taken in.
+    /// Whether the node was closed. New commands are rejected.
     pub(super) is_closed: bool,
-    /// Answers to callers that sent their commands themselves. The owner delivers them, so that nobody is
-    /// answered before its call has returned.
+    /// The failures of commands that callers tried to write directly. The driver delivers them, so that a listener does
+    /// not run inside the caller's `submit`.
     rejected: Completions,
-    /// The owner, while it waits.
+    /// The driver's waker, while the driver is waiting.
     driver_waker: Option<Waker>,
 }
 
-/// Answers that are given, at the latest when this is dropped, after the send queue is free again: whoever hears them
-/// may come with the next command.
+/// Responses to deliver after the send queue is unlocked, because a listener may submit another command. Dropping this
+/// delivers them, so declare it before the lock guard.
 #[derive(Default)]
 pub(super) struct Completions {
-    /// By itself, because there is seldom another.
+    /// Stored inline, so that the usual case of one response does not allocate.
     first: Option<(Responder, Result<Reply, Fault>)>,
     more: Vec<(Responder, Result<Reply, Fault>)>,
 }
@@ -64,7 +69,7 @@ impl Completions {
         }
     }
 
-    /// Gives them.
+    /// Delivers the responses in order.
     pub(super) fn deliver(&mut self) {
         for (answer, result) in self.first.take().into_iter().chain(self.more.drain(..)) {
             answer.respond(result);
@@ -91,12 +96,12 @@ impl SendQueue {
         }
     }
 
-    /// Lets `group` serve from now on.
+    /// Passes the queued commands, and all later ones, to `successor`.
     pub(super) fn forward_to(&self, group: ClusterNode) {
         let mut state = self.lock();
         let group = self.group.get_or_init(|| group);
         let (queue, is_closed) = (std::mem::take(&mut state.queue), state.is_closed);
-        // An answer that is there at once may bring the next command.
+        // Unlock first: a listener that is called immediately may submit another command.
         drop(state);
         for submission in queue {
             group.submit(submission);
@@ -106,7 +111,7 @@ impl SendQueue {
         }
     }
 
-    /// See [`SendQueue::give_way`].
+    /// Returns the node that was passed to [`SendQueue::forward_to`], if any.
     pub(super) fn group(&self) -> Option<&ClusterNode> {
         self.group.get()
     }
@@ -115,7 +120,7 @@ impl SendQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in a command.
+    /// Queues a command, and writes it or arranges for it to be written.
     pub(super) fn submit(self: &Arc<Self>, submission: Submission) {
         let mut told = Completions::default();
         let mut state = self.lock();
@@ -130,17 +135,18 @@ impl SendQueue {
         state.queue.push_back(submission);
         state.unseen += 1;
         match Batch::size_max() {
-            // A call that is alone has just looked at the descriptors, once for all nodes.
+            // With a batch size of 1, the caller has already checked for closed file descriptors, once for all nodes.
             Some(1) => self.send(state, true),
             Some(most) if state.unseen >= most => self.send(state, !were_descriptors_closed()),
             Some(_) if state.unseen == 1 => {
                 state.is_batched = state.in_flight.is_some() && state.queue.len() == 1;
                 Batch::add(self);
             }
-            // It leaves with the first, for which a batch or the owner answers.
+            // A batch or the driver is already responsible for the first unseen command, and will write this one too.
             Some(_) => {}
             None => {
-                // Who ends its process once a majority has its release has then told the others, too.
+                // Write directly if possible. A process that exits as soon as a majority has confirmed its release has
+                // then sent the release to the other nodes too.
                 let is_quiet = state.in_flight.as_ref().is_some_and(InFlight::is_quiet);
                 let is_alone = is_quiet && state.queue.len() == 1;
                 self.send(state, is_alone && !were_descriptors_closed());
@@ -148,7 +154,7 @@ impl SendQueue {
         }
     }
 
-    /// Sends what a batch has left waiting.
+    /// Writes the commands that a batch has left in the queue.
     pub(super) fn flush(&self) {
         let state = self.lock();
         if state.unseen > 0 {
@@ -156,7 +162,8 @@ impl SendQueue {
         }
     }
 
-    /// Has the queue sent: `here` where that is possible, else by the owner.
+    /// Writes the queued commands on this thread if `directly` is set and the connection is ready. Wakes the driver if
+    /// any work remains.
     fn send(&self, mut state: MutexGuard<'_, QueueState>, here: bool) {
         state.is_batched = false;
         if here && state.write_now(&self.plan) {
@@ -169,7 +176,7 @@ impl SendQueue {
         }
     }
 
-    /// Takes in no more commands; the owner ends once everything before is answered.
+    /// Rejects further commands. The driver stops after the earlier commands have completed.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         (state.is_closed, state.is_batched) = (true, false);
@@ -185,7 +192,7 @@ impl SendQueue {
 }
 
 impl QueueState {
-    /// Ready where something came since the last time, or the send queue was closed; else `cx` is woken for it.
+    /// Returns the number of unseen commands if there are any or the queue is closed. Otherwise registers the waker.
     pub(super) fn poll_unseen(&mut self, cx: &Context<'_>) -> Poll<usize> {
         if self.unseen > 0 || self.is_closed {
             return Poll::Ready(std::mem::take(&mut self.unseen));
@@ -194,7 +201,7 @@ impl QueueState {
         Poll::Pending
     }
 
-    /// From now on `cx` is woken for what comes.
+    /// Registers the driver's waker for new commands and for `close`.
     pub(super) fn register_waker(&mut self, cx: &Context<'_>) {
         let known = self.driver_waker.as_ref();
         if !known.is_some_and(|owner| owner.will_wake(cx.waker())) {
@@ -202,8 +209,8 @@ impl QueueState {
         }
     }
 
-    /// Says what is in the queue, if the connection is ready for it. True where the owner need not know before an answer
-    /// comes.
+    /// Writes the queued commands if the connection is ready. Returns true if the driver can sleep until a reply
+    /// arrives.
     fn write_now(&mut self, plan: &Dialer) -> bool {
         let (Some(pipe), Some(owner)) = (&mut self.in_flight, &self.driver_waker) else {
             return false;
@@ -217,7 +224,7 @@ impl QueueState {
         is_sent && pipe.is_timer_armed && self.queue.is_empty() && self.rejected.is_empty()
     }
 
-    /// The connection ended by `end`, or because the node was closed.
+    /// Closes the connection and fails its unanswered commands. `end` is the cause, or `None` if the node was closed.
     pub(super) fn end_connection(&mut self, end: &Option<Fault>, told: &mut Completions) {
         let closed = || {
             let why = "the client was closed before the reply";
@@ -229,7 +236,7 @@ impl QueueState {
         }
     }
 
-    /// What callers that said their commands themselves are to be answered.
+    /// Moves the failures of directly written commands to `completions`.
     pub(super) fn take_rejected(&mut self, told: &mut Completions) {
         let refused = std::mem::take(&mut self.rejected.more);
         for (answer, result) in self.rejected.first.take().into_iter().chain(refused) {

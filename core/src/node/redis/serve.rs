@@ -18,19 +18,19 @@ use crate::node::redis::pipe::{Entry, InFlight, is_cancelled, with_info_fallback
 use crate::node::redis::send_queue::{Completions, QueueState};
 use crate::protocol::{Redirect, Reply, RespValue, parse};
 
-/// However short the node timeout, a server is given this long before its connection is given up.
+/// The minimum time without a reply before a connection is closed, however short the node timeout is.
 const DISCONNECT_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// A stall of no length would make the watch spin.
+/// The minimum stall timeout. With zero, the timer would fire in a busy loop.
 const STALL_MIN: Duration = Duration::from_millis(1);
 
 impl Driver {
-    /// Serves until the connection ends, and says why; `None` where the node was closed.
+    /// Runs one connection until it ends. Returns the cause, or `None` if the node was closed.
     pub(super) async fn serve(&mut self, session: Session) -> Option<Fault> {
         let send_queue = Arc::clone(&self.send_queue);
         send_queue.lock().in_flight = Some(InFlight::new(session, &self.dialer));
         let mut alarm = std::pin::pin!(sleep_until(Instant::now()));
-        // Its memory is kept from one time to the next.
+        // Declared outside the closure to reuse its allocation across polls.
         let mut told = Completions::default();
         poll_fn(|cx| {
             let mut state = send_queue.lock();
@@ -48,7 +48,8 @@ impl Driver {
         .await
     }
 
-    /// Moves bytes until there is nothing to do. What was answered before the connection ended is told first.
+    /// Writes queued commands, reads replies and checks timeouts until all of them would block. Returns `Ready` when
+    /// the connection ends, after processing the replies that arrived before the end.
     fn poll_serve(
         &mut self,
         state: &mut QueueState,
@@ -90,7 +91,7 @@ impl Driver {
             pipe.refresh_auth(cx);
             pipe.fill(queue, &self.dialer, told);
             if pipe.is_drained() && (pipe.outdated.is_some() || self.close_deadline.is_some()) {
-                // What waits is for the next connection, also where the node is being closed.
+                // Queued commands stay queued for the next connection, even if the node is closing.
                 return Poll::Ready(pipe.outdated.take());
             }
             if let Poll::Ready(replies) = pipe.connection.poll_replies(cx) {
@@ -124,7 +125,7 @@ impl Driver {
         }
     }
 
-    /// Answers the commands whose replies have come; a fault where the connection is of no more use.
+    /// Matches the received replies to their commands. Returns a fault if the connection must be closed.
     fn process_replies(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
         pipe.last_reply = Instant::now();
         pipe.stalled = false;
@@ -151,7 +152,8 @@ impl Driver {
         end
     }
 
-    /// Answers the oldest command, whose replies are complete.
+    /// Completes the oldest command, whose replies have all arrived. After `NOSCRIPT`, queues the command to be sent
+    /// once more with the script's source. Returns a fault if the connection must be closed.
     fn complete_oldest(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
         let entry = pipe.sent.pop_front()?;
         pipe.auth_refresh.on_command_completed();
@@ -207,7 +209,8 @@ impl Driver {
         end
     }
 
-    /// Looks at the clock: when to look again, or nothing where the connection is to be given up.
+    /// Updates the stall and replica timeouts. Returns the time of the next check, or `None` if the server has been
+    /// silent for so long that the connection must be closed.
     fn check_timeouts(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Instant> {
         let now = Instant::now();
         let stall_after = self.dialer.settings.stall_after.max(STALL_MIN);
@@ -215,7 +218,7 @@ impl Driver {
         let oldest = pipe.sent.front().map(|entry| entry.sent_at);
         let look_every = pipe.confirmations.check_interval().unwrap_or(stall_after);
         let Some(oldest) = oldest.or(pipe.confirmations.asked_at()) else {
-            // Whoever comes soon need not wake the owner for this.
+            // Keep the timer armed after recent traffic, so that the next caller can write without waking the driver.
             pipe.is_timer_armed = was_used;
             return Some(self.close_deadline.unwrap_or(now + look_every));
         };
@@ -232,7 +235,7 @@ impl Driver {
         if !pipe.stalled && stall <= now {
             pipe.stalled = true;
         }
-        // Never further than a stall ahead: a reply may lift the gate before this alarm.
+        // Check again within `stall_after`: a reply may end the stall, and the next stall must be noticed in time.
         let next = if pipe.stalled {
             give_up.min(now + stall_after)
         } else {
@@ -248,7 +251,8 @@ impl Driver {
     }
 }
 
-/// Answers those of the last `fresh` in the queue that must not come late.
+/// Fails those of the last `count` queued commands that would create state on the server. A stalled server could run
+/// them long after their callers have timed out.
 fn reject_stalled(
     queue: &mut VecDeque<Submission>,
     fresh: usize,

@@ -1,4 +1,8 @@
-//! TLS to a node: what is trusted, and how a failed handshake is told.
+//! Native TLS with rustls: trusted CAs, client certificates, and the mapping of handshake errors to messages.
+//!
+//! Verification is standard WebPKI with three exceptions, all in [`CertVerifier`]. A certificate may match any host
+//! name in the node's URL. A trusted self-signed CA certificate may be used as the server's certificate. The URL can
+//! turn off the name check alone.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +30,7 @@ use crate::node::redis::machine_cas::machine_cas;
 use crate::node::redis::pem;
 use crate::node::redis::tls_failure::TlsFailure;
 
-/// Checks the options of TLS without connecting; the error names the one that is wrong.
+/// Validates the TLS options without connecting. An error names the invalid option.
 pub(super) fn check_tls(settings: &TlsSettings) -> Result<()> {
     roots(settings)?;
     identity(settings, &Arc::new(ring::default_provider()))?;
@@ -47,9 +51,11 @@ pub(super) struct Tls {
 }
 
 impl Tls {
-    /// Trusts the bundled CAs, the machine's and those of the settings, or any if nothing is verified. A certificate
-    /// for one of `hosts`, which the node's URL names, is as good as one for the server that is asked: the services of
-    /// a group name their servers by address, and have one certificate for the name that they are rented by.
+    /// Creates a configuration that trusts the bundled CAs, the machine's CAs and those in `settings`, or any
+    /// certificate if verification is off.
+    ///
+    /// A certificate for one of `hosts`, the names in the node's URL, is accepted for any server of the node. Managed
+    /// services announce shards and primaries by IP address, but have one certificate for the service's name.
     pub(super) fn new(
         settings: &TlsSettings,
         machine: &MachineCas,
@@ -141,7 +147,7 @@ impl Tls {
             .map_err(|error| describe(&error))
     }
 
-    /// True where the server knows TLS, whatever it thinks of this client; nothing where the host cannot be asked.
+    /// Returns whether the server uses TLS, even if it rejects this client. Returns `None` if that is unknown.
     pub(super) async fn is_spoken(&self, host: &str, stream: TcpStream) -> Option<bool> {
         let name = ServerName::try_from(host.to_owned()).ok()?;
         let Err(error) = self.connector.connect(name, NoSigpipe(stream)).await else {
@@ -152,8 +158,8 @@ impl Tls {
     }
 }
 
-/// A socket that is written to piece by piece. What is sent so raises no SIGPIPE where the peer is gone; several
-/// pieces in one call would, and end a program that is not Rust's, Python's or Node's.
+/// A TCP stream without vectored writes. A plain write to a closed peer uses `send`, which suppresses SIGPIPE. `writev`
+/// raises the signal, which kills a C program that does not ignore it.
 pub(super) struct NoSigpipe(TcpStream);
 
 impl AsyncRead for NoSigpipe {
@@ -184,7 +190,7 @@ impl AsyncWrite for NoSigpipe {
     }
 }
 
-/// The authorities to trust.
+/// Returns the bundled CAs and those in `tls_ca_pem`.
 fn roots(settings: &TlsSettings) -> Result<RootCertStore> {
     let mut roots = RootCertStore {
         roots: webpki_roots::TLS_SERVER_ROOTS.to_vec(),
@@ -198,7 +204,7 @@ fn roots(settings: &TlsSettings) -> Result<RootCertStore> {
     Ok(roots)
 }
 
-/// What the client shows of itself, if it has anything to show.
+/// Returns the client certificate and key, if they are configured.
 fn identity(
     settings: &TlsSettings,
     provider: &CryptoProvider,
@@ -218,7 +224,7 @@ fn fault(detail: &'static str) -> Fault {
     Fault::refused(FaultClass::Tls, detail)
 }
 
-/// Why a handshake failed.
+/// Converts a handshake error to a fault.
 fn describe(error: &io::Error) -> Fault {
     let inner = error
         .get_ref()
@@ -234,7 +240,7 @@ fn describe(error: &io::Error) -> Fault {
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 TlsFailure::NotValidYet
             }
-            // A wrong signature is that of a stranger with a trusted authority's name.
+            // A bad signature means an unknown CA that has the same name as a trusted one.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsFailure::Unknown,
             CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
                 TlsFailure::NoAltName
@@ -259,11 +265,11 @@ fn describe(error: &io::Error) -> Fault {
     fault(failure.message())
 }
 
-/// What the verifier calls an authority's certificate that a server shows as its own. Other libraries let that pass.
+/// The verifier's error for a server that presents a CA certificate as its own. Other TLS libraries accept that.
 const CA_USED_AS_LEAF: &str = "CaUsedAsEndEntity";
 
-/// What a server says that ends a session over the client's certificate. With TLS 1.3 it says so only after the
-/// client's end of the handshake, instead of its first answer.
+/// Returns the message for a read error that was caused by a TLS alert. In TLS 1.3 a server rejects a client
+/// certificate only after the client has finished the handshake, so the alert arrives instead of the first reply.
 pub(super) fn complaint(error: &io::Error) -> Option<&'static str> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     match inner {
@@ -280,7 +286,7 @@ fn alert_failure(alert: AlertDescription) -> TlsFailure {
         | AlertDescription::CertificateRevoked
         | AlertDescription::CertificateExpired
         | AlertDescription::CertificateUnknown
-        // Signed by a stranger with a trusted authority's name.
+        // The certificate's CA is unknown, but has the same name as a trusted one.
         | AlertDescription::DecryptError
         | AlertDescription::UnknownCA => TlsFailure::NotAccepted,
         AlertDescription::HandshakeFailure => TlsFailure::MaybeWanted,
@@ -288,22 +294,22 @@ fn alert_failure(alert: AlertDescription) -> TlsFailure {
     }
 }
 
-/// Accepts what the usual checks accept for the server that is asked, or for one of the names.
+/// Verifies a certificate with WebPKI, for the server's own name or for any of `names`.
 #[derive(Debug, Clone)]
 struct CertVerifier {
     webpki: Arc<WebPkiServerVerifier>,
-    /// False accepts a certificate whose only fault is its name.
+    /// If false, a certificate is accepted when a name mismatch is its only problem.
     checks_name: bool,
     names: Vec<ServerName<'static>>,
-    /// What the user gave to be trusted. A server may show just that: one that signed its certificate itself, which
-    /// then often says that it is an authority's.
+    /// The certificates in `tls_ca_pem`. A server may present one of them as its own, because self-signed certificates
+    /// are often marked as CAs.
     user_cas: Vec<CertificateDer<'static>>,
-    /// A server may show one of these certificates as its own, too.
+    /// The machine's CAs, which a server may also present as its own certificate.
     machine: Arc<LoadedCas>,
 }
 
 impl CertVerifier {
-    /// True where nothing is wrong with a certificate but that it is an authority's, which the user gave.
+    /// Returns true if `error` only objects that `certificate` is a CA, and that exact certificate is trusted.
     fn is_trusted_ca_as_leaf(
         &self,
         certificate: &CertificateDer<'_>,
@@ -380,8 +386,8 @@ impl ServerCertVerifier for CertVerifier {
     }
 }
 
-/// Accepts any certificate: the user asked for it, and it is logged. Its key is not looked at either: an old
-/// certificate could not even be read for that.
+/// Accepts any certificate, for users who turn verification off. Handshake signatures are not checked either, because
+/// that would require parsing the certificate, which fails for old formats.
 #[derive(Debug)]
 struct AcceptAny(Arc<CryptoProvider>);
 
@@ -443,7 +449,7 @@ mod tests {
         while stream.write_vectored(&pieces).await.is_ok() {
             tokio::task::yield_now().await;
         }
-        // Its handler would have run before the call returned.
+        // The signal handler would have run before the write returned.
         assert!(!raised.load(Ordering::SeqCst), "SIGPIPE");
     }
 

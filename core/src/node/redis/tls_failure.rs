@@ -1,44 +1,47 @@
-//! Why there is no TLS session, in fixed words, whoever speaks TLS for the engine.
+//! The parts of TLS that the native and the WebAssembly transport share: PEM parsing and error messages.
+//!
+//! Both transports validate options and describe handshake failures through this file, so users see the same errors on
+//! every platform. The messages are fixed strings that never contain data from the server or from a key.
 
 use std::error::Error;
 use std::fmt;
 
-/// What went wrong.
+/// The reason why a TLS session could not be established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsFailure {
-    /// The connection ended.
+    /// The connection closed during the handshake.
     Ended,
     /// The server's certificate has expired.
     Expired,
-    /// It is not valid yet.
+    /// The server's certificate is not valid yet.
     NotValidYet,
-    /// It is signed by nobody who is trusted.
+    /// The server's certificate is not signed by a trusted CA.
     Unknown,
-    /// It is for another name.
+    /// The server's certificate does not match the expected host name.
     OtherName,
-    /// It has no subjectAltName extension.
+    /// The server's certificate has no subjectAltName extension.
     NoAltName,
-    /// It was revoked.
+    /// The server's certificate was revoked.
     Revoked,
-    /// It is an authority's, which the server shows as its own.
+    /// The server presents a CA certificate as its own.
     Authority,
-    /// It is of X.509 version 1.
+    /// The server's certificate is X.509 version 1.
     OldForm,
-    /// Something else is wrong with it.
+    /// The server's certificate is invalid for another reason.
     Invalid,
-    /// No protocol version in common.
+    /// The client and the server have no TLS version in common.
     Version,
-    /// What no server says that knows TLS.
+    /// The server's reply is not TLS.
     NoTls,
-    /// The server wants to see the client's certificate.
+    /// The server requires a client certificate.
     Wanted,
-    /// It does not accept the client's certificate.
+    /// The server rejected the client certificate.
     NotAccepted,
-    /// What TLS 1.2 has to say to a client without a certificate, among other things.
+    /// The server sent a generic handshake failure, which in TLS 1.2 can mean that it requires a client certificate.
     MaybeWanted,
-    /// Another refusal.
+    /// The server sent another alert.
     Refused,
-    /// Anything else.
+    /// The handshake failed for another reason.
     Other,
 }
 

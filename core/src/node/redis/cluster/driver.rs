@@ -1,5 +1,3 @@
-//! What keeps a cluster's node going: the connections to its servers, and the map of its slots.
-
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,30 +15,31 @@ use crate::node::redis::cluster::map::SlotRange;
 use crate::node::redis::cluster::shards::Shards;
 use crate::node::redis::cluster::standing::combine_states;
 
-/// Work of the driver.
+/// A future that the cluster's driver runs.
 pub(super) type Task = Pin<Box<dyn Future<Output = TaskOutput> + Send>>;
 
-/// What a task comes to.
+/// The result of a [`Task`].
 pub(super) enum TaskOutput {
-    /// The connection to a server was closed for good.
+    /// A shard's driver has stopped.
     ServerClosed,
-    /// The slots were asked for.
+    /// A query for the slot map has finished.
     Slots(Result<Vec<SlotRange>, Fault>),
 }
 
-/// What the driver is told.
+/// A notification for the cluster's driver.
 pub(super) enum DriverEvent {
-    /// A server to keep connected.
+    /// A shard was added. The driver must run its task.
     NewServer(Task),
-    /// The way to a server has changed.
+    /// A shard's connection state has changed.
     StateChanged,
-    /// A slot has moved, so others may have.
+    /// A slot has moved, so the slot map must be refreshed.
     Moved,
-    /// The node was closed.
+    /// The cluster node was closed.
     Closed,
 }
 
-/// Runs the node until it is closed and all its servers have answered.
+/// Runs the shards' drivers, refreshes the slot map and publishes the combined connection state. Returns when the node
+/// is closed and all shard drivers have stopped.
 pub(super) async fn run(
     shards: Arc<Shards>,
     mut inbox: mpsc::UnboundedReceiver<DriverEvent>,
@@ -84,7 +83,7 @@ pub(super) async fn run(
             _ => combine_states(&links, shards.epoch().unwrap_or(0), has_begun),
         };
         has_begun |= matches!(whole, ConnectionState::Up { .. });
-        // Where a server is away, another may have its slots.
+        // If a shard is down, a replica may have taken over its slots. Keep refreshing the map, with backoff.
         let is_whole = unknown.is_none()
             && !links
                 .iter()

@@ -1,4 +1,10 @@
-//! One answer out of several servers' answers.
+//! Combines the replies and connection states of a cluster's shards, so that the cluster looks like one node.
+//!
+//! A lock can be on any shard, so the combined value is usually the worst one: the capabilities that all shards share,
+//! or the least durable configuration. The cluster counts as connected while any shard is.
+//!
+//! Each shard has its own *restart marker*, the key that reveals whether it has lost data. The restart guard sees one
+//! combined marker, whose id lists the shards concerned. [`op_for_shard`] maps the guard's decision back to them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,7 +16,7 @@ use crate::protocol::{RenewStatus, Reply, ServerInfo};
 type Results = Vec<Result<Reply, Fault>>;
 type Merge = Box<dyn FnOnce(Results) -> Result<Reply, Fault> + Send>;
 
-/// Answers as they come, until the last is there.
+/// A listener that collects one response for each part of a split command, and then responds with the merged result.
 pub(super) struct FanIn(Mutex<FanInState>);
 
 struct FanInState {
@@ -19,7 +25,7 @@ struct FanInState {
 }
 
 impl FanIn {
-    /// Waits for so many answers, and gives `answer` what `merge` makes of them; without any, a fault.
+    /// Creates a listener for `count` parts. If `count` is 0, responds with a fault immediately.
     pub(super) fn new(count: usize, answer: Responder, merge: Merge) -> Arc<Self> {
         let mut end = Some((answer, merge));
         if count == 0
@@ -50,8 +56,8 @@ impl Listener for FanIn {
     }
 }
 
-/// What became of `count` leases, of which each answer is about those at some places. Where a server gave none,
-/// nothing is known of its leases, and the others' go on.
+/// Merges the results of a renewal of `count` leases that was split by slot. `indexes` lists the leases of each part. A
+/// failed part leaves only its own leases unconfirmed.
 pub(super) fn merge_renewals(
     count: usize,
     places: &[Vec<usize>],
@@ -76,7 +82,7 @@ pub(super) fn merge_renewals(
     }
 }
 
-/// The markers of all servers as one.
+/// Merges the restart markers of the shards that replied.
 pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
     let mut markers = Vec::with_capacity(answers.len());
     let mut fault = None;
@@ -84,7 +90,7 @@ pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
         match answer {
             Ok(Reply::Marker(marker)) => markers.push(Arc::from(marker)),
             Ok(_) => {}
-            // Once it is back, its neighbours' markers tell what is to be thought of its own.
+            // Skip this shard. When it reconnects, its marker is evaluated together with the others.
             Err(why) => fault = Some(why),
         }
     }
@@ -94,7 +100,7 @@ pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
     }
 }
 
-/// Whether all servers take what a lock needs, for a lock may be on any of them.
+/// Merges the results of the health check's trial write, which must succeed on every shard.
 pub(super) fn merge_trials(answers: Results) -> Result<Reply, Fault> {
     for answer in answers {
         answer?;
@@ -102,7 +108,7 @@ pub(super) fn merge_trials(answers: Results) -> Result<Reply, Fault> {
     Ok(Reply::Ok)
 }
 
-/// What the servers say of themselves: of each fact the least good, for a lock may be on any of them.
+/// Merges the shards' server information, keeping the worst value of each field.
 pub(super) fn merge_info(answers: Results) -> Result<Reply, Fault> {
     let mut all: Option<ServerInfo> = None;
     for answer in answers {
@@ -138,7 +144,7 @@ fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
         append_only: all.append_only.zip(one.append_only).map(|(a, b)| a && b),
         memory_max: least(all.memory_max, one.memory_max),
         replicas: least(all.replicas, one.replicas),
-        // By which the same cluster shows where it is listed twice.
+        // The minimum is the same from any seed address, which reveals a cluster that is listed twice.
         run_id: all.run_id.min(one.run_id),
         ..all
     }

@@ -1,4 +1,8 @@
-//! Which server of a cluster has which slots, asked of the cluster itself.
+//! Fetches a cluster's slot map with `CLUSTER SLOTS`.
+//!
+//! Several servers are queried concurrently, and the first valid reply wins. A stale map is harmless, because a server
+//! that no longer owns a slot replies with `MOVED`. A reply can lack the host of a shard (`?`, null or empty). The host
+//! then comes from the entry's metadata, from another server's reply, or from the address that was queried.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -10,7 +14,7 @@ use crate::node::redis::owner::Dialer;
 use crate::protocol::{Encoded, RespValue, classify};
 use crate::types::CLUSTER_SLOTS;
 
-/// Slots in a row, both ends included, and the primary that has them.
+/// An inclusive range of slots, and the address of the primary that owns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SlotRange {
     pub(super) first: u16,
@@ -18,29 +22,29 @@ pub(super) struct SlotRange {
     pub(super) at: Endpoint,
 }
 
-/// Slots in a row as one server tells them, which may not know how the one that has them is reached.
+/// An entry of a `CLUSTER SLOTS` reply, whose host may be missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReportedRange {
     first: u16,
     last: u16,
-    /// What the cluster calls the server that has them.
+    /// The cluster node id of the primary.
     id: Vec<u8>,
     host: ReportedHost,
     port: u16,
 }
 
-/// How a server is reached, as another one has it.
+/// The host of a shard, as one server reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ReportedHost {
     Known(String),
-    /// As the one that was asked. What stands beside it is another way, for where that cannot be.
+    /// The same host as the queried server. Contains the address from the metadata, for use if that would be ambiguous.
     SameAsQueried(Option<String>),
-    /// It has no name, and no address stands beside that.
+    /// The shard has no host name (`?`), and the metadata has no address either.
     Unknown,
 }
 
-/// What the servers say, put together: the first good answer of any of `servers`. An old one does no harm: a server
-/// that has a slot no more names the one that has. Whom it does not know by an address, others may know.
+/// Queries `servers` concurrently and returns the slot map as soon as every shard has an address. Returns the last
+/// error if no server provides a map.
 pub(super) async fn fetch_slots(
     plan: &Dialer,
     servers: &[Endpoint],
@@ -70,7 +74,7 @@ pub(super) async fn fetch_slots(
             return Ok(ranges);
         }
     }
-    // Who does not know its own address is most likely the one that was asked.
+    // No reply had the missing address. The shard is most likely on the host that was queried.
     for (told, _) in &mut heard {
         let unknown = told
             .iter_mut()
@@ -80,7 +84,8 @@ pub(super) async fn fetch_slots(
     resolve_ranges(&heard).ok_or(last)
 }
 
-/// The first answer with an address for each server, as far as all answers together have them.
+/// Returns the ranges of the first reply, with missing hosts taken from the other replies. Returns `None` if a host is
+/// still missing.
 fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotRange>> {
     let (first, asked) = heard.first()?;
     let address = |one: &ReportedRange, asked: &Endpoint, all: &[ReportedRange]| {
@@ -91,7 +96,7 @@ fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotR
         };
         match &one.host {
             ReportedHost::Known(host) => Some(host.clone()),
-            // Two servers cannot be at one address.
+            // Two shards cannot have the same host and port.
             ReportedHost::SameAsQueried(Some(beside)) if all.iter().any(same) => {
                 Some(beside.clone())
             }
@@ -117,12 +122,12 @@ fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotR
     first.iter().map(range).collect()
 }
 
-/// What one server answers.
+/// Parses a reply to `CLUSTER SLOTS`.
 fn parse_slots(answer: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
     let nonsense = || Fault::refused(FaultClass::Protocol, "the reply tells no slots");
     let list = match answer {
         RespValue::List(list) => list,
-        // Dragonfly says it with capitals.
+        // Matches "cluster" and Dragonfly's "Cluster".
         RespValue::Error(_, text) if text.contains("luster") && text.contains("disabled") => {
             let why = "the server is no member of a cluster; name it by redis://host";
             return Err(Fault::refused(FaultClass::Topology, why));
@@ -171,7 +176,7 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
             .filter(|slot| *slot < CLUSTER_SLOTS)
     };
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).ok().map(str::to_owned);
-    // Servers from version 7 put there what is not in the first place: an `ip`, a `hostname`.
+    // Since Redis 7, the metadata has the `ip` or `hostname` that is not the preferred endpoint.
     let beside = match more.get(1) {
         Some(RespValue::List(pairs)) => {
             let named = |name: &[u8]| {
@@ -196,12 +201,12 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
             _ => Vec::new(),
         },
         host: match host {
-            // It is to have a name, and has none.
+            // The cluster prefers host names, but this shard has none.
             RespValue::Bytes(host) if host == b"?" => {
                 beside.map_or(ReportedHost::Unknown, ReportedHost::Known)
             }
             RespValue::Bytes(host) if !host.is_empty() => ReportedHost::Known(text(host)?),
-            // It does not know by what address it is reached, or all are reached by the same.
+            // The shard does not know its own address, or all shards share one host.
             _ => ReportedHost::SameAsQueried(beside),
         },
         port: u16::try_from(*port).ok()?,
@@ -216,7 +221,7 @@ mod tests {
         RespValue::Bytes(text.as_bytes().to_vec())
     }
 
-    /// Slots of the server `id`, with what stands beside its host.
+    /// Builds a `CLUSTER SLOTS` entry for the shard `id`.
     fn slots(first: i64, last: i64, host: RespValue, id: &str, beside: &[&str]) -> RespValue {
         let beside = RespValue::List(beside.iter().map(|word| bytes(word)).collect());
         let primary = RespValue::List(vec![host, RespValue::Int(7000), bytes(id), beside]);
@@ -229,7 +234,7 @@ mod tests {
         ])
     }
 
-    /// Where the slots are by these answers, given by the servers `a`, `b` and so on.
+    /// Returns the host of each range, given the replies of servers named `a`, `b` and so on.
     fn found(answers: &[&[RespValue]]) -> Option<Vec<String>> {
         let asked: Vec<Endpoint> = ('a'..='z')
             .map(|name| Endpoint {

@@ -1,7 +1,10 @@
-//! A cluster as one node: each lock is on one of its servers, whose every key is in the lock's slot.
+//! Presents a Redis Cluster as one node with one vote.
 //!
-//! Each server is a [`RedisNode`] of its own, with its queue, its order, its reconnects and its guard. What is
-//! here finds the right one, follows where slots go, and makes one node's answers of several servers'.
+//! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate [`RedisNode`] with
+//! its own queue, connection and restart guard. [`ClusterNode`] routes commands by slot, splits renewals that span
+//! slots, and broadcasts commands that concern the whole server. Its driver keeps the slot map current.
+//!
+//! `slot_map` fetches the map, `shards` routes commands and follows redirects, and `merge` combines the results.
 
 mod driver;
 mod gathering;
@@ -28,7 +31,7 @@ use gathering::{FanIn, merge_info, merge_markers, merge_renewals, merge_trials};
 use shards::Shards;
 use standing::{marker_id, op_for_shard};
 
-/// One cluster.
+/// A node that consists of all shards of a cluster.
 pub struct ClusterNode {
     display_address: String,
     shards: Arc<Shards>,
@@ -36,7 +39,8 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// A node and the future that drives it and all connections to its servers; see [`crate::node::RedisNode::new`].
+    /// Creates a node for a `redis+cluster://` address, and the future that drives all its connections. See
+    /// [`RedisNode::new`] for the future and `wake`.
     pub fn new(
         address: NodeAddress,
         settings: RedisSettings,
@@ -46,7 +50,7 @@ impl ClusterNode {
         ClusterNode::discovered(address, ClusterKind::Announced, settings, wake, link)
     }
 
-    /// The same for servers that were found behind an address; `link_tx` is told how they are reached.
+    /// Creates a node for a cluster that was detected on connect. It publishes its connection state to `state_tx`.
     pub(super) fn discovered(
         address: NodeAddress,
         grouping: ClusterKind,
@@ -68,7 +72,7 @@ impl ClusterNode {
         (node, driver)
     }
 
-    /// Asks every server, and makes one answer of theirs.
+    /// Sends a command to every shard and merges the replies.
     fn broadcast(&self, submission: Submission) {
         let servers = self.shards.in_use();
         if servers.is_empty() {
@@ -98,7 +102,7 @@ impl ClusterNode {
         }
     }
 
-    /// Renews leases, those of each slot in a command of their own.
+    /// Splits a renewal into one command for each slot, and merges the replies.
     fn extend(&self, submission: Submission, by_slot: BTreeMap<Option<u16>, Vec<usize>>) {
         let Command::Extend {
             leases,
@@ -171,7 +175,7 @@ impl Node for ClusterNode {
         self.state.clone()
     }
 
-    /// From the connections themselves: the link is told of a change a moment later.
+    /// Reads the shards directly, because the published state lags behind a reconnect.
     fn epoch(&self) -> Option<u64> {
         self.shards.epoch()
     }
@@ -187,7 +191,7 @@ impl Drop for ClusterNode {
     }
 }
 
-/// The places of leases in their list, by the slot of their keys.
+/// Groups the indexes of `leases` by slot. `None` collects the leases whose keys are not in a single slot.
 fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
     let mut by_slot = BTreeMap::<_, Vec<usize>>::new();
     for (place, lease) in leases.iter().enumerate() {
@@ -199,7 +203,7 @@ fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
     by_slot
 }
 
-/// The fault of keys that no one server has.
+/// Returns the fault for a lock whose keys are in different slots.
 fn cross_slot() -> Fault {
     Fault::refused(
         FaultClass::Topology,

@@ -1,5 +1,3 @@
-//! A command on its way through a cluster. It goes to the server that has its slot, also after that has moved.
-
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
@@ -9,15 +7,16 @@ use crate::node::redis::cluster::shards::Shards;
 use crate::node::{CancelFlag, Listener, Responder, Response, Submission};
 use crate::protocol::{Reply, Request};
 
-/// Servers that still disagree after so many hops are left to agree.
+/// The maximum number of redirects for one command. After that it fails with a transient fault.
 const HOPS_MAX: u8 = 4;
 
-/// A command that one server of the cluster was sent, with all that it takes to send it to another.
+/// The listener for a command that was sent to a shard. It keeps the command, so that it can follow a `MOVED` or `ASK`
+/// redirect.
 pub(super) struct RoutedCommand {
     shards: Arc<Shards>,
     command: Arc<Request>,
     pub(super) slot: u16,
-    /// The place of the server asked.
+    /// The index of the shard that the command was sent to.
     pub(super) server: usize,
     connect_by: Instant,
     cancelled: CancelFlag,
@@ -44,7 +43,7 @@ impl RoutedCommand {
         }
     }
 
-    /// The same command for another server; `None` where it was answered, or redirected too often.
+    /// Returns the command for the redirect's target, or `None` if it has completed or was redirected too many times.
     pub(super) fn redirected(&self, server: usize, once: bool) -> Option<RoutedCommand> {
         if self.hops == HOPS_MAX {
             return None;
@@ -62,7 +61,7 @@ impl RoutedCommand {
         })
     }
 
-    /// What is submitted to the server.
+    /// Converts this into a submission whose response comes back to this listener.
     pub(super) fn into_submission(self) -> Submission {
         Submission {
             command: Arc::clone(&self.command),
@@ -90,7 +89,7 @@ impl Listener for RoutedCommand {
     fn on_response(&self, answered: Response) {
         match answered.result {
             Ok(Reply::Redirected(redirect)) => self.shards.redirect(self, redirect),
-            // The cluster has given the server up, and not the client the cluster.
+            // The shard was closed because it lost its slots. The client is still open, so report a disconnect.
             Err(fault) if fault.class == FaultClass::Closed && !self.shards.is_closed() => {
                 let why = "the server has no part in the cluster any more";
                 self.respond(Err(Fault {

@@ -1,4 +1,8 @@
-//! The servers of a cluster, and which of them has which slot.
+//! The routing table of a cluster: which shard owns each slot, and the connection to each shard.
+//!
+//! The table is replaced by each `CLUSTER SLOTS` reply and patched by `MOVED` redirects in between. A shard is
+//! connected when it first owns a slot, and closed when it owns none. Its index in the table never changes, because
+//! commands in flight refer to it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +23,10 @@ use crate::node::{ConnectionState, Node, Submission};
 use crate::protocol::Redirect;
 use crate::types::{CLUSTER_SLOTS, tag_for_slot};
 
-/// So many servers are asked for the slots at a time.
+/// The maximum number of servers that are queried for the slot map concurrently.
 const QUERIED_SERVERS_MAX: usize = 4;
 
-/// What the cluster is known to be.
+/// The shards of one cluster and their slots.
 pub(super) struct Shards {
     pub(super) dialer: Dialer,
     kind: ClusterKind,
@@ -32,19 +36,19 @@ pub(super) struct Shards {
 }
 
 struct Topology {
-    /// By slot the place of its server.
+    /// The index in `servers` of each slot's owner.
     routes: Vec<Option<usize>>,
-    /// All servers that ever had slots.
+    /// All servers that have ever owned a slot.
     servers: Vec<Server>,
-    /// Why nobody has told who has which, since somebody last did.
+    /// The error of the latest slot map query, or `None` if it succeeded.
     fault: Option<Fault>,
 }
 
 struct Server {
     at: Endpoint,
-    /// See [`Shard::tag`].
+    /// The hash tag for this shard's per-server keys, shared with its [`ShardSettings`].
     tag: Arc<AtomicU32>,
-    /// Nothing while it has no slots.
+    /// `None` while the server owns no slots.
     node: Option<Arc<RedisNode>>,
 }
 
@@ -68,7 +72,7 @@ impl Shards {
         }
     }
 
-    /// Hands a command to the server that has its slot.
+    /// Submits a command to the shard that owns `slot`.
     pub(super) fn send(self: &Arc<Self>, submission: Submission, slot: u16) {
         let found = self.known().server_for_slot(slot);
         match found {
@@ -79,14 +83,14 @@ impl Shards {
         }
     }
 
-    /// Why it is not known which server to ask.
+    /// Returns the fault for a command whose slot has no known owner.
     pub(super) fn no_route(&self) -> Fault {
         let why = "no server of the cluster is known for the key's slot";
         let unknown = || Fault::refused(FaultClass::Unreachable, why);
         self.known().fault.clone().unwrap_or_else(unknown)
     }
 
-    /// Nobody has told who has which slots.
+    /// Records that the slot map could not be fetched.
     pub(super) fn record_failure(&self, fault: &Fault) {
         self.known().fault = Some(Fault {
             may_have_run: false,
@@ -94,8 +98,10 @@ impl Shards {
         });
     }
 
-    /// Hands a command on to the server that another one named. A claim whose release went there ahead of it
-    /// was given up before, and is not said.
+    /// Resubmits a command to the target of a redirect.
+    ///
+    /// A redirected acquire cannot create a key after its own clean-up: the caller cancels it before submitting the
+    /// release, and a cancelled acquire is not sent.
     pub(super) fn redirect(self: &Arc<Self>, routed: &RoutedCommand, to: Redirect) {
         let there = self.redirect_target(routed, to.target, to.is_ask);
         let next =
@@ -109,7 +115,7 @@ impl Shards {
         }
     }
 
-    /// The server at this address, which has the command's slot from now on or is to have it.
+    /// Returns the shard that a redirect points to. For `MOVED`, also adds the shard if necessary and updates the slot.
     fn redirect_target(
         self: &Arc<Self>,
         routed: &RoutedCommand,
@@ -121,7 +127,7 @@ impl Shards {
             at.host.clone_from(&known.servers[routed.server].at.host);
         }
         if at.host == "?" {
-            // It is to have a name, and has none. Its address stands in the map, if only one can be meant.
+            // The target has no host name. Use the known shard with that port, if there is exactly one.
             let _ = self.events.send(DriverEvent::Moved);
             let meant = |(place, server): &(usize, &Server)| {
                 server.node.is_some() && server.at.port == at.port && *place != routed.server
@@ -134,7 +140,7 @@ impl Shards {
         }
         let place = match known.find(&at) {
             Some(place) => place,
-            // A server that has no slot of its own yet cannot complete the handshake.
+            // A server that owns no slot yet cannot complete the handshake, so this `ASK` cannot be followed.
             None if once => return None,
             None => self.add(&mut known, at, routed.slot),
         };
@@ -145,7 +151,7 @@ impl Shards {
         known.server(place)
     }
 
-    /// Who has which slots. Others are asked at each `turn`.
+    /// Fetches the slot map. `turn` rotates through the servers to query.
     pub(super) async fn query_slots(&self, turn: usize) -> Result<Vec<SlotRange>, Fault> {
         match self.kind {
             ClusterKind::Announced => {
@@ -160,8 +166,8 @@ impl Shards {
         }
     }
 
-    /// Where one server has all slots and is not to be reached by what it calls itself, as behind a port that is
-    /// mapped or forwarded, it is reached as it was asked.
+    /// Substitutes the URL's address if a single-shard cluster announces an unreachable one, as it does behind Docker
+    /// port mapping or a tunnel.
     async fn fall_back_to_seed(&self, mut ranges: Vec<SlotRange>) -> Vec<SlotRange> {
         let [asked] = self.dialer.address.target.seeds() else {
             return ranges;
@@ -179,7 +185,7 @@ impl Shards {
         ranges
     }
 
-    /// Takes in who has which slots. Servers left without any are let go.
+    /// Replaces the slot map. Connects to new shards and closes those that no longer own a slot.
     pub(super) fn update_slots(self: &Arc<Self>, ranges: Vec<SlotRange>) {
         let mut known = self.known();
         let mut routes = vec![None; usize::from(CLUSTER_SLOTS)];
@@ -191,7 +197,7 @@ impl Shards {
                 slots.fill(Some(place));
             }
         }
-        // By the smallest of its tags, every client names a server's own keys alike.
+        // Use each shard's smallest tag, so that all clients choose the same name for its per-server keys.
         let mut tags = vec![u32::MAX; known.servers.len()];
         for (slot, place) in (0..CLUSTER_SLOTS).zip(&routes) {
             if let Some(place) = place {
@@ -208,7 +214,7 @@ impl Shards {
         }
     }
 
-    /// A connection to a server that is to have `slot`; its place.
+    /// Starts a connection to a shard that owns `slot`, and returns the shard's index.
     fn add(self: &Arc<Self>, known: &mut Topology, at: Endpoint, slot: u16) -> usize {
         let plan = &self.dialer;
         let tag = Arc::new(AtomicU32::new(tag_for_slot(slot)));
@@ -233,7 +239,7 @@ impl Shards {
             join(driver, watch).await;
             TaskOutput::ServerClosed
         };
-        // The driver of the cluster ends after all its servers' are closed.
+        // The cluster's driver runs until every shard's task has finished.
         let _ = self.events.send(DriverEvent::NewServer(Box::pin(both)));
         if self.is_closed() {
             node.close();
@@ -253,7 +259,7 @@ impl Shards {
         }
     }
 
-    /// The servers that have slots.
+    /// Returns the shards that own slots.
     pub(super) fn in_use(&self) -> Vec<Arc<RedisNode>> {
         let known = self.known();
         known
@@ -263,7 +269,7 @@ impl Shards {
             .collect()
     }
 
-    /// The ways to them.
+    /// Returns the connection state of each shard that owns slots.
     pub(super) fn states(&self) -> Vec<ConnectionState> {
         let servers = self.in_use();
         servers
@@ -272,7 +278,8 @@ impl Shards {
             .collect()
     }
 
-    /// Whom to ask for the slots: a few of those that the address names or that have some, others at each `turn`.
+    /// Returns the servers to query for the slot map: a window of the URL's seeds and the current shards, moved by
+    /// `turn`.
     fn endpoints(&self, turn: usize) -> Vec<Endpoint> {
         let known = self.known();
         let in_use = known.servers.iter().filter(|server| server.node.is_some());
@@ -288,7 +295,8 @@ impl Shards {
         all
     }
 
-    /// A number that is another one once any connection is.
+    /// Returns a hash of the shards' connection numbers, which changes when any shard reconnects. Returns `None` if no
+    /// shard is connected.
     pub(super) fn epoch(&self) -> Option<u64> {
         let known = self.known();
         let epochs = known
@@ -313,7 +321,7 @@ impl Shards {
         for node in self.in_use() {
             node.close();
         }
-        // A driver that has ended needs no telling.
+        // Sending fails only if the driver has already stopped.
         let _ = self.events.send(DriverEvent::Closed);
     }
 
@@ -323,7 +331,7 @@ impl Shards {
 }
 
 impl Topology {
-    /// The server that has a slot, and its place.
+    /// Returns the index and the node of the shard that owns `slot`.
     fn server_for_slot(&self, slot: u16) -> Option<(usize, Arc<RedisNode>)> {
         self.server(self.routes[usize::from(slot)]?)
     }
@@ -332,7 +340,7 @@ impl Topology {
         Some((place, Arc::clone(self.servers[place].node.as_ref()?)))
     }
 
-    /// The place of a server that has slots.
+    /// Returns the index of the active shard at `at`.
     fn find(&self, at: &Endpoint) -> Option<usize> {
         let here = |server: &Server| server.node.is_some() && server.at == *at;
         self.servers.iter().position(here)

@@ -1,16 +1,14 @@
-//! Where a cluster stands as a whole, by its servers. Each of them answers, or does not vote, for itself.
-
 use std::sync::Arc;
 
 use crate::error::FaultClass;
 use crate::node::{ConnectionState, Degradation, VoteStatus};
 use crate::protocol::{Capabilities, Marker, MarkerOp, MarkerState};
 
-/// What stands between the ids of several markers.
+/// The separator between shard marker ids in a combined marker.
 const ID_SEPARATOR: char = '+';
 
-/// The way to a cluster by the ways to its servers: up while one of them is. At the very beginning all are waited
-/// for, so that a new cluster is seen whole.
+/// Combines the shards' connection states. The cluster is up while any shard is up. Before it is up for the first time,
+/// all shards must finish their first attempt, so that the restart guard sees a new cluster as a whole.
 pub(super) fn combine_states(
     links: &[ConnectionState],
     epoch: u64,
@@ -47,7 +45,7 @@ pub(super) fn combine_states(
     }
 }
 
-/// The locks of a server that is away have no vote of the cluster's; what is late comes after that.
+/// Returns the cluster's most serious problem: a shard that is down, or else a slow shard.
 fn combine_degradation(links: &[ConnectionState]) -> Option<Degradation> {
     let away = links.iter().find_map(|link| match link {
         ConnectionState::Down(fault) if fault.class != FaultClass::Closed => Some(fault.clone()),
@@ -64,7 +62,7 @@ fn combine_vote_status(all: &[&VoteStatus]) -> VoteStatus {
         .collect();
     let is_unread = |standing: &&&VoteStatus| matches!(standing, VoteStatus::MarkerUnreadable(_));
     match (combine_markers(&markers), all.iter().find(is_unread)) {
-        // Nothing is known of the whole before all of it is read.
+        // The cluster's status is unknown while any marker is unreadable.
         (_, Some(unread)) => (**unread).clone(),
         (Some(marker), None) => VoteStatus::Marked(Arc::new(marker)),
         (None, None) => all
@@ -73,13 +71,15 @@ fn combine_vote_status(all: &[&VoteStatus]) -> VoteStatus {
     }
 }
 
-/// The markers of all servers as that of one node. It is blank only if all are, and else tells of those about which
-/// something is to be done first; `None` without any.
+/// Combines the shards' markers, or returns `None` if there are none.
+///
+/// The cluster is new or blank only if every shard is. Otherwise the result describes the shards that need a decision
+/// most urgently: lost, then not voting, then open.
 pub(super) fn combine_markers(markers: &[Arc<Marker>]) -> Option<Marker> {
     use MarkerState::{Blank, Lost, New, NotVoting, Open};
     let is_used = markers.iter().any(|marker| !marker.state.is_blank());
     let state = |marker: &Marker| match marker.state {
-        // Its neighbours remember that the cluster was in use.
+        // The other shards show that the cluster was in use, so this shard has lost its data.
         New | Blank if is_used => Lost,
         state => state,
     };
@@ -100,7 +100,7 @@ pub(super) fn combine_markers(markers: &[Arc<Marker>]) -> Option<Marker> {
         opened_with: meant
             .map(|marker| marker.opened_with.clone())
             .max_by_key(Vec::len)?,
-        // That of one of them stands for all.
+        // The first shard's id represents the cluster, provided that every shard has an id.
         run: match markers.iter().all(|marker| marker.run.is_some()) {
             true => markers.first()?.run.clone(),
             false => None,
@@ -109,18 +109,19 @@ pub(super) fn combine_markers(markers: &[Arc<Marker>]) -> Option<Marker> {
     })
 }
 
-/// True where a marker in this state is one that the state of the whole is about.
+/// Returns true if a shard in `state` belongs in the id of a combined marker whose state is `whole`.
 fn contributes_to(whole: MarkerState, state: MarkerState) -> bool {
     state == whole || whole.is_blank() && state.is_blank()
 }
 
-/// The id that a server's marker has in its cluster's.
+/// Returns the id of a shard's marker, or an empty string if it has none.
 pub(super) fn marker_id(standing: Option<&VoteStatus>) -> String {
     let marker = standing.and_then(VoteStatus::marker);
     marker.map_or_else(String::new, |marker| marker.id.clone())
 }
 
-/// What a word about the whole cluster means for the server with the marker `own`: nothing where it is about others.
+/// Translates an operation on the combined marker for the shard whose marker id is `own`. A shard that the operation
+/// does not list only refreshes its marker.
 pub(super) fn op_for_shard(word: &MarkerOp, own: &str) -> MarkerOp {
     let is_meant = |id: &str| id.split(ID_SEPARATOR).any(|one| one == own);
     match word {

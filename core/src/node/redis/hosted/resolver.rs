@@ -1,4 +1,7 @@
-//! The host knows what a name stands for.
+//! The transport for WebAssembly, where the host runtime (such as Node.js) provides DNS, TCP and TLS.
+//!
+//! This file has the same interface as `tcp` and `tls`, and replaces both. It validates the same options and reports
+//! the same errors.
 
 use crate::config::Endpoint;
 
@@ -11,7 +14,7 @@ impl Resolver {
         false
     }
 
-    /// The name itself.
+    /// Returns the endpoint unchanged, for the host runtime to resolve.
     pub(super) async fn addresses(&self, of: &Endpoint) -> Result<Vec<Endpoint>, &'static str> {
         Ok(vec![of.clone()])
     }

@@ -1,5 +1,3 @@
-//! A connection that the host makes.
-
 use std::io;
 
 use crate::config::Endpoint;

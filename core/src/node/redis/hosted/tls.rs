@@ -1,5 +1,3 @@
-//! TLS that the host speaks, on the same terms and with the same words as the engine's own.
-
 use std::io;
 use std::sync::Arc;
 
@@ -10,7 +8,7 @@ use crate::node::redis::tcp::TcpStream;
 use crate::node::redis::tls_failure::TlsFailure;
 use crate::platform::{TlsObjection, TlsTerms, host};
 
-/// Checks the options of TLS without connecting; the error names the one that is wrong.
+/// Validates the TLS options without connecting. An error names the invalid option.
 pub(super) fn check_tls(settings: &TlsSettings) -> Result<()> {
     if let Some(text) = &settings.ca_pem {
         pem::certificates("tls_ca_pem", text)?;
@@ -42,13 +40,13 @@ fn terms(settings: &TlsSettings, names: &[String]) -> TlsTerms {
     }
 }
 
-/// Has the host open TLS sessions to one node.
+/// The TLS configuration of one node, which the host runtime applies.
 #[derive(Clone)]
 pub(super) struct Tls(Arc<TlsTerms>);
 
 impl Tls {
-    /// Trusts whom the host trusts and the authorities of the settings, or everybody where nothing is verified. A
-    /// certificate for one of `hosts` is as good as one for the server that is asked.
+    /// Creates a configuration that trusts the host runtime's CAs and those in `settings`, or any certificate if
+    /// verification is off. A certificate for one of `hosts` is accepted for any server of the node.
     pub(super) fn new(
         settings: &TlsSettings,
         _: &MachineCas,
@@ -59,7 +57,7 @@ impl Tls {
         Ok(Tls(Arc::new(terms(settings, hosts))))
     }
 
-    /// The handshake with the server `name`. The name is always checked: URLs cannot turn that off in WebAssembly.
+    /// Runs the handshake with the server `name`. The name is always checked: URLs cannot turn that off in WebAssembly.
     pub(super) async fn handshake(
         &self,
         name: TlsName<'_>,
@@ -72,7 +70,7 @@ impl Tls {
         })
     }
 
-    /// True where the server knows TLS, whatever it thinks of this client.
+    /// Returns whether the server uses TLS, even if it rejects this client. Returns `None` if that is unknown.
     pub(super) async fn is_spoken(&self, host: &str, stream: TcpStream) -> Option<bool> {
         match self.secure(host, stream).await {
             Ok(_) => Some(true),
@@ -89,7 +87,7 @@ impl Tls {
     }
 }
 
-/// What a server says that ends a session over the client's certificate.
+/// Returns the message for a read error that was caused by TLS, such as a rejected client certificate.
 pub(super) fn complaint(error: &io::Error) -> Option<&'static str> {
     failure(error).map(TlsFailure::words)
 }

@@ -1,9 +1,11 @@
-//! Finds the primary of a Sentinel group and notices when the sentinels replace it.
+//! Decides from the sentinels' reports which server is the primary, and when its votes stop counting.
 //!
-//! In a planned failover the old primary stays writable for about ten seconds, and the replica becomes writable about
-//! a second before any sentinel announces it. Following `+switch-master` alone is therefore too late. The node stops
+//! In a planned failover the old primary stays writable for about ten seconds, and the replica becomes writable about a
+//! second before any sentinel announces it. Following `+switch-master` alone is therefore too late. The node stops
 //! using its primary as soon as any sentinel *starts* a failover, which is at least 100 ms before the promotion, and
 //! reconnects when a majority names a primary that no sentinel is replacing. See `docs/proofs.md`.
+//!
+//! This file does no I/O. `sentinel_watcher` connects to the sentinels and records their reports here.
 
 mod report;
 mod view;

@@ -1,5 +1,3 @@
-//! Parses the replies and events of a sentinel.
-
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
 use crate::protocol::{RespValue, classify, config_value};
@@ -51,7 +49,7 @@ impl Progress {
     }
 }
 
-/// The address in a sentinel's answer.
+/// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 pub(super) fn endpoint(answer: &RespValue) -> Result<Endpoint, Fault> {
     match answer {
         RespValue::List(words) => match &words[..] {

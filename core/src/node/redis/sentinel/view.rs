@@ -1,5 +1,3 @@
-//! Decides from the reports of all sentinels which primary may vote.
-
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -27,7 +25,7 @@ impl Primary {
     }
 }
 
-/// What is known from one sentinel.
+/// The latest report of one sentinel.
 #[derive(Default)]
 pub(super) struct Sentinel {
     /// `None` until the first reply or error.
@@ -85,7 +83,7 @@ impl Sentinel {
     }
 }
 
-/// What is known from all sentinels, in the order of the URL.
+/// The latest reports of all sentinels, in the order of the URL.
 pub(super) struct View(pub(super) Vec<Sentinel>);
 
 impl View {

@@ -1,4 +1,8 @@
-//! Keeps a connection to one sentinel, subscribes to its failover events and polls it.
+//! Keeps a connection to each sentinel of a node, subscribes to its failover events and polls it.
+//!
+//! The results go to the node's `Sentinels`, which decides whether the primary may vote. Polling covers lost events and
+//! ACL users who may not subscribe. It also reveals a pause of this process: after an overdue poll, replies from the
+//! primary are held back until the sentinel has replied or timed out.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
