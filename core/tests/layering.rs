@@ -17,7 +17,7 @@ const ONE_PLACE: [(&str, &str); 9] = [
     ("handle.spawn(", "runtime/thread.rs"),
     ("thread::Builder", "runtime/thread.rs"),
     // What may block has a thread of its own.
-    ("thread::Builder", "node/aside.rs"),
+    ("thread::Builder", "node/blocking_thread.rs"),
     ("clock_gettime", "platform/unix.rs"),
     ("SystemTime", "runtime/system.rs"),
     ("std::time::Instant", "platform/plain.rs"),
@@ -314,4 +314,94 @@ fn some_things_have_one_place() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The files of `node/redis`, lowest first. Each may import only from files before it. A directory's entry stands for
+/// its `mod.rs`.
+const REDIS_FILES: &[&str] = &[
+    "settings",
+    "faults",
+    "backoff",
+    "limited_read",
+    "transport::tls_common",
+    "transport::tcp",
+    "transport::tls",
+    "transport::hosted",
+    "transport",
+    "auth",
+    "reply_limits",
+    "connection",
+    "sentinel",
+    "dialer",
+    "sentinel_watcher",
+    "server_id",
+    "client_kill",
+    "handshake",
+    "subscriber",
+    "session",
+    "confirmations",
+    "pipeline",
+    "send_queue",
+    "latency",
+    "driver",
+    "cluster::slot_map",
+    "cluster::merge",
+    "cluster::shards",
+    "cluster",
+    "discovery",
+];
+
+/// Returns the imports within `node/redis` that violate [`REDIS_FILES`], and the files that it does not list.
+fn redis_order_violations(files: &[(String, String)]) -> Vec<String> {
+    let parsed = files.iter().map(|(file, text)| Source::parse(file, text));
+    let modules = House(parsed.collect());
+    let rank = |module: &str| {
+        let name = module.strip_prefix("node::redis::")?;
+        REDIS_FILES.iter().position(|listed| *listed == name)
+    };
+    let mut violations = Vec::new();
+    for source in &modules.0 {
+        let module = &source.module;
+        if !module.starts_with("node::redis::") {
+            continue;
+        }
+        let Some(own_rank) = rank(module) else {
+            violations.push(format!("{module} is missing from REDIS_FILES"));
+            continue;
+        };
+        for path in source.paths() {
+            let Some(absolute) = modules.absolute(module, &path) else {
+                continue;
+            };
+            // `node/redis/mod.rs` re-exports from every layer, so it is above all of them.
+            let parent = absolute.rsplit_once("::").map(|(parent, _)| parent);
+            let is_via_root = parent == Some("node::redis") && !modules.has(&absolute);
+            if is_via_root || rank(&modules.origin(&absolute)) > Some(own_rank) {
+                violations.push(format!("{module}: {path}"));
+            }
+        }
+    }
+    violations
+}
+
+#[test]
+fn redis_files_import_only_from_lower_layers() {
+    assert_eq!(redis_order_violations(&sources()), [""; 0]);
+}
+
+#[test]
+fn import_against_the_redis_order_is_detected() {
+    for (file, import) in [
+        ("dialer.rs", "use crate::node::redis::driver::Driver;"),
+        ("dialer.rs", "use super::session::Session;"),
+        ("driver.rs", "use crate::node::ClusterNode;"),
+        ("driver.rs", "use crate::node::redis::RedisSettings;"),
+        ("cluster/shards.rs", "use super::ClusterNode;"),
+        ("unlisted.rs", ""),
+    ] {
+        let (mut files, path) = (sources(), format!("node/redis/{file}"));
+        files.retain(|(name, _)| *name != path);
+        files.push((path, import.to_owned()));
+        assert_eq!(redis_order_violations(&files).len(), 1, "{file}: {import}");
+    }
 }

@@ -3,12 +3,11 @@
 //! A node accepts commands and responds to them in order. It knows nothing about quorums. `redis` implements the trait
 //! for real servers, Sentinel groups and clusters, and `memory` for the in-process server behind `memory://`.
 
-mod aside;
-mod limits;
+mod blocking_thread;
 mod memory;
 mod redis;
-mod standing;
 mod submission;
+mod vote_status;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use tokio::sync::watch;
 use crate::error::Fault;
 use crate::protocol::Capabilities;
 
-pub(crate) use aside::run_on_thread;
+pub(crate) use blocking_thread::run_on_thread;
 pub use memory::MemoryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::{LiveLock, MemoryNode, MemoryStore};
@@ -28,9 +27,9 @@ pub use redis::RedisPipeline;
 #[cfg(target_family = "wasm")]
 pub use redis::TlsFailure;
 pub use redis::{ClusterNode, RedisNode, RedisSettings, check_identity, check_urls};
-pub(crate) use standing::ALTERNATING_SERVERS;
-pub use standing::{LastMarkerCheck, MarkerConfig, VoteStatus};
 pub use submission::{CancelFlag, Listener, Mailbox, Responder, Response, Submission};
+pub(crate) use vote_status::ALTERNATING_SERVERS;
+pub use vote_status::{LastMarkerCheck, MarkerConfig, VoteStatus};
 
 /// A server, or a group of servers, that has one vote.
 ///

@@ -168,3 +168,45 @@ impl Listener for Mailbox {
         }
     }
 }
+
+/// Responses to deliver after the send queue is unlocked, because a listener may submit another command. Dropping this
+/// delivers them, so declare it before the lock guard.
+#[derive(Default)]
+pub(super) struct Completions {
+    /// Stored inline, so that the usual case of one response does not allocate.
+    first: Option<(Responder, Result<Reply, Fault>)>,
+    more: Vec<(Responder, Result<Reply, Fault>)>,
+}
+
+impl Completions {
+    pub(super) fn add(&mut self, answer: Responder, result: Result<Reply, Fault>) {
+        match self.first {
+            None => self.first = Some((answer, result)),
+            Some(_) => self.more.push((answer, result)),
+        }
+    }
+
+    /// Delivers the responses in order.
+    pub(super) fn deliver(&mut self) {
+        for (answer, result) in self.first.take().into_iter().chain(self.more.drain(..)) {
+            answer.respond(result);
+        }
+    }
+
+    /// Moves the responses of `other` to the end of this list.
+    pub(super) fn append(&mut self, other: &mut Completions) {
+        for (responder, result) in other.first.take().into_iter().chain(other.more.drain(..)) {
+            self.add(responder, result);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+}
+
+impl Drop for Completions {
+    fn drop(&mut self) {
+        self.deliver();
+    }
+}

@@ -17,8 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::config::Login;
 use crate::error::{Fault, FaultClass};
-use crate::node::limits::{Scanner, Violation};
-use crate::node::redis::tls::complaint;
+use crate::node::redis::reply_limits::{Scanner, Violation};
+use crate::node::redis::transport::complaint;
 use crate::protocol::{Encoded, Frame, RespValue, classify};
 
 /// A byte stream to a server: TCP, TLS or a Unix socket.

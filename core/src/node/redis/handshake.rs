@@ -9,22 +9,21 @@
 //!
 //! Replies are matched by position, so the code must read them in the order in which it sent the commands.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 
-use crate::config::Target;
 use crate::error::{Fault, FaultClass};
 use crate::node::VoteStatus;
+use crate::node::redis::client_kill::{ClientInfo, KillEvidence};
 use crate::node::redis::connection::Connection;
+use crate::node::redis::dialer::{Dialer, LocalAddr};
 use crate::node::redis::faults::replaced;
-use crate::node::redis::guard::{encode_mark, first_mark, parse_vote_status};
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::peer::{ClientInfo, KillEvidence};
-use crate::node::redis::routing;
-use crate::node::redis::run::{LocalAddr, ServerId};
-use crate::node::redis::tagged_key;
+use crate::node::redis::server_id::ServerId;
+use crate::node::redis::settings::{ClusterKind, NodeConfig, tagged_key};
 use crate::protocol::{
-    Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, PROBE, RespValue, ServerInfo,
-    classify, max_proposal,
+    Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, MarkerOp, MarkerUpdate, PROBE,
+    ROUTING, Reply, Request, RespValue, ServerInfo, classify, max_proposal, parse,
 };
 use crate::types::{FIRST_AND_LAST_SLOT_TAGS, fence_key};
 
@@ -34,15 +33,6 @@ pub(super) enum HandshakeOutcome {
     Server(Box<Handshake>),
     /// A cluster, which spreads keys over several shards by hash slot.
     Cluster(ClusterKind),
-}
-
-/// How the shards of a cluster are reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClusterKind {
-    /// Each shard has its own address, which `CLUSTER SLOTS` returns.
-    Announced,
-    /// All shards are reached through the node's address, for example through a proxy.
-    SingleEndpoint,
 }
 
 /// What the handshake found out about the server and the ACL user.
@@ -84,12 +74,13 @@ const UNKNOWN_DIGEST: &str = "0000000000000000000000000000000000000000";
 /// No command here contains a secret, so a server that echoes arguments in an error cannot leak one.
 pub(super) async fn run_handshake(
     connection: &mut Connection,
-    plan: &Dialer,
+    dialer: &Dialer,
     login: &RespValue,
     mut previous: Option<ClientInfo>,
     own_end: &LocalAddr,
 ) -> Result<HandshakeOutcome, Fault> {
-    let (facts, tag) = (parse_hello(login)?, plan.settings.tag());
+    let config = &*dialer.config;
+    let (facts, tag) = (parse_hello(login)?, config.settings.tag());
     match facts.mode.as_deref() {
         Some("sentinel") => {
             let why =
@@ -98,15 +89,15 @@ pub(super) async fn run_handshake(
         }
         Some("cluster") if tag.is_none() => {
             return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
-                &plan.address.target,
+                &config.address.target,
             )));
         }
         _ => {}
     }
-    let (key, channel) = (plan.probe_key(), &plan.settings.wake_channel);
+    let (key, channel) = (config.probe_key(), &config.settings.wake_channel);
     let mut questions = Vec::new();
-    if plan.address.db != 0 {
-        questions.push(Encoded::plain(&["SELECT", &plan.address.db.to_string()]));
+    if config.address.db != 0 {
+        questions.push(Encoded::plain(&["SELECT", &config.address.db.to_string()]));
     }
     let mut probe = Encoded::new();
     probe.call_script(&PROBE, [&key].into_iter());
@@ -136,7 +127,7 @@ pub(super) async fn run_handshake(
         Encoded::plain(&["MGET", &key]),
         Encoded::plain(&["TIME"]),
     ]);
-    if plan.settings.restart_guard.is_some() {
+    if config.settings.restart_guard.is_some() {
         questions.extend(ServerId::COMMANDS.map(Encoded::plain));
     } else {
         questions.push(Encoded::plain(&["INFO", "server"]));
@@ -149,12 +140,12 @@ pub(super) async fn run_handshake(
     connection.expect_subscription();
     let mut answers = connection.exchange(&questions).await?.into_iter();
     let mut next = || answers.next().unwrap_or(RespValue::Other);
-    let chosen = (plan.address.db != 0).then(&mut next);
+    let chosen = (config.address.db != 0).then(&mut next);
     chosen.as_ref().map_or(Ok(()), check_select)?;
     let probed = parse_probe(&next());
     let hides_shards = tag.is_none() && is_rejected_permanently(&next());
     let knows_digests = matches!(next(), RespValue::Error(code, _) if code == "NOSCRIPT");
-    let peer = ClientInfo::read(&next(), login, plan.settings.connect_timeout);
+    let peer = ClientInfo::read(&next(), login, config.settings.connect_timeout);
     let compare_delete = match (is_allowed(next()), is_allowed(next())) {
         (true, _) => Some(CompareDelete::DelIfEq),
         (false, true) => Some(CompareDelete::DelEx),
@@ -166,7 +157,7 @@ pub(super) async fn run_handshake(
         // A cluster whose `HELLO` reply does not report cluster mode.
         Err(fault) if tag.is_none() && fault.detail.starts_with("MOVED") => {
             return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
-                &plan.address.target,
+                &config.address.target,
             )));
         }
         // `EXISTS` works, so the server only rejects scripts, with an error that is not recognized.
@@ -193,13 +184,14 @@ pub(super) async fn run_handshake(
     let clock = parse_time(&time, asked);
     let is_direct = |peer: &ClientInfo| own_end.is_seen_as(&peer.address);
     let is_direct = peer.as_ref().is_some_and(is_direct);
-    let mut run = if plan.settings.restart_guard.is_some() {
+    let mut run = if config.settings.restart_guard.is_some() {
         ServerId::read(ServerId::COMMANDS.map(|_| next()), &time, is_direct)
     } else {
         ServerId::default()
     };
-    let info = plan.settings.restart_guard.is_none().then(&mut next);
-    plan.last_server_id
+    let info = config.settings.restart_guard.is_none().then(&mut next);
+    dialer
+        .last_server_id
         .send_replace(run.unique_id(info.as_ref()));
     run.tag = tag;
     run.hides_shards = tag.is_some() && facts.mode.as_deref() != Some("cluster");
@@ -215,8 +207,8 @@ pub(super) async fn run_handshake(
     // connection can kill this one.
     let peer = peer.and_then(|peer| peer.identified(&evidence, own_end, abilities.wake));
     let end_old = evidence.kill_command(&mut previous);
-    let mark = first_mark(plan, &run, &abilities);
-    let fence = fence_key(&plan.settings.key_prefix);
+    let mark = first_mark(config, &run, &abilities);
+    let fence = fence_key(&config.settings.key_prefix);
     let mut questions = Vec::new();
     if is_shut {
         connection.expect_subscription();
@@ -228,7 +220,7 @@ pub(super) async fn run_handshake(
     }
     let routing_from = questions.len();
     if tag.is_none() && abilities.scripts && !is_direct {
-        questions.extend(routing::routing_probe(&key, &fence, LONG_MEMBER));
+        questions.extend(routing_probe(&key, &fence, LONG_MEMBER));
     }
     let unread = questions.len();
     questions.push(end_old);
@@ -241,7 +233,7 @@ pub(super) async fn run_handshake(
                    +unsubscribe to its rules";
         return Err(Fault::refused(FaultClass::Permission, why));
     }
-    routing::check_routing(&ended[routing_from..unread])?;
+    check_routing(&ended[routing_from..unread])?;
     ended.drain(..unread);
     let behind = ended.split_off(1 + usize::from(mark.is_some()));
     if !behind.is_empty() && !run.is_unchanged(&behind) {
@@ -249,10 +241,10 @@ pub(super) async fn run_handshake(
     }
     let standing = match &mark {
         Some(mark) => parse_vote_status(mark, &run, &abilities, ended.pop()),
-        None if plan.settings.restart_guard.is_some() => VoteStatus::MarkerDenied,
+        None if config.settings.restart_guard.is_some() => VoteStatus::MarkerDenied,
         None => VoteStatus::Unguarded,
     };
-    abilities.plain = plan.settings.plain_claims
+    abilities.plain = config.settings.plain_claims
         && abilities.scripts
         && abilities.fencing
         && in_words
@@ -285,17 +277,6 @@ fn is_rejected_permanently(answer: &RespValue) -> bool {
             )
         }
         _ => false,
-    }
-}
-
-impl ClusterKind {
-    /// Returns how to reach the shards of a cluster that was found at `target`.
-    fn of_cluster(target: &Target) -> Self {
-        match target {
-            Target::Tcp { .. } => ClusterKind::Announced,
-            // Behind a Unix socket or a sentinel, the announced addresses may not be reachable.
-            _ => ClusterKind::SingleEndpoint,
-        }
     }
 }
 
@@ -459,6 +440,128 @@ fn invalid_reply() -> Fault {
     )
 }
 
+/// Returns the handshake's check of the restart marker, or `None` if the restart guard is off or the ACL user cannot
+/// run the marker script.
+fn first_mark(config: &NodeConfig, run: &ServerId, can: &Capabilities) -> Option<MarkerUpdate> {
+    let terms = config.settings.restart_guard.as_ref()?;
+    let mark = terms.mark(MarkerOp::Refresh, &*config.settings.entropy);
+    (can.scripts && can.time).then(|| run.apply_to(mark))
+}
+
+/// Encodes a marker update as a script call.
+fn encode_mark(mark: &MarkerUpdate) -> Encoded {
+    let can = Capabilities {
+        scripts: true,
+        time: true,
+        ..Capabilities::default()
+    };
+    // Encoding cannot fail with these capabilities.
+    let said = Request::from(Command::Marker(mark.clone())).encode(&can, Encoded::clone);
+    said.unwrap_or_default()
+}
+
+/// Derives the node's vote status from the reply to the handshake's marker check.
+fn parse_vote_status(
+    mark: &MarkerUpdate,
+    run: &ServerId,
+    can: &Capabilities,
+    answer: Option<RespValue>,
+) -> VoteStatus {
+    let is_error = matches!(answer, Some(RespValue::Error(..)));
+    match parse(&Command::Marker(mark.clone()), can, answer) {
+        Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::new(run.adjust_marker(*marker))),
+        // The ACL denies a command that the marker script needs.
+        Err(fault)
+            if is_error && fault.class.is_permanent() && fault.class != FaultClass::Topology =>
+        {
+            VoteStatus::MarkerDenied
+        }
+        Err(fault) => VoteStatus::MarkerUnreadable(fault),
+        Ok(_) => VoteStatus::MarkerUnreadable(Fault::refused(
+            FaultClass::Protocol,
+            "the reply is no marker",
+        )),
+    }
+}
+
+/// Returns a fault if `min_replicas` is set but `WAIT` is unavailable. This reports the misconfiguration on connect,
+/// instead of through a lost lock.
+pub(super) async fn check_wait_allowed(
+    connection: &mut Connection,
+    wanted: u8,
+) -> Result<(), Fault> {
+    if wanted == 0 {
+        return Ok(());
+    }
+    // Waiting for 0 replicas returns immediately.
+    let mut answers = connection
+        .exchange(&[Encoded::plain(&["WAIT", "0", "1"])])
+        .await?;
+    let Some(RespValue::Error(code, text)) = answers.pop() else {
+        return Ok(());
+    };
+    let fault = classify(&code, &text);
+    Err(match fault.class {
+        FaultClass::Permission => {
+            let why = "min_replicas needs WAIT, which this user may not use (+wait)";
+            Fault::refused(FaultClass::Permission, why)
+        }
+        FaultClass::Unsupported | FaultClass::Unknown => {
+            let why = "min_replicas needs WAIT, which the server or the service does not have";
+            Fault::refused(FaultClass::Unsupported, why)
+        }
+        _ => fault,
+    })
+}
+
+/// The number of first keys. With two shards, the chance that all keys are routed to one shard is 1 in 65,536.
+const ROUTING_SAMPLES: u64 = 16;
+
+/// Returns commands that detect a proxy that spreads keys over several servers and routes each script by its first key,
+/// as Envoy does. `member` is a member of `fence` that only plain commands write.
+///
+/// Such a proxy runs a script on a server that does not own the script's other keys, and reports no error. Locks and
+/// completed-job records would be written to one server and read from another, so the node is rejected.
+///
+/// The check loads one script on the server that owns the fencing counters, and calls the script by digest with many
+/// different first keys. Another server either does not know the script or does not have the counters. The check writes
+/// nothing, so it also works on a server that is out of memory.
+fn routing_probe(probe_key: &str, fence: &str, member: &str) -> Vec<Encoded> {
+    let mut load = Encoded::new();
+    load.call_script(&ROUTING, [fence, fence].into_iter());
+    load.arg(member.as_bytes());
+    let call =
+        |first: &str| Encoded::plain(&["EVALSHA", ROUTING.digest(), "2", first, fence, member]);
+    // Some hash functions send similar keys to the same shard, so the suffixes differ in every digit.
+    let suffix = |sample: u64| sample.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let samples =
+        (1..=ROUTING_SAMPLES).map(|sample| call(&format!("{probe_key}:{:x}", suffix(sample))));
+    let mut commands = vec![load];
+    commands.extend(samples);
+    commands.push(call(fence));
+    commands
+}
+
+/// Returns a fault if the replies to [`routing_probe`] come from more than one server.
+fn check_routing(replies: &[RespValue]) -> Result<(), Fault> {
+    // If the last call differs from the first, the script cache or the data changed during the check.
+    let [first @ RespValue::Int(_), samples @ .., last] = replies else {
+        return Ok(());
+    };
+    let is_elsewhere = |reply: &RespValue| match reply {
+        RespValue::Int(_) => reply != first,
+        RespValue::Error(code, _) => code == "NOSCRIPT",
+        _ => false,
+    };
+    if first != last || !samples.iter().any(is_elsewhere) {
+        return Ok(());
+    }
+    let why = "this address is a proxy that spreads keys over several servers and routes scripts by their first key \
+               (as Envoy does), so locks are not safe there. Connect to the servers directly, or route the whole key \
+               prefix to one server";
+    Err(Fault::refused(FaultClass::Topology, why))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -535,5 +638,21 @@ mod tests {
         assert_eq!(facts.server.as_deref(), Some("valkey"));
         assert_eq!(facts.version.as_deref(), Some("9.1[2J"));
         assert_eq!(facts.role.as_deref(), Some("slave"));
+    }
+
+    #[test]
+    fn only_a_difference_between_first_keys_rejects_the_node() {
+        let (found, missing) = (|| RespValue::Int(1), || RespValue::Int(0));
+        let error = |code: &str| RespValue::Error(code.to_owned(), String::new());
+        for (replies, is_accepted) in [
+            ([found(), found(), found()], true),
+            ([missing(), missing(), missing()], true),
+            ([found(), missing(), found()], false),
+            ([missing(), error("NOSCRIPT"), missing()], false),
+            ([found(), error("NOSCRIPT"), error("NOSCRIPT")], true),
+            ([found(), error("BUSY"), found()], true),
+        ] {
+            assert_eq!(check_routing(&replies).is_ok(), is_accepted, "{replies:?}");
+        }
     }
 }

@@ -9,26 +9,25 @@
 //!
 //! Only the driver reads replies. Responses are delivered after the mutex is released.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::batch::Batch;
-use crate::node::redis::closed;
-use crate::node::redis::cluster::ClusterNode;
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::pipe::InFlight;
-use crate::node::{Node, Responder, Submission};
+use crate::node::redis::faults::closed;
+use crate::node::redis::pipeline::InFlight;
+use crate::node::redis::settings::NodeConfig;
+use crate::node::submission::Completions;
+use crate::node::{Node, Submission};
 use crate::platform::were_descriptors_closed;
-use crate::protocol::Reply;
 
 /// The unsent commands of one node, and its open connection.
 pub(super) struct SendQueue {
-    plan: Arc<Dialer>,
+    config: Arc<NodeConfig>,
     state: Mutex<QueueState>,
     /// The node that receives all commands instead, once the address has turned out to be a cluster.
-    group: OnceLock<ClusterNode>,
+    successor: OnceLock<Box<dyn Node>>,
 }
 
 /// The state that callers and the driver share.
@@ -52,68 +51,33 @@ pub(super) struct QueueState {
     driver_waker: Option<Waker>,
 }
 
-/// Responses to deliver after the send queue is unlocked, because a listener may submit another command. Dropping this
-/// delivers them, so declare it before the lock guard.
-#[derive(Default)]
-pub(super) struct Completions {
-    /// Stored inline, so that the usual case of one response does not allocate.
-    first: Option<(Responder, Result<Reply, Fault>)>,
-    more: Vec<(Responder, Result<Reply, Fault>)>,
-}
-
-impl Completions {
-    pub(super) fn add(&mut self, answer: Responder, result: Result<Reply, Fault>) {
-        match self.first {
-            None => self.first = Some((answer, result)),
-            Some(_) => self.more.push((answer, result)),
-        }
-    }
-
-    /// Delivers the responses in order.
-    pub(super) fn deliver(&mut self) {
-        for (answer, result) in self.first.take().into_iter().chain(self.more.drain(..)) {
-            answer.respond(result);
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.first.is_none()
-    }
-}
-
-impl Drop for Completions {
-    fn drop(&mut self) {
-        self.deliver();
-    }
-}
-
 impl SendQueue {
-    pub(super) fn new(plan: Arc<Dialer>) -> Self {
+    pub(super) fn new(config: Arc<NodeConfig>) -> Self {
         SendQueue {
-            plan,
+            config,
             state: Mutex::default(),
-            group: OnceLock::new(),
+            successor: OnceLock::new(),
         }
     }
 
     /// Passes the queued commands, and all later ones, to `successor`.
-    pub(super) fn forward_to(&self, group: ClusterNode) {
+    pub(super) fn forward_to(&self, successor: Box<dyn Node>) {
         let mut state = self.lock();
-        let group = self.group.get_or_init(|| group);
+        let successor = self.successor.get_or_init(|| successor);
         let (queue, is_closed) = (std::mem::take(&mut state.queue), state.is_closed);
         // Unlock first: a listener that is called immediately may submit another command.
         drop(state);
         for submission in queue {
-            group.submit(submission);
+            successor.submit(submission);
         }
         if is_closed {
-            group.close();
+            successor.close();
         }
     }
 
     /// Returns the node that was passed to [`SendQueue::forward_to`], if any.
-    pub(super) fn group(&self) -> Option<&ClusterNode> {
-        self.group.get()
+    pub(super) fn successor(&self) -> Option<&dyn Node> {
+        self.successor.get().map(|node| &**node)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, QueueState> {
@@ -124,9 +88,9 @@ impl SendQueue {
     pub(super) fn submit(self: &Arc<Self>, submission: Submission) {
         let mut told = Completions::default();
         let mut state = self.lock();
-        if let Some(group) = self.group() {
+        if let Some(successor) = self.successor() {
             drop(state);
-            return group.submit(submission);
+            return successor.submit(submission);
         }
         if state.is_closed {
             told.add(submission.responder, Err(closed()));
@@ -166,7 +130,7 @@ impl SendQueue {
     /// any work remains.
     fn send(&self, mut state: MutexGuard<'_, QueueState>, here: bool) {
         state.is_batched = false;
-        if here && state.write_now(&self.plan) {
+        if here && state.write_now(&self.config) {
             return;
         }
         let owner = state.driver_waker.take();
@@ -182,8 +146,8 @@ impl SendQueue {
         (state.is_closed, state.is_batched) = (true, false);
         let owner = state.driver_waker.take();
         drop(state);
-        if let Some(group) = self.group() {
-            group.close();
+        if let Some(successor) = self.successor() {
+            successor.close();
         }
         if let Some(owner) = owner {
             owner.wake();
@@ -211,14 +175,14 @@ impl QueueState {
 
     /// Writes the queued commands if the connection is ready. Returns true if the driver can sleep until a reply
     /// arrives.
-    fn write_now(&mut self, plan: &Dialer) -> bool {
+    fn write_now(&mut self, config: &NodeConfig) -> bool {
         let (Some(pipe), Some(owner)) = (&mut self.in_flight, &self.driver_waker) else {
             return false;
         };
         if !pipe.is_ready_to_write() {
             return false;
         }
-        pipe.fill(&mut self.queue, plan, &mut self.rejected);
+        pipe.fill(&mut self.queue, config, &mut self.rejected);
         self.unseen = self.unseen.min(self.queue.len());
         let is_sent = pipe.connection.flush(&mut Context::from_waker(owner));
         is_sent && pipe.is_timer_armed && self.queue.is_empty() && self.rejected.is_empty()
@@ -238,9 +202,73 @@ impl QueueState {
 
     /// Moves the failures of directly written commands to `completions`.
     pub(super) fn take_rejected(&mut self, told: &mut Completions) {
-        let refused = std::mem::take(&mut self.rejected.more);
-        for (answer, result) in self.rejected.first.take().into_iter().chain(refused) {
-            told.add(answer, result);
+        told.append(&mut self.rejected);
+    }
+}
+
+thread_local! {
+    /// The batch that this thread is collecting, if any.
+    static CURRENT_BATCH: RefCell<Option<Batch>> = const { RefCell::new(None) };
+}
+
+/// The send queues to which one thread has submitted commands without writing them. Dropping the batch flushes each
+/// queue in one write, without waking the engine's thread.
+///
+/// The commands are already queued in order. Any command from outside a batch flushes them too, so a blocked caller
+/// cannot delay a renewal.
+#[derive(Default)]
+pub struct Batch {
+    queues: Vec<Arc<SendQueue>>,
+    size_max: usize,
+}
+
+impl Batch {
+    /// Runs `work`, which must not panic, and collects the commands that it submits.
+    ///
+    /// A node's commands are written early once there are `size_max` of them. With a `size_max` of 1, the caller must
+    /// have checked that the process has not closed the engine's file descriptors.
+    pub fn collect<T>(size_max: usize, work: impl FnOnce() -> T) -> (T, Batch) {
+        // Thread-local storage is unavailable while a thread exits. Commands are then sent without a batch.
+        let open = |batch| {
+            CURRENT_BATCH
+                .try_with(|open| open.replace(batch))
+                .ok()
+                .flatten()
+        };
+        let outer = open(Some(Batch {
+            queues: Vec::new(),
+            size_max,
+        }));
+        let done = work();
+        (done, open(outer).unwrap_or_default())
+    }
+
+    /// Returns true if the batch has nothing to flush.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Returns the size limit of this thread's batch, or `None` outside [`Batch::collect`].
+    fn size_max() -> Option<usize> {
+        CURRENT_BATCH
+            .try_with(|open| Some(open.borrow().as_ref()?.size_max))
+            .ok()?
+    }
+
+    /// Adds `queue` to this thread's batch.
+    fn add(queue: &Arc<SendQueue>) {
+        CURRENT_BATCH.with_borrow_mut(|open| {
+            if let Some(batch) = open {
+                batch.queues.push(Arc::clone(queue));
+            }
+        });
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        for queue in &self.queues {
+            queue.flush();
         }
     }
 }

@@ -1,35 +1,37 @@
 //! Presents a Redis Cluster as one node with one vote.
 //!
-//! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate [`RedisNode`] with
+//! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate `RedisNode` with
 //! its own queue, connection and restart guard. [`ClusterNode`] routes commands by slot, splits renewals that span
 //! slots, and broadcasts commands that concern the whole server. Its driver keeps the slot map current.
 //!
 //! `slot_map` fetches the map, `shards` routes commands and follows redirects, and `merge` combines the results.
 
-mod driver;
-mod gathering;
-mod map;
-mod routed_command;
+mod merge;
 mod shards;
-mod standing;
+mod slot_map;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 
 use crate::config::NodeAddress;
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::handshake::ClusterKind;
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::{RedisPipeline, RedisSettings, closed};
+use crate::node::redis::backoff::{Backoff, Pause};
+use crate::node::redis::cluster::merge::{
+    FanIn, combine_states, marker_id, merge_info, merge_markers, merge_renewals, merge_trials,
+    op_for_shard,
+};
+use crate::node::redis::cluster::shards::{DriverEvent, Shards, Task, TaskOutput};
+use crate::node::redis::dialer::Dialer;
+use crate::node::redis::faults::closed;
+use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisPipeline, RedisSettings};
 use crate::node::{ConnectionState, Node, Responder, Submission};
 use crate::protocol::{Command, Renewal};
-
-use gathering::{FanIn, merge_info, merge_markers, merge_renewals, merge_trials};
-use shards::Shards;
-use standing::{marker_id, op_for_shard};
 
 /// A node that consists of all shards of a cluster.
 pub struct ClusterNode {
@@ -40,7 +42,7 @@ pub struct ClusterNode {
 
 impl ClusterNode {
     /// Creates a node for a `redis+cluster://` address, and the future that drives all its connections. See
-    /// [`RedisNode::new`] for the future and `wake`.
+    /// [`crate::node::RedisNode::new`] for the future and `wake`.
     pub fn new(
         address: NodeAddress,
         settings: RedisSettings,
@@ -61,9 +63,14 @@ impl ClusterNode {
         let shown = address.to_string();
         let (news, inbox) = mpsc::unbounded_channel();
         let link = link_tx.subscribe();
-        let plan = Dialer::new(address, settings, wake, RedisPipeline::default());
-        let shards = Arc::new(Shards::new(plan, grouping, news));
-        let driver = driver::run(Arc::clone(&shards), inbox, link_tx);
+        let dialer = Dialer::new(NodeConfig::new(
+            address,
+            settings,
+            wake,
+            RedisPipeline::default(),
+        ));
+        let shards = Arc::new(Shards::new(dialer, grouping, news));
+        let driver = drive(Arc::clone(&shards), inbox, link_tx);
         let node = ClusterNode {
             display_address: shown,
             shards,
@@ -209,4 +216,69 @@ fn cross_slot() -> Fault {
         FaultClass::Topology,
         "CROSSSLOT: in a cluster, several names need a common {tag}, and one name may have no } without a tag",
     )
+}
+
+/// Runs the shards' drivers, refreshes the slot map and publishes the combined connection state. Returns when the node
+/// is closed and all shard drivers have stopped.
+async fn drive(
+    shards: Arc<Shards>,
+    mut inbox: mpsc::UnboundedReceiver<DriverEvent>,
+    link: watch::Sender<ConnectionState>,
+) {
+    let mut tasks: FuturesUnordered<Task> = FuturesUnordered::new();
+    let mut backoff = Backoff::new(Arc::clone(&shards.dialer.config.settings.entropy));
+    let (mut servers, mut is_asking, mut has_begun) = (0_usize, false, false);
+    let mut ask_at = Some(Instant::now());
+    let (mut unknown, mut turn) = (None, 0);
+    while servers > 0 || !shards.is_closed() {
+        let (mut is_moved, due) = (false, ask_at.filter(|_| !is_asking));
+        tokio::select! {
+            biased;
+            Some(done) = tasks.next(), if !tasks.is_empty() => match done {
+                TaskOutput::ServerClosed => servers -= 1,
+                TaskOutput::Slots(slots) => {
+                    is_asking = false;
+                    unknown = slots.map(|slots| shards.update_slots(slots)).err();
+                    unknown.iter().for_each(|fault| shards.record_failure(fault));
+                }
+            },
+            Some(news) = inbox.recv() => match news {
+                DriverEvent::NewServer(task) => {
+                    servers += 1;
+                    tasks.push(task);
+                }
+                DriverEvent::Moved => is_moved = true,
+                DriverEvent::StateChanged | DriverEvent::Closed => {}
+            },
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                (ask_at, is_asking) = (None, true);
+                let (shards, this_turn) = (Arc::clone(&shards), turn);
+                turn += 1;
+                tasks.push(Box::pin(async move { TaskOutput::Slots(shards.query_slots(this_turn).await) }));
+            }
+        }
+        let links = shards.states();
+        let whole = match &unknown {
+            Some(fault) if links.is_empty() => ConnectionState::Down(fault.clone()),
+            _ => combine_states(&links, shards.epoch().unwrap_or(0), has_begun),
+        };
+        has_begun |= matches!(whole, ConnectionState::Up { .. });
+        // If a shard is down, a replica may have taken over its slots. Keep refreshing the map, with backoff.
+        let is_whole = unknown.is_none()
+            && !links
+                .iter()
+                .any(|link| matches!(link, ConnectionState::Down(_)));
+        if ask_at.is_none() && (is_moved || !is_whole && !is_asking) {
+            let (Pause::Short(pause) | Pause::Long(pause)) = backoff.next();
+            ask_at = Some(Instant::now() + pause);
+        } else if is_whole && ask_at.is_none() && !is_asking {
+            backoff.reset();
+        }
+        link.send_if_modified(|known| {
+            let is_news = *known != whole;
+            *known = whole;
+            is_news
+        });
+    }
+    link.send_replace(ConnectionState::Down(closed()));
 }

@@ -4,24 +4,47 @@
 //! connected when it first owns a slot, and closed when it owns none. Its index in the table never changes, because
 //! commands in flight refer to it.
 
+use std::future::Future;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::cluster::driver::{DriverEvent, TaskOutput};
-use crate::node::redis::cluster::map::{SlotRange, fetch_slots};
-use crate::node::redis::cluster::routed_command::RoutedCommand;
-use crate::node::redis::dial::tcp;
-use crate::node::redis::handshake::ClusterKind;
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::{RedisNode, RedisSettings, ShardSettings};
-use crate::node::{ConnectionState, Node, Submission};
-use crate::protocol::Redirect;
+use crate::node::redis::cluster::slot_map::{SlotRange, fetch_slots};
+use crate::node::redis::dialer::Dialer;
+use crate::node::redis::driver::{Driver, RedisNode};
+use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisSettings, ShardSettings};
+use crate::node::{CancelFlag, ConnectionState, Listener, Node, Responder, Response, Submission};
+use crate::protocol::{Redirect, Reply, Request};
 use crate::types::{CLUSTER_SLOTS, tag_for_slot};
+
+/// A future that the cluster's driver runs.
+pub(super) type Task = Pin<Box<dyn Future<Output = TaskOutput> + Send>>;
+
+/// The result of a [`Task`].
+pub(super) enum TaskOutput {
+    /// A shard's driver has stopped.
+    ServerClosed,
+    /// A query for the slot map has finished.
+    Slots(Result<Vec<SlotRange>, Fault>),
+}
+
+/// A notification for the cluster's driver.
+pub(super) enum DriverEvent {
+    /// A shard was added. The driver must run its task.
+    NewServer(Task),
+    /// A shard's connection state has changed.
+    StateChanged,
+    /// A slot has moved, so the slot map must be refreshed.
+    Moved,
+    /// The cluster node was closed.
+    Closed,
+}
 
 /// The maximum number of servers that are queried for the slot map concurrently.
 const QUERIED_SERVERS_MAX: usize = 4;
@@ -54,7 +77,7 @@ struct Server {
 
 impl Shards {
     pub(super) fn new(
-        plan: Dialer,
+        dialer: Dialer,
         grouping: ClusterKind,
         news: mpsc::UnboundedSender<DriverEvent>,
     ) -> Self {
@@ -64,7 +87,7 @@ impl Shards {
             fault: None,
         };
         Shards {
-            dialer: plan,
+            dialer,
             kind: grouping,
             is_closed: AtomicBool::new(false),
             events: news,
@@ -102,7 +125,7 @@ impl Shards {
     ///
     /// A redirected acquire cannot create a key after its own clean-up: the caller cancels it before submitting the
     /// release, and a cancelled acquire is not sent.
-    pub(super) fn redirect(self: &Arc<Self>, routed: &RoutedCommand, to: Redirect) {
+    fn redirect(self: &Arc<Self>, routed: &RoutedCommand, to: Redirect) {
         let there = self.redirect_target(routed, to.target, to.is_ask);
         let next =
             there.and_then(|(place, node)| Some((node, routed.redirected(place, to.is_ask)?)));
@@ -161,7 +184,7 @@ impl Shards {
             ClusterKind::SingleEndpoint => Ok(vec![SlotRange {
                 first: 0,
                 last: CLUSTER_SLOTS - 1,
-                at: self.dialer.address.own_endpoint(),
+                at: self.dialer.config.address.own_endpoint(),
             }]),
         }
     }
@@ -169,14 +192,15 @@ impl Shards {
     /// Substitutes the URL's address if a single-shard cluster announces an unreachable one, as it does behind Docker
     /// port mapping or a tunnel.
     async fn fall_back_to_seed(&self, mut ranges: Vec<SlotRange>) -> Vec<SlotRange> {
-        let [asked] = self.dialer.address.target.seeds() else {
+        let [asked] = self.dialer.config.address.target.seeds() else {
             return ranges;
         };
         let named = ranges.first().map(|range| range.at.clone());
         let Some(named) = named.filter(|at| at != asked) else {
             return ranges;
         };
-        if ranges.iter().all(|range| range.at == named) && tcp(&self.dialer, &named).await.is_err()
+        if ranges.iter().all(|range| range.at == named)
+            && self.dialer.connect_tcp(&named).await.is_err()
         {
             for range in &mut ranges {
                 range.at = asked.clone();
@@ -216,19 +240,20 @@ impl Shards {
 
     /// Starts a connection to a shard that owns `slot`, and returns the shard's index.
     fn add(self: &Arc<Self>, known: &mut Topology, at: Endpoint, slot: u16) -> usize {
-        let plan = &self.dialer;
+        let config = &self.dialer.config;
         let tag = Arc::new(AtomicU32::new(tag_for_slot(slot)));
         let settings = RedisSettings {
             shard: Some(ShardSettings {
                 tag: Arc::clone(&tag),
-                hosts: plan.address.target.hosts().into(),
+                hosts: config.address.target.hosts().into(),
                 is_announced: self.kind == ClusterKind::Announced
-                    && !plan.address.target.seeds().contains(&at),
+                    && !config.address.target.seeds().contains(&at),
             }),
-            ..plan.settings.clone()
+            ..config.settings.clone()
         };
-        let address = plan.address.member_address(at.clone());
-        let (node, driver) = RedisNode::new(address, settings, plan.wake.clone());
+        let address = config.address.member_address(at.clone());
+        let shard = NodeConfig::new(address, settings, config.wake.clone(), config.pipeline);
+        let (driver, node) = Driver::with_node(shard);
         let (mut link, news) = (node.connection_state(), self.events.clone());
         let watch = async move {
             while link.changed().await.is_ok() {
@@ -236,7 +261,7 @@ impl Shards {
             }
         };
         let both = async move {
-            join(driver, watch).await;
+            join(driver.run_shard(), watch).await;
             TaskOutput::ServerClosed
         };
         // The cluster's driver runs until every shard's task has finished.
@@ -283,7 +308,7 @@ impl Shards {
     fn endpoints(&self, turn: usize) -> Vec<Endpoint> {
         let known = self.known();
         let in_use = known.servers.iter().filter(|server| server.node.is_some());
-        let mut all: Vec<Endpoint> = self.dialer.address.target.seeds().to_vec();
+        let mut all: Vec<Endpoint> = self.dialer.config.address.target.seeds().to_vec();
         for server in in_use {
             if !all.contains(&server.at) {
                 all.push(server.at.clone());
@@ -344,5 +369,96 @@ impl Topology {
     fn find(&self, at: &Endpoint) -> Option<usize> {
         let here = |server: &Server| server.node.is_some() && server.at == *at;
         self.servers.iter().position(here)
+    }
+}
+
+/// The maximum number of redirects for one command. After that it fails with a transient fault.
+const HOPS_MAX: u8 = 4;
+
+/// The listener for a command that was sent to a shard. It keeps the command, so that it can follow a `MOVED` or `ASK`
+/// redirect.
+struct RoutedCommand {
+    shards: Arc<Shards>,
+    command: Arc<Request>,
+    slot: u16,
+    /// The index of the shard that the command was sent to.
+    server: usize,
+    connect_by: Instant,
+    cancelled: CancelFlag,
+    hops: u8,
+    responder: Mutex<Option<Responder>>,
+}
+
+impl RoutedCommand {
+    fn new(shards: &Arc<Shards>, submission: Submission, slot: u16, server: usize) -> Self {
+        RoutedCommand {
+            shards: Arc::clone(shards),
+            command: submission.command,
+            slot,
+            server,
+            connect_by: submission.connect_by,
+            cancelled: submission.cancelled,
+            hops: 0,
+            responder: Mutex::new(Some(submission.responder)),
+        }
+    }
+
+    /// Returns the command for the redirect's target, or `None` if it has completed or was redirected too many times.
+    fn redirected(&self, server: usize, once: bool) -> Option<RoutedCommand> {
+        if self.hops == HOPS_MAX {
+            return None;
+        }
+        let command = Arc::new(self.command.redirected(once));
+        Some(RoutedCommand {
+            shards: Arc::clone(&self.shards),
+            command,
+            slot: self.slot,
+            server,
+            connect_by: self.connect_by,
+            cancelled: self.cancelled.clone(),
+            hops: self.hops + 1,
+            responder: Mutex::new(Some(self.take_responder()?)),
+        })
+    }
+
+    /// Converts this into a submission whose response comes back to this listener.
+    fn into_submission(self) -> Submission {
+        Submission {
+            command: Arc::clone(&self.command),
+            connect_by: self.connect_by,
+            cancelled: self.cancelled.clone(),
+            responder: Responder::new(0, Arc::new(self)),
+        }
+    }
+
+    fn respond(&self, result: Result<Reply, Fault>) {
+        if let Some(answer) = self.take_responder() {
+            answer.respond(result);
+        }
+    }
+
+    fn take_responder(&self) -> Option<Responder> {
+        self.responder
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+    }
+}
+
+impl Listener for RoutedCommand {
+    fn on_response(&self, answered: Response) {
+        match answered.result {
+            Ok(Reply::Redirected(redirect)) => self.shards.redirect(self, redirect),
+            // The shard was closed because it lost its slots. The client is still open, so report a disconnect.
+            Err(fault) if fault.class == FaultClass::Closed && !self.shards.is_closed() => {
+                let why = "the server has no part in the cluster any more";
+                self.respond(Err(Fault {
+                    class: FaultClass::Disconnected,
+                    detail: why.into(),
+                    ..fault
+                }));
+            }
+            result => self.respond(result),
+        }
     }
 }

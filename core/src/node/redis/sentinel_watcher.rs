@@ -11,19 +11,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::config::Endpoint;
+use crate::config::{Endpoint, Target};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::connection::Connection;
-use crate::node::redis::dial::{reach, within};
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::scheme::probe_for_tls;
-use crate::node::redis::sentinel::report::{CHANNELS, Event, Progress, endpoint};
-use crate::node::redis::sentinel::view::Sentinel;
-use crate::node::redis::tls::Tls;
+use crate::node::redis::dialer::{Dialer, within};
+use crate::node::redis::sentinel::{CHANNELS, Event, Progress, Sentinel, endpoint};
+use crate::node::redis::transport::Tls;
 use crate::protocol::{Encoded, RespValue};
+
+/// Watches the node's sentinels and never returns. Must run in the same task as the node's connection, and be polled
+/// first: a notification then takes effect before any reply that arrived after it.
+pub(super) async fn watch_sentinels(dialer: &Dialer) {
+    if let Target::Sentinel {
+        sentinels, primary, ..
+    } = &dialer.config.address.target
+    {
+        let watchers = sentinels.iter().enumerate();
+        join_all(watchers.map(|(index, at)| Watcher::new(dialer, index, at, primary).run())).await;
+    }
+    std::future::pending().await
+}
 
 /// The polling interval while events arrive by subscription.
 const POLL_SUBSCRIBED: Duration = Duration::from_millis(250);
@@ -36,7 +47,7 @@ const POLL_FAST: Duration = Duration::from_millis(50);
 const REPLY_WAIT: Duration = Duration::from_millis(40);
 
 /// Watches one sentinel.
-pub(super) struct Watcher<'a> {
+struct Watcher<'a> {
     dialer: &'a Dialer,
     /// The sentinel's position in the URL.
     index: usize,
@@ -49,22 +60,22 @@ pub(super) struct Watcher<'a> {
 }
 
 impl<'a> Watcher<'a> {
-    pub(super) fn new(plan: &'a Dialer, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
+    fn new(dialer: &'a Dialer, index: usize, at: &'a Endpoint, name: &'a str) -> Self {
         Watcher {
-            dialer: plan,
+            dialer,
             index,
             at,
             name,
-            backoff: Backoff::new(Arc::clone(&plan.settings.entropy)),
+            backoff: Backoff::new(Arc::clone(&dialer.config.settings.entropy)),
             was_notified: Arc::default(),
         }
     }
 
     /// Connects, and reconnects after every failure. Never returns.
-    pub(super) async fn run(mut self) {
-        let plan = self.dialer;
-        let mut shared_tls = plan.sentinels.tls.subscribe();
-        if plan.address.target.is_tls() {
+    async fn run(mut self) {
+        let dialer = self.dialer;
+        let mut shared_tls = dialer.sentinels.tls.subscribe();
+        if dialer.config.address.target.is_tls() {
             let _ = shared_tls.wait_for(Option::is_some).await;
         }
         loop {
@@ -75,8 +86,10 @@ impl<'a> Watcher<'a> {
             let (Pause::Short(pause) | Pause::Long(pause)) = self.backoff.next();
             sleep(pause).await;
             // Certificates may have been rotated since the node last connected.
-            if is_tls_failure && let Ok(identity) = plan.identity(&plan.address).await {
-                plan.sentinels.tls.send_replace(identity.tls);
+            if is_tls_failure
+                && let Ok(identity) = dialer.auth.identity(&dialer.config.address).await
+            {
+                dialer.sentinels.tls.send_replace(identity.tls);
             }
         }
     }
@@ -127,9 +140,12 @@ impl<'a> Watcher<'a> {
 
     /// Logs in and subscribes. Also returns whether the sentinel allowed every subscription.
     async fn connect(&self, tls: Option<&Tls>) -> Result<(Connection, bool), Fault> {
-        let plan = self.dialer;
-        let (stream, _) = reach(plan, self.at, tls).await?;
-        let (view, was_notified) = (plan.sentinels.view.clone(), Arc::clone(&self.was_notified));
+        let dialer = self.dialer;
+        let (stream, _) = dialer.connect_to(self.at, tls).await?;
+        let (view, was_notified) = (
+            dialer.sentinels.view.clone(),
+            Arc::clone(&self.was_notified),
+        );
         let (index, name) = (self.index, self.name.to_owned());
         let on_message = move |payload: &[u8]| {
             if let Some(event) = Event::read(payload, &name) {
@@ -139,7 +155,9 @@ impl<'a> Watcher<'a> {
         };
         let mut connection = Connection::on_all_channels(stream, Box::new(on_message));
         let subscribed = async {
-            connection.log_in(&plan.address.sentinel_login).await?;
+            connection
+                .log_in(&dialer.config.address.sentinel_login)
+                .await?;
             let mut is_subscribed = true;
             for channel in CHANNELS {
                 connection.expect_subscription();
@@ -148,9 +166,9 @@ impl<'a> Watcher<'a> {
             }
             Ok(is_subscribed)
         };
-        match within(plan.settings.connect_timeout, NO_REPLY, subscribed).await {
+        match within(dialer.config.settings.connect_timeout, NO_REPLY, subscribed).await {
             Ok(is_subscribed) => Ok((connection, is_subscribed)),
-            Err(fault) if tls.is_none() => Err(probe_for_tls(plan, self.at, fault).await),
+            Err(fault) if tls.is_none() => Err(dialer.probe_for_tls(self.at, fault).await),
             Err(fault) => Err(fault),
         }
     }
@@ -166,7 +184,12 @@ impl<'a> Watcher<'a> {
             return Ok((replies?, true));
         }
         self.update(|sentinel| sentinel.fresh_until = None);
-        let replies = within(self.dialer.settings.connect_timeout, NO_REPLY, exchange).await?;
+        let replies = within(
+            self.dialer.config.settings.connect_timeout,
+            NO_REPLY,
+            exchange,
+        )
+        .await?;
         Ok((replies, false))
     }
 }

@@ -1,14 +1,41 @@
+//! Native TCP connections and DNS lookups.
+//!
+//! Host names are resolved again for every connection, because a failover often changes a DNS record. The system
+//! resolver blocks, so it runs on a separate thread.
+
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpSocket;
 
 use crate::config::Endpoint;
-use crate::node::aside::run_on_thread;
+use crate::node::run_on_thread;
+use crate::platform::off_standard_streams;
+
+pub(in crate::node::redis) use tokio::net::TcpStream;
+
+/// The idle time before TCP keepalive probes start. Firewalls and load balancers silently drop connections that are
+/// idle for four minutes or more, and the system default is two hours.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+
+/// Opens a TCP connection with `TCP_NODELAY` and keepalive.
+pub(in crate::node::redis) async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
+    let socket = off_standard_streams(|| match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4(),
+        SocketAddr::V6(_) => TcpSocket::new_v6(),
+    })?;
+    // Keepalive detects a dead peer on an idle connection. The driver's timeouts cover a busy one.
+    SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
+    socket.set_nodelay(true)?;
+    socket.connect(*address).await
+}
 
 /// The addresses of a host name, or the reason why the lookup failed.
 type Addresses = Result<Vec<SocketAddr>, &'static str>;
@@ -20,11 +47,11 @@ const STACK_BYTES: usize = 1024 * 1024;
 /// The DNS lookups in progress for one node. A lookup cannot be interrupted and occupies a thread until it returns, so
 /// later requests for the same name share it.
 #[derive(Default)]
-pub(super) struct Resolver(Mutex<HashMap<Endpoint, Lookup>>);
+pub(in crate::node::redis) struct Resolver(Mutex<HashMap<Endpoint, Lookup>>);
 
 impl Resolver {
     /// Resolves `of`. Results are not cached.
-    pub(super) async fn addresses(&self, of: &Endpoint) -> Addresses {
+    pub(in crate::node::redis) async fn addresses(&self, of: &Endpoint) -> Addresses {
         if let Ok(ip) = of.host.parse() {
             return Ok(vec![SocketAddr::new(ip, of.port)]);
         }
@@ -33,12 +60,13 @@ impl Resolver {
     }
 
     /// Returns true while a lookup has not returned.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(in crate::node::redis) fn is_busy(&self) -> bool {
         let lookups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         !lookups.is_empty()
     }
 
-    async fn shared_lookup(
+    /// Waits for the running lookup of `of`, or starts `lookup` if there is none.
+    pub(in crate::node::redis) async fn shared_lookup(
         &self,
         of: &Endpoint,
         lookup: impl Future<Output = Addresses> + Send + 'static,
@@ -82,11 +110,6 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::config::NodeAddress;
-    use crate::node::redis::RedisSettings;
-    use crate::node::redis::dial::tcp;
-    use crate::node::redis::owner::Dialer;
-    use crate::types::Entropy;
 
     #[tokio::test(start_paused = true)]
     async fn a_resolver_that_hangs_is_asked_once_and_heard_late() {
@@ -114,43 +137,6 @@ mod tests {
         assert_eq!(ask("a").await, Ok(vec![address]));
         assert_eq!(ask("a").await, Ok(vec![address]));
         assert_eq!(asked.load(Ordering::Relaxed), 2, "afresh");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_lookup_is_named_in_errors() {
-        let settings = RedisSettings {
-            connect_timeout: Duration::from_secs(1),
-            stall_after: Duration::from_secs(1),
-            tls: Default::default(),
-            sources: Default::default(),
-            wake_channel: String::new(),
-            key_prefix: String::new(),
-            plain_claims: false,
-            restart_guard: None,
-            shard: None,
-            entropy: Arc::new(Zeros),
-        };
-        let address = NodeAddress::parse("node", "redis://localhost").expect("valid");
-        let (at, wake) = (
-            address.own_endpoint(),
-            tokio::sync::mpsc::unbounded_channel().0,
-        );
-        let plan = Dialer::new(address, settings, wake, Default::default());
-        assert!(!plan.still_connecting().detail.contains("DNS"));
-        let hangs = plan.resolver.shared_lookup(&at, std::future::pending());
-        assert!(timeout(Duration::ZERO, hangs).await.is_err());
-        let fault = tcp(&plan, &at).await.expect_err("no address");
-        for fault in [fault, plan.still_connecting()] {
-            assert!(fault.detail.contains("DNS lookup"), "{fault}");
-        }
-    }
-
-    struct Zeros;
-
-    impl Entropy for Zeros {
-        fn fill(&self, bytes: &mut [u8]) {
-            bytes.fill(0);
-        }
     }
 
     #[tokio::test]

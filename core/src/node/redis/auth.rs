@@ -4,7 +4,12 @@
 //! `credentials` callback (the *provider*). Files and the provider are consulted for every new connection, so secrets
 //! can be rotated without restarting the client. Error messages never contain a secret.
 
-use std::sync::{Mutex, PoisonError};
+use std::fs::File;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -12,14 +17,15 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{
-    Credentials, CredentialsProvider, CredentialsRequest, Login, NodeAddress, SecretSources,
-    TlsSettings,
+    Credentials, CredentialsProvider, CredentialsRequest, Login, NodeAddress, SecretFile,
+    SecretSources, TlsSettings, is_padding,
 };
 use crate::error::{Error, Fault, FaultClass, Result};
-use crate::node::redis::RedisSettings;
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::tls::{Tls, check_tls, preload};
+use crate::node::redis::limited_read::{LOGIN_BYTES_MAX, PEM_BYTES_MAX, read_limited};
+use crate::node::redis::settings::{NodeConfig, RedisSettings};
+use crate::node::redis::transport::{Tls, check_tls, preload};
 use crate::node::run_on_thread;
+use crate::protocol::{Encoded, RespValue, classify};
 
 /// The time limit for the provider. A token service can be slow on a cold start.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,20 +85,42 @@ impl Identity {
     }
 
     /// Builds the identity from the URL and options alone.
-    pub(super) fn fixed(address: &NodeAddress, settings: &RedisSettings) -> Result<Self, Fault> {
+    fn fixed(address: &NodeAddress, settings: &RedisSettings) -> Result<Self, Fault> {
         Identity::new(address.login.clone(), address, settings, &settings.tls)
     }
 }
 
-impl Dialer {
+/// Supplies the identity for each connection of one node.
+pub(super) struct Authenticator {
+    config: Arc<NodeConfig>,
+    /// The identity of every connection if there are no files and no provider.
+    fixed: Result<Identity, Fault>,
+    logins: LoginHistory,
+}
+
+impl Authenticator {
+    pub(super) fn new(config: Arc<NodeConfig>) -> Self {
+        Authenticator {
+            fixed: Identity::fixed(&config.address, &config.settings),
+            config,
+            logins: LoginHistory::default(),
+        }
+    }
+
+    /// Records the result of a login and returns it, reclassified by [`LoginHistory::record_login`].
+    pub(super) fn record_login<T>(&self, result: Result<T, Fault>) -> Result<T, Fault> {
+        self.logins
+            .record_login(result, &self.config.settings.sources)
+    }
+
     /// Returns the identity for a new connection to `address`. Reads the files and calls the provider, if there are
     /// any.
     pub(super) async fn identity(&self, address: &NodeAddress) -> Result<Identity, Fault> {
-        let sources = &self.settings.sources;
+        let sources = &self.config.settings.sources;
         if sources.is_empty() {
-            return self.identity.clone();
+            return self.fixed.clone();
         }
-        let (mut login, mut tls) = (address.login.clone(), self.settings.tls.clone());
+        let (mut login, mut tls) = (address.login.clone(), self.config.settings.tls.clone());
         if !sources.files.is_empty() {
             let (mut read, files) = ((login, tls), sources.clone());
             let reading = run_on_thread("quorlock-files", STACK_BYTES, move || {
@@ -103,12 +131,12 @@ impl Dialer {
                     "the files of logins and certificates cannot be read in time",
                 )
             };
-            let read = timeout(self.settings.connect_timeout, reading).await;
+            let read = timeout(self.config.settings.connect_timeout, reading).await;
             let read = read.ok().flatten().ok_or_else(late)?;
             (login, tls) = read.map_err(|error| credentials_unavailable(error.to_string()))?;
         }
         let Some(provider) = &sources.credentials else {
-            return Identity::new(login, address, &self.settings, &tls);
+            return Identity::new(login, address, &self.config.settings, &tls);
         };
         sleep(self.logins.pause()).await;
         let asked = Instant::now();
@@ -147,7 +175,7 @@ impl Dialer {
         }
         Ok(Identity {
             expires_at: given.valid_for.and_then(|time| asked.checked_add(time)),
-            ..Identity::new(login, address, &self.settings, &tls)?
+            ..Identity::new(login, address, &self.config.settings, &tls)?
         })
     }
 }
@@ -272,7 +300,7 @@ fn name_file_options(sources: &SecretSources, error: Error) -> Error {
 
 /// The recent results of one node's logins and provider calls.
 #[derive(Default)]
-pub(super) struct LoginHistory(Mutex<LoginState>);
+struct LoginHistory(Mutex<LoginState>);
 
 #[derive(Default)]
 struct LoginState {
@@ -318,7 +346,7 @@ impl LoginHistory {
     /// Records the result of a login and returns it. A rejection becomes a transient fault if the credentials come from
     /// a file or a provider, because the next attempt may get new ones. Credentials that have never worked get this
     /// treatment only for [`FIRST_LOGIN_GRACE`].
-    pub(super) fn record_login<T>(
+    fn record_login<T>(
         &self,
         ended: Result<T, Fault>,
         sources: &SecretSources,
@@ -347,4 +375,215 @@ impl LoginHistory {
         };
         Err(Fault { class, ..fault })
     }
+}
+
+impl SecretFile {
+    /// Reads the file for the first time. Caches the contents of a pipe, such as a shell's `<(command)`, which can be
+    /// read only once.
+    fn open(&mut self) -> Result<(), Error> {
+        // A daemon may change its working directory later.
+        if let Ok(path) = std::path::absolute(&self.path) {
+            self.path = path;
+        }
+        let (bytes, is_regular) = self.read_from_disk()?;
+        if !is_regular {
+            self.cached = Some(bytes);
+        }
+        Ok(())
+    }
+
+    /// Returns the file's single line, without a byte-order mark, surrounding whitespace or surrounding quotes.
+    fn line(&self) -> Result<String, Error> {
+        let text = match &*self.read()? {
+            wide @ ([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => decode_text(wide),
+            bytes => String::from_utf8(bytes.to_vec()).map_err(|_| self.error("is not UTF-8"))?,
+        };
+        let line = text.trim_matches(is_padding);
+        if line.is_empty() {
+            return Err(self.error("is empty"));
+        }
+        if line.contains(['\n', '\r']) {
+            return Err(self.error("holds more than one line"));
+        }
+        let within = |mark: char| line.strip_prefix(mark)?.strip_suffix(mark);
+        let line = within('"').or_else(|| within('\'')).unwrap_or(line);
+        Ok(line.to_owned())
+    }
+
+    /// Returns the file's text. Invalid UTF-8 is replaced, because it can occur in the comments of a PEM file.
+    fn text(&self) -> Result<String, Error> {
+        self.read().map(|bytes| decode_text(&bytes))
+    }
+
+    fn read(&self) -> Result<Arc<[u8]>, Error> {
+        match &self.cached {
+            Some(kept) => Ok(Arc::clone(kept)),
+            None => {
+                let read = self.read_from_disk()?;
+                Ok(read.0)
+            }
+        }
+    }
+
+    /// Returns the current contents, and whether this is a regular file that can be read again.
+    fn read_from_disk(&self) -> Result<(Arc<[u8]>, bool), Error> {
+        let bytes_max = match self.option {
+            "user_file" | "password_file" => LOGIN_BYTES_MAX,
+            _ => PEM_BYTES_MAX,
+        };
+        let read = || -> io::Result<_> {
+            let file = File::open(&self.path)?;
+            let is_regular = file.metadata()?.is_file();
+            Ok((read_limited(file, bytes_max)?.into(), is_regular))
+        };
+        read().map_err(|error| match error.kind() {
+            io::ErrorKind::PermissionDenied => self.error("may not be read by this user"),
+            io::ErrorKind::IsADirectory => self.error("is a folder"),
+            io::ErrorKind::FileTooLarge => self.error(&format!("cannot be used: {error}")),
+            kind if self.path.exists() => self.error(&format!("cannot be read: {kind}")),
+            _ if self.may_be_secret() => {
+                let why =
+                    "is no path of a file that is there: give the path, not what is in the file";
+                Error::config(self.option, why)
+            }
+            _ => self.error("does not exist"),
+        })
+    }
+
+    /// Returns true if the user may have passed the secret itself instead of a path. Errors must not print such a path.
+    fn may_be_secret(&self) -> bool {
+        let is_text = self.path.to_string_lossy().contains(['\n', '\r']);
+        is_text || matches!(self.option, "password_file" | "tls_key_file")
+    }
+
+    /// Returns an error that names the option and the path, but not the contents.
+    fn error(&self, why: &str) -> Error {
+        Error::config(self.option, format!("{:?} {why}", self.path))
+    }
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as PowerShell and some editors write it.
+fn decode_text(bytes: &[u8]) -> String {
+    let wide = |order: fn([u8; 2]) -> u16| {
+        let units = bytes.chunks_exact(2).map(|pair| order([pair[0], pair[1]]));
+        String::from_utf16_lossy(&units.collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    }
+}
+
+/// The minimum time between two refreshes.
+const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+type Fetching = Pin<Box<dyn Future<Output = Result<Identity, Fault>> + Send>>;
+
+/// Re-authenticates an open connection before its credentials expire, so that the server does not close it.
+pub(super) struct AuthRefresh {
+    auth: Arc<Authenticator>,
+    /// The timer for the next refresh, followed by the call that fetches the credentials.
+    fetching: Option<Fetching>,
+    /// While an `AUTH` is in flight: the number of unanswered commands before it, and the new credentials' expiry.
+    pending_auth: Option<(usize, Option<Instant>)>,
+}
+
+impl AuthRefresh {
+    /// Schedules the first refresh for credentials that expire at `until`. With `None`, never refreshes.
+    pub(super) fn new(auth: &Arc<Authenticator>, until: Option<Instant>) -> Self {
+        let mut relogin = AuthRefresh {
+            auth: Arc::clone(auth),
+            fetching: None,
+            pending_auth: None,
+        };
+        relogin.schedule_before(until);
+        relogin
+    }
+
+    /// Schedules a refresh after three quarters of the remaining lifetime, which leaves time for retries.
+    fn schedule_before(&mut self, until: Option<Instant>) {
+        if let Some(until) = until {
+            let left = until.saturating_duration_since(Instant::now());
+            self.schedule_after(left * 3 / 4);
+        }
+    }
+
+    fn schedule_after(&mut self, pause: Duration) {
+        let auth = Arc::clone(&self.auth);
+        self.fetching = Some(Box::pin(async move {
+            sleep(pause.max(REFRESH_PAUSE_MIN)).await;
+            auth.identity(&auth.config.address).await
+        }));
+    }
+
+    /// Returns an `AUTH` command when new credentials are ready. `unanswered` is the number of commands in flight.
+    pub(super) fn poll_command(
+        &mut self,
+        cx: &mut Context<'_>,
+        unanswered: usize,
+    ) -> Option<Encoded> {
+        let Poll::Ready(given) = self.fetching.as_mut()?.as_mut().poll(cx) else {
+            return None;
+        };
+        self.fetching = None;
+        match given {
+            Ok(identity) => {
+                let words = auth_command(&identity.login);
+                match words {
+                    Some(_) => self.pending_auth = Some((unanswered, identity.expires_at)),
+                    // A client certificate is checked only on connect, so there is nothing to send.
+                    None => self.schedule_before(identity.expires_at),
+                }
+                words
+            }
+            Err(fault) => {
+                self.failed(&fault);
+                None
+            }
+        }
+    }
+
+    /// Records that the oldest command in flight has completed.
+    pub(super) fn on_command_completed(&mut self) {
+        if let Some((ahead, _)) = &mut self.pending_auth {
+            *ahead = ahead.saturating_sub(1);
+        }
+    }
+
+    /// Returns true if the next reply on the connection belongs to `AUTH`.
+    pub(super) fn is_next(&self) -> bool {
+        matches!(self.pending_auth, Some((0, _)))
+    }
+
+    /// Handles the reply to `AUTH`. After a rejection, the old login stays valid until the server closes the
+    /// connection.
+    pub(super) fn on_reply(&mut self, word: &RespValue) {
+        let until = self.pending_auth.take().and_then(|(_, until)| until);
+        let ended = match word {
+            RespValue::Error(code, text) => Err(classify(code, text)),
+            _ => Ok(()),
+        };
+
+        match self.auth.record_login(ended) {
+            Ok(()) => self.schedule_before(until),
+            Err(fault) => self.failed(&fault),
+        }
+    }
+
+    fn failed(&mut self, fault: &Fault) {
+        tracing::info!(
+            target: "quorlock::node", node = %self.auth.config.display_address, class = fault.class.name(),
+            detail = %fault.detail, "no new login"
+        );
+        self.schedule_after(REFRESH_PAUSE_MIN);
+    }
+}
+
+fn auth_command(login: &Login) -> Option<Encoded> {
+    if *login == Login::default() {
+        return None;
+    }
+    let (user, password) = login.user_and_password();
+    Some(Encoded::plain(&["AUTH", user, password]))
 }

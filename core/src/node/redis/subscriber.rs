@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::Fault;
 use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::connection::Connection;
-use crate::node::redis::dial::listen;
-use crate::node::redis::owner::Dialer;
+use crate::node::redis::dialer::{Dialer, within};
+use crate::protocol::{Encoded, RespValue, classify};
 
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -39,14 +39,14 @@ type Dialling = Pin<Box<dyn Future<Output = Result<Connection, Fault>> + Send>>;
 impl Subscriber {
     /// Starts connecting, and waits up to a quarter of `connect_timeout` for the result. The first waiters then usually
     /// know whether they will be notified or have to poll.
-    pub(super) async fn open(plan: &Arc<Dialer>) -> Self {
-        let mut first = connect_after(plan, Duration::ZERO);
-        let heard = timeout(plan.settings.connect_timeout / 4, &mut first).await;
+    pub(super) async fn open(dialer: &Arc<Dialer>) -> Self {
+        let mut first = connect_after(dialer, Duration::ZERO);
+        let heard = timeout(dialer.config.settings.connect_timeout / 4, &mut first).await;
         let mut ear = Subscriber {
-            dialer: Arc::clone(plan),
+            dialer: Arc::clone(dialer),
             state: State::Connecting(first),
             connected_at: Instant::now(),
-            backoff: Backoff::new(Arc::clone(&plan.settings.entropy)),
+            backoff: Backoff::new(Arc::clone(&dialer.config.settings.entropy)),
         };
         match heard {
             Ok(Ok(connection)) => ear.state = State::Listening(Box::new(connection)),
@@ -94,10 +94,28 @@ impl Subscriber {
     }
 }
 
-fn connect_after(plan: &Arc<Dialer>, pause: Duration) -> Dialling {
-    let plan = Arc::clone(plan);
+fn connect_after(dialer: &Arc<Dialer>, pause: Duration) -> Dialling {
+    let dialer = Arc::clone(dialer);
     Box::pin(async move {
         sleep(pause).await;
-        listen(&plan).await
+        subscribe(&dialer).await
     })
+}
+
+/// Opens a connection that only subscribes to the client's wake-up channel.
+async fn subscribe(dialer: &Dialer) -> Result<Connection, Fault> {
+    let identity = dialer.auth.identity(&dialer.config.address).await?;
+    let (stream, ..) = dialer.connect_to_node(&identity).await?;
+    let subscribed = async {
+        let mut connection = dialer.new_connection(stream);
+        connection.log_in(&identity.login).await?;
+        connection.expect_subscription();
+        let subscribe = Encoded::plain(&["SUBSCRIBE", &dialer.config.settings.wake_channel]);
+        match connection.exchange(&[subscribe]).await?.pop() {
+            Some(RespValue::Error(code, text)) => Err(classify(&code, &text)),
+            _ => Ok(connection),
+        }
+    };
+    let late = "no subscription in time";
+    within(dialer.config.settings.connect_timeout, late, subscribed).await
 }

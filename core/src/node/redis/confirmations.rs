@@ -15,10 +15,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::connection::Connection;
 use crate::node::redis::faults::replaced;
-use crate::node::redis::run::ServerId;
-use crate::node::redis::send_queue::Completions;
+use crate::node::redis::server_id::ServerId;
+use crate::node::submission::Completions;
 use crate::node::{Responder, Submission};
 use crate::protocol::{Command, Encoded, Reply, RespValue, classify};
 
@@ -184,36 +183,6 @@ impl Confirmations {
             told.add(answer, Err(fault.clone()));
         }
     }
-}
-
-/// Returns a fault if `min_replicas` is set but `WAIT` is unavailable. This reports the misconfiguration on connect,
-/// instead of through a lost lock.
-pub(super) async fn check_wait_allowed(
-    connection: &mut Connection,
-    wanted: u8,
-) -> Result<(), Fault> {
-    if wanted == 0 {
-        return Ok(());
-    }
-    // Waiting for 0 replicas returns immediately.
-    let mut answers = connection
-        .exchange(&[Encoded::plain(&["WAIT", "0", "1"])])
-        .await?;
-    let Some(RespValue::Error(code, text)) = answers.pop() else {
-        return Ok(());
-    };
-    let fault = classify(&code, &text);
-    Err(match fault.class {
-        FaultClass::Permission => {
-            let why = "min_replicas needs WAIT, which this user may not use (+wait)";
-            Fault::refused(FaultClass::Permission, why)
-        }
-        FaultClass::Unsupported | FaultClass::Unknown => {
-            let why = "min_replicas needs WAIT, which the server or the service does not have";
-            Fault::refused(FaultClass::Unsupported, why)
-        }
-        _ => fault,
-    })
 }
 
 /// Returns true if safety depends on the command's write: a vote, or the record of a completed job. The health check's

@@ -9,8 +9,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::dial::ask;
-use crate::node::redis::owner::Dialer;
+use crate::node::redis::dialer::Dialer;
 use crate::protocol::{Encoded, RespValue, classify};
 use crate::types::CLUSTER_SLOTS;
 
@@ -46,19 +45,20 @@ enum ReportedHost {
 /// Queries `servers` concurrently and returns the slot map as soon as every shard has an address. Returns the last
 /// error if no server provides a map.
 pub(super) async fn fetch_slots(
-    plan: &Dialer,
+    dialer: &Dialer,
     servers: &[Endpoint],
 ) -> Result<Vec<SlotRange>, Fault> {
     let question = Encoded::plain(&["CLUSTER", "SLOTS"]);
     let answers = servers.iter().map(|at| {
         let question = &question;
         async move {
-            let identity = plan
-                .identity(&plan.address.member_address(at.clone()))
+            let identity = dialer
+                .auth
+                .identity(&dialer.config.address.member_address(at.clone()))
                 .await?;
             let (tls, login) = (identity.tls.as_ref(), &identity.login);
-            let answer = ask(plan, at, tls, login, question).await;
-            let answer = plan.logins.record_login(answer, &plan.settings.sources)?;
+            let answer = dialer.query(at, tls, login, question).await;
+            let answer = dialer.auth.record_login(answer)?;
             Ok((parse_slots(&answer)?, at))
         }
     });

@@ -6,10 +6,9 @@
 //!
 //! A proxy can switch servers without closing the connection. [`ServerId::recheck_commands`] detects that.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::node::redis::tagged_key;
+use crate::node::redis::settings::tagged_key;
 use crate::protocol::{
     Command, Encoded, Marker, MarkerUpdate, Request, RespValue, START_TIME_PREFIX, config_value,
     is_same_run,
@@ -239,31 +238,6 @@ impl ServerId {
     }
 }
 
-/// The client's end of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum LocalAddr {
-    Tcp(Option<SocketAddr>),
-    Unix(String),
-}
-
-impl LocalAddr {
-    /// Returns true if `address`, from `CLIENT INFO`, is this address. Then no proxy or NAT is in between.
-    pub(super) fn is_seen_as(&self, address: &str) -> bool {
-        match self {
-            LocalAddr::Tcp(own) => {
-                let plain = |address: &SocketAddr| (address.ip().to_canonical(), address.port());
-                let seen = address.parse().ok();
-                own.is_some() && own.as_ref().map(plain) == seen.as_ref().map(plain)
-            }
-            // Valkey formats the path like an IPv6 address, in brackets and with a second port.
-            LocalAddr::Unix(path) => {
-                let plain = format!("{path}:0");
-                address == plain || address == format!("[{plain}]:0")
-            }
-        }
-    }
-}
-
 /// Returns the value of a field in a reply to `INFO`.
 fn info_field<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
     let RespValue::Bytes(bytes) = answer else {
@@ -384,39 +358,6 @@ mod tests {
                 is_same,
                 "{uptime}"
             );
-        }
-    }
-
-    #[test]
-    fn a_connection_is_direct_where_the_server_sees_our_own_end() {
-        let tcp = |own: &str| LocalAddr::Tcp(own.parse().ok());
-        let cases = [
-            (tcp("10.0.0.1:5000"), "10.0.0.1:5000", true),
-            (tcp("10.0.0.1:5000"), "10.0.0.1:5001", false),
-            (tcp("10.0.0.1:5000"), "10.0.0.2:5000", false),
-            (tcp("10.0.0.1:5000"), "[::ffff:10.0.0.1]:5000", true),
-            (tcp("[fe80::1]:5000"), "[fe80::1]:5000", true),
-            (tcp("10.0.0.1:5000"), "", false),
-            (tcp("unknown"), "", false),
-            (LocalAddr::Unix("/run/a.sock".into()), "/run/a.sock:0", true),
-            (
-                LocalAddr::Unix("/run/a.sock".into()),
-                "[/run/a.sock:0]:0",
-                true,
-            ),
-            (
-                LocalAddr::Unix("/run/a.sock".into()),
-                "/run/b.sock:0",
-                false,
-            ),
-            (
-                LocalAddr::Unix("/run/a.sock".into()),
-                "10.0.0.1:5000",
-                false,
-            ),
-        ];
-        for (own, seen, is_direct) in cases {
-            assert_eq!(own.is_seen_as(seen), is_direct, "{own:?} {seen}");
         }
     }
 }

@@ -1,26 +1,100 @@
+//! Decides from the sentinels' reports which server is the primary, and when its votes stop counting.
+//!
+//! In a planned failover the old primary stays writable for about ten seconds, and the replica becomes writable about a
+//! second before any sentinel announces it. Following `+switch-master` alone is therefore too late. The node stops
+//! using its primary as soon as any sentinel *starts* a failover, which is at least 100 ms before the promotion, and
+//! reconnects when a majority names a primary that no sentinel is replacing. See `docs/proofs.md`.
+//!
+//! This file does no I/O. `sentinel_watcher` connects to the sentinels and records their reports here.
+
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
-use crate::config::Endpoint;
+use crate::config::{Endpoint, Target};
 use crate::error::{Fault, FaultClass};
-use crate::node::redis::sentinel::report::{Event, Progress};
+use crate::node::redis::transport::Tls;
+use crate::protocol::{RespValue, classify, config_value};
 use crate::types::quorum;
+
+/// The latest reports of a node's sentinels. Empty for a node without sentinels.
+pub(super) struct Sentinels {
+    pub(super) view: watch::Sender<View>,
+    /// The TLS configuration of the node's latest connection attempt. The watchers share it, so that they do not call
+    /// the credentials provider each time they reconnect.
+    pub(super) tls: watch::Sender<Option<Tls>>,
+}
+
+impl Sentinels {
+    pub(super) fn new(target: &Target) -> Self {
+        let count = match target {
+            Target::Sentinel { sentinels, .. } => sentinels.len(),
+            _ => 0,
+        };
+        Sentinels {
+            view: watch::Sender::new(View::new(count)),
+            tls: watch::Sender::new(None),
+        }
+    }
+
+    /// Returns the primary that a majority of the sentinels names. A single sentinel may be partitioned from the others
+    /// and still name a primary that they have replaced.
+    pub(super) async fn find_primary(
+        &self,
+        tls: Option<&Tls>,
+        connect_timeout: Duration,
+    ) -> Result<Primary, Fault> {
+        self.tls.send_replace(tls.cloned());
+        let view = &self.view;
+        // Each watcher reports a result or a timeout, so this wait is bounded.
+        until(view, |view| view.majority().is_some() || view.is_complete()).await;
+        // Only the sentinel that leads a failover knows that it has started, and it may be the last to reply.
+        let _ = timeout(connect_timeout / 4, until(view, View::is_complete)).await;
+        // Reconnect as soon as a failover ends, instead of after the next backoff.
+        let is_settled =
+            |view: &View| view.majority().is_none() || view.primary(Instant::now()).is_ok();
+        let _ = timeout(connect_timeout / 2, until(view, is_settled)).await;
+        view.borrow().primary(Instant::now())
+    }
+
+    /// Returns the primary, or the failover that suspends it. Returns `None` unless a majority names a primary.
+    pub(super) fn primary(&self) -> Option<Result<Primary, Fault>> {
+        let view = self.view.borrow();
+        view.majority().map(|_| view.primary(Instant::now()))
+    }
+
+    /// Returns an error if votes from `primary` must no longer count.
+    pub(super) fn check(&self, primary: &Primary) -> Result<(), Fault> {
+        self.view.borrow().check(primary, Instant::now())
+    }
+
+    /// Returns true if a poll is overdue because this process was paused. Replies from the primary must wait until the
+    /// watchers have caught up. The watchers wake the task when they have.
+    pub(super) fn is_stale(&self) -> bool {
+        self.view.borrow().is_stale(Instant::now())
+    }
+}
+
+async fn until(view: &watch::Sender<View>, condition: impl FnMut(&View) -> bool) {
+    // The sender outlives the receiver, so this cannot fail.
+    let _ = view.subscribe().wait_for(condition).await;
+}
 
 /// How long a failover is assumed to continue if its sentinel stops reporting on it.
 const FAILOVER_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// A primary as the sentinels name it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node::redis) struct Primary {
-    pub(in crate::node::redis) at: Endpoint,
+pub(super) struct Primary {
+    pub(super) at: Endpoint,
     /// Sentinel's `config-epoch`, which each failover increases. `None` if the ACL denies `SENTINEL MASTER`.
     epoch: Option<u64>,
 }
 
 impl Primary {
     /// Returns true if the sentinels deny the command that shows a failover in progress.
-    pub(in crate::node::redis) fn hides_failovers(&self) -> bool {
+    pub(super) fn hides_failovers(&self) -> bool {
         self.epoch.is_none()
     }
 }
@@ -169,6 +243,91 @@ fn transient(why: &'static str) -> Fault {
     Fault::refused(FaultClass::Transient, why)
 }
 
+/// The channels on which a sentinel publishes an [`Event`].
+pub(super) const CHANNELS: [&str; 2] = ["+try-failover", "+switch-master"];
+
+/// A published step of a failover.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// The sentinel has started to replace the primary at this address.
+    Started(Endpoint),
+    /// The sentinel now names the primary at this address.
+    Switched(Endpoint),
+}
+
+impl Event {
+    /// Parses a message from one of [`CHANNELS`]. Returns `None` if it is not about the primary called `name`.
+    pub(super) fn read(payload: &[u8], name: &str) -> Option<Event> {
+        let words: Vec<&[u8]> = payload.split(|byte| *byte == b' ').collect();
+        match words[..] {
+            [_, of, host, port] if of == name.as_bytes() => {
+                parse_endpoint(host, port).map(Event::Started)
+            }
+            [of, _, _, host, port] if of == name.as_bytes() => {
+                parse_endpoint(host, port).map(Event::Switched)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The failover state in a reply to `SENTINEL MASTER`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub(super) epoch: u64,
+    /// The sentinel has started a failover and still names the old primary.
+    pub(super) is_promoting: bool,
+}
+
+impl Progress {
+    /// Returns `None` if the sentinel rejected the command.
+    pub(super) fn read(reply: &RespValue) -> Option<Progress> {
+        let mut flags = config_value(reply, "flags")?.split(',');
+        let state = config_value(reply, "failover-state");
+        let has_promoted = matches!(state, Some("reconf_slaves" | "update_config"));
+        Some(Progress {
+            epoch: config_value(reply, "config-epoch")?.parse().ok()?,
+            is_promoting: flags.any(|flag| flag == "failover_in_progress") && !has_promoted,
+        })
+    }
+}
+
+/// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
+pub(super) fn endpoint(answer: &RespValue) -> Result<Endpoint, Fault> {
+    match answer {
+        RespValue::List(words) => match &words[..] {
+            [RespValue::Bytes(host), RespValue::Bytes(port)] => parse_endpoint(host, port)
+                .ok_or_else(|| fault(FaultClass::Protocol, "it names no address")),
+            _ => Err(fault(FaultClass::Protocol, "it names no address")),
+        },
+        RespValue::Nil => Err(fault(
+            FaultClass::Topology,
+            "it watches no primary of this name",
+        )),
+        RespValue::Error(_, text) if text.starts_with("unknown command") => Err(fault(
+            FaultClass::Topology,
+            "it is a server and no sentinel; name a server itself by redis://host",
+        )),
+        RespValue::Error(code, text) => Err(classify(code, text)),
+        _ => Err(fault(FaultClass::Protocol, "it names no address")),
+    }
+}
+
+fn parse_endpoint(host: &[u8], port: &[u8]) -> Option<Endpoint> {
+    let host = std::str::from_utf8(host).ok()?;
+    let is_name =
+        !host.is_empty() && host.len() <= 255 && host.bytes().all(|b| b.is_ascii_graphic());
+    let port = std::str::from_utf8(port).ok()?.parse().ok()?;
+    is_name.then(|| Endpoint {
+        host: host.to_owned(),
+        port,
+    })
+}
+
+fn fault(class: FaultClass, why: &'static str) -> Fault {
+    Fault::refused(class, why)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -265,5 +424,58 @@ mod tests {
         assert!(!view.is_stale(now) && view.is_stale(later));
         view.0[0].fail(transient("down"));
         assert!(!view.is_stale(later));
+    }
+
+    fn bytes(text: &str) -> RespValue {
+        RespValue::Bytes(text.as_bytes().to_vec())
+    }
+
+    #[test]
+    fn events_of_other_primaries_are_ignored() {
+        let at = |port| Endpoint {
+            host: "::1".to_owned(),
+            port,
+        };
+        let read = |text: &str| Event::read(text.as_bytes(), "master");
+        assert_eq!(read("master master ::1 1"), Some(Event::Started(at(1))));
+        assert_eq!(read("master ::1 1 ::1 2"), Some(Event::Switched(at(2))));
+        for other in ["master b ::1 1", "b ::1 1 ::1 2", "master master ::1 x", ""] {
+            assert_eq!(read(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_sentinel_names_an_address_or_says_why_not() {
+        let named =
+            endpoint(&RespValue::List(vec![bytes("::1"), bytes("7000")])).expect("an address");
+        assert_eq!(named.to_string(), "[::1]:7000");
+        let cases = [
+            (RespValue::Nil, FaultClass::Topology),
+            (
+                RespValue::Error("ERR".to_owned(), "unknown command 'SENTINEL'".to_owned()),
+                FaultClass::Topology,
+            ),
+            (
+                RespValue::List(vec![bytes("h"), bytes("x")]),
+                FaultClass::Protocol,
+            ),
+            (
+                RespValue::List(vec![bytes("a\nb"), bytes("1")]),
+                FaultClass::Protocol,
+            ),
+            (RespValue::List(vec![bytes("h")]), FaultClass::Protocol),
+            (RespValue::Okay, FaultClass::Protocol),
+            (
+                RespValue::Error("NOAUTH".to_owned(), String::new()),
+                FaultClass::Permission,
+            ),
+        ];
+        for (answer, class) in cases {
+            assert_eq!(
+                endpoint(&answer).expect_err("none").class,
+                class,
+                "{answer:?}"
+            );
+        }
     }
 }

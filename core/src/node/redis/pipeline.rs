@@ -13,18 +13,20 @@ use std::task::Context;
 use tokio::time::Instant;
 
 use crate::error::{Fault, FaultClass};
+use crate::node::redis::auth::AuthRefresh;
+use crate::node::redis::confirmations::Confirmations;
 use crate::node::redis::connection::Connection;
-use crate::node::redis::dial::Session;
-use crate::node::redis::ear::Subscriber;
+use crate::node::redis::dialer::Dialer;
 use crate::node::redis::faults::{cancelled, in_flight, stalled};
 use crate::node::redis::handshake::Handshake;
-use crate::node::redis::owner::Dialer;
-use crate::node::redis::promises::Confirmations;
-use crate::node::redis::relogin::AuthRefresh;
-use crate::node::redis::send_queue::Completions;
 use crate::node::redis::sentinel::Primary;
-use crate::node::{LastMarkerCheck, Submission};
-use crate::protocol::{Capabilities, Command, Frame, Reply, RespValue, joint};
+use crate::node::redis::session::Session;
+use crate::node::redis::settings::NodeConfig;
+use crate::node::redis::subscriber::Subscriber;
+use crate::node::submission::Completions;
+use crate::node::{CancelFlag, LastMarkerCheck, Listener, Responder, Response, Submission};
+use crate::protocol::{Capabilities, Command, Frame, RenewStatus, Reply, RespValue, joint};
+use crate::types::{OwnerToken, Ttl};
 
 /// The write buffer size above which commands stay in the send queue, where they can still be cancelled.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
@@ -84,13 +86,18 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(session: Session, plan: &Arc<Dialer>) -> Self {
-        let (settings, run) = (&plan.settings, &session.handshake.server_id);
+    pub(super) fn new(session: Session, dialer: &Dialer) -> Self {
+        let config = &*dialer.config;
+        let (settings, run) = (&config.settings, &session.handshake.server_id);
         let looked_at = session.handshake.started_at();
         let watch = settings.restart_guard.as_ref();
         let watch = watch.map(|terms| LastMarkerCheck::new(terms, looked_at));
         InFlight {
-            confirmations: Confirmations::new(plan.address.min_replicas, settings.stall_after, run),
+            confirmations: Confirmations::new(
+                config.address.min_replicas,
+                settings.stall_after,
+                run,
+            ),
             connection: session.connection,
             handshake: session.handshake,
             subscriber: session.subscriber,
@@ -104,7 +111,7 @@ impl InFlight {
             stalled: false,
             last_marker_check: watch,
             outdated: None,
-            auth_refresh: AuthRefresh::new(plan, session.credentials_expire_at),
+            auth_refresh: AuthRefresh::new(&dialer.auth, session.credentials_expire_at),
             is_timer_armed: false,
             was_used: false,
         }
@@ -140,10 +147,10 @@ impl InFlight {
     pub(super) fn fill(
         &mut self,
         queue: &mut VecDeque<Submission>,
-        plan: &Dialer,
+        config: &NodeConfig,
         told: &mut Completions,
     ) {
-        let most = plan.pipeline.commands_max.max(1);
+        let most = config.pipeline.commands_max.max(1);
         let mut clock = None;
         // `WAIT` blocks the connection. Hold commands back meanwhile, so that they share the next `WAIT`.
         while self.outdated.is_none()
@@ -168,9 +175,13 @@ impl InFlight {
             if let Some(entry) = again.or_else(fresh) {
                 let command = &entry.submission.command;
                 // The marker check goes first, so that its result is known when the command's reply arrives.
-                if let Some(look) =
-                    plan.due_marker_check(&mut self.last_marker_check, &self.handshake, command, at)
-                    && let Some(look) = self.write_entry(Entry::new(look, at), told)
+                if let Some(look) = due_marker_check(
+                    config,
+                    &mut self.last_marker_check,
+                    &self.handshake,
+                    command,
+                    at,
+                ) && let Some(look) = self.write_entry(Entry::new(look, at), told)
                 {
                     self.sent.push_back(look);
                 }
@@ -342,4 +353,99 @@ pub(super) fn with_info_fallback(
 /// Returns true if the caller has cancelled a command that would create state on the server.
 pub(super) fn is_cancelled(submission: &Submission) -> bool {
     submission.cancelled.is_set() && submission.command.leaves_state()
+}
+
+/// Returns the check of the restart marker to send before `command`, if one is due.
+///
+/// A restart closes the connection, and the next handshake reads the marker. But `FLUSHALL`, or a proxy that
+/// switches servers, loses data while the connection stays open. The marker is therefore read again periodically.
+fn due_marker_check(
+    config: &NodeConfig,
+    watch: &mut Option<LastMarkerCheck>,
+    handshake: &Handshake,
+    command: &Command,
+    now: Instant,
+) -> Option<Submission> {
+    let (terms, watch) = config.settings.restart_guard.as_ref().zip(watch.as_mut())?;
+    let entropy = &*config.settings.entropy;
+    let mark = terms.check_before(watch, &handshake.vote_status, command, now, entropy)?;
+    Some(internal_submission(Command::Marker(mark), now))
+}
+
+/// Returns a ping for an idle connection, which reveals a hung server.
+pub(super) fn ping(config: &NodeConfig) -> Submission {
+    let key = config.probe_key().into();
+    internal_submission(Command::Ping { key }, Instant::now())
+}
+
+/// Wraps a command that the connection sends for itself.
+fn internal_submission(command: Command, now: Instant) -> Submission {
+    Submission {
+        command: command.into(),
+        connect_by: now,
+        cancelled: CancelFlag::never(),
+        responder: Responder::new(0, Arc::new(IgnoreResponse)),
+    }
+}
+
+/// A listener for the connection's internal commands. The driver has processed their replies already.
+struct IgnoreResponse;
+
+impl Listener for IgnoreResponse {
+    fn on_response(&self, _: Response) {}
+}
+
+/// The script-less renewals that may still arrive over a closed connection to one node.
+///
+/// `SET … IFEQ … PX` always sets the expiry, and the server cannot detect that it is late. If such a renewal was never
+/// answered and its connection could not be killed, the key can drop to that renewal's TTL at any time. This node's
+/// confirmation of a longer TTL for the same owner therefore does not count.
+#[derive(Default)]
+pub(super) struct LateRenewals(Vec<Unanswered>);
+
+struct Unanswered {
+    owner: OwnerToken,
+    ttl: Ttl,
+    /// The connection that it was sent on.
+    epoch: u64,
+}
+
+impl LateRenewals {
+    /// Records the renewals that are still unanswered when the connection numbered `epoch` closes.
+    pub(super) fn record(&mut self, pipe: &InFlight, epoch: u64) {
+        for entry in pipe.sent.iter().filter(|entry| !entry.capabilities.scripts) {
+            if let Command::Extend { leases, .. } = &**entry.submission.command {
+                self.0.extend(leases.iter().map(|lease| Unanswered {
+                    owner: lease.token.clone(),
+                    ttl: lease.ttl,
+                    epoch,
+                }));
+            }
+        }
+    }
+
+    /// Forgets the renewals of a connection that the server has killed.
+    pub(super) fn connection_killed(&mut self, epoch: u64) {
+        self.0.retain(|late| late.epoch != epoch);
+    }
+
+    /// Removes the confirmations from `result` that a late renewal could invalidate. Forgets an owner that releases.
+    pub(super) fn discount(&mut self, command: &Command, result: &mut Result<Reply, Fault>) {
+        if self.0.is_empty() {
+            return;
+        }
+        match (command, result) {
+            (Command::Release(release), _) => self.0.retain(|late| late.owner != release.token),
+            (Command::Extend { leases, .. }, Ok(Reply::Extended(words))) => {
+                for (lease, word) in leases.iter().zip(words) {
+                    let shortens =
+                        |late: &Unanswered| late.owner == lease.token && late.ttl < lease.ttl;
+                    if self.0.iter().any(shortens) {
+                        *word = RenewStatus::Unconfirmed;
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
 }

@@ -4,10 +4,11 @@
 //! name in the node's URL. A trusted self-signed CA certificate may be used as the server's certificate. The URL can
 //! turn off the name check alone.
 
-use std::io;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{env, fs, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
@@ -19,6 +20,7 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore,
     SignatureScheme,
 };
+use rustls_pki_types::pem::{Error as PemError, PemObject};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -26,25 +28,26 @@ use tokio_rustls::client::TlsStream;
 
 use crate::config::{LoadedCas, MachineCas, TlsName, TlsSettings};
 use crate::error::{Error, Fault, FaultClass, Result};
-use crate::node::redis::machine_cas::machine_cas;
-use crate::node::redis::pem;
-use crate::node::redis::tls_failure::TlsFailure;
+use crate::node::redis::limited_read::{PEM_BYTES_MAX, read_limited};
+use crate::node::redis::transport::tls_common::{
+    TlsFailure, certificates, client_identity, mismatched_key, unsupported_key, unusable,
+};
 
 /// Validates the TLS options without connecting. An error names the invalid option.
-pub(super) fn check_tls(settings: &TlsSettings) -> Result<()> {
+pub(in crate::node::redis) fn check_tls(settings: &TlsSettings) -> Result<()> {
     roots(settings)?;
     identity(settings, &Arc::new(ring::default_provider()))?;
     Ok(())
 }
 
 /// Reads the machine's CAs now, so that the engine's thread does not block on it later.
-pub(super) fn preload(machine: &MachineCas) {
+pub(in crate::node::redis) fn preload(machine: &MachineCas) {
     machine_cas(machine);
 }
 
 /// Opens TLS sessions to one node.
 #[derive(Clone)]
-pub(super) struct Tls {
+pub(in crate::node::redis) struct Tls {
     connector: TlsConnector,
     /// The connector's verifier, or `None` if certificates are not verified.
     verifier: Option<Arc<CertVerifier>>,
@@ -56,7 +59,7 @@ impl Tls {
     ///
     /// A certificate for one of `hosts`, the names in the node's URL, is accepted for any server of the node. Managed
     /// services announce shards and primaries by IP address, but have one certificate for the service's name.
-    pub(super) fn new(
+    pub(in crate::node::redis) fn new(
         settings: &TlsSettings,
         machine: &MachineCas,
         hosts: &[String],
@@ -85,7 +88,7 @@ impl Tls {
                 .iter()
                 .filter_map(|host| ServerName::try_from(host.clone()).ok());
             let given = settings.ca_pem.as_deref();
-            let given = given.map(|text| pem::certificates("tls_ca_pem", text));
+            let given = given.map(|text| certificates("tls_ca_pem", text));
             Some(Arc::new(CertVerifier {
                 webpki: usual,
                 checks_name: true,
@@ -130,7 +133,7 @@ impl Tls {
     }
 
     /// Runs the handshake with the server `name`.
-    pub(super) async fn handshake(
+    pub(in crate::node::redis) async fn handshake(
         &self,
         name: TlsName<'_>,
         stream: TcpStream,
@@ -148,7 +151,11 @@ impl Tls {
     }
 
     /// Returns whether the server uses TLS, even if it rejects this client. Returns `None` if that is unknown.
-    pub(super) async fn is_spoken(&self, host: &str, stream: TcpStream) -> Option<bool> {
+    pub(in crate::node::redis) async fn is_spoken(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> Option<bool> {
         let name = ServerName::try_from(host.to_owned()).ok()?;
         let Err(error) = self.connector.connect(name, NoSigpipe(stream)).await else {
             return Some(true);
@@ -160,7 +167,7 @@ impl Tls {
 
 /// A TCP stream without vectored writes. A plain write to a closed peer uses `send`, which suppresses SIGPIPE. `writev`
 /// raises the signal, which kills a C program that does not ignore it.
-pub(super) struct NoSigpipe(TcpStream);
+pub(in crate::node::redis) struct NoSigpipe(TcpStream);
 
 impl AsyncRead for NoSigpipe {
     fn poll_read(
@@ -196,9 +203,9 @@ fn roots(settings: &TlsSettings) -> Result<RootCertStore> {
         roots: webpki_roots::TLS_SERVER_ROOTS.to_vec(),
     };
     if let Some(text) = &settings.ca_pem {
-        for certificate in pem::certificates("tls_ca_pem", text)? {
+        for certificate in certificates("tls_ca_pem", text)? {
             let added = roots.add(certificate);
-            added.map_err(|_| pem::unusable("tls_ca_pem"))?;
+            added.map_err(|_| unusable("tls_ca_pem"))?;
         }
     }
     Ok(roots)
@@ -209,14 +216,14 @@ fn identity(
     settings: &TlsSettings,
     provider: &CryptoProvider,
 ) -> Result<Option<Arc<SingleCertAndKey>>> {
-    let Some((chain, key)) = pem::client_identity(settings)? else {
+    let Some((chain, key)) = client_identity(settings)? else {
         return Ok(None);
     };
     match CertifiedKey::from_der(chain, key, provider) {
         Ok(certified) => Ok(Some(Arc::new(SingleCertAndKey::from(certified)))),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(pem::mismatched_key()),
-        Err(rustls::Error::InvalidCertificate(_)) => Err(pem::unusable("tls_cert_pem")),
-        Err(_) => Err(pem::unsupported_key()),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(mismatched_key()),
+        Err(rustls::Error::InvalidCertificate(_)) => Err(unusable("tls_cert_pem")),
+        Err(_) => Err(unsupported_key()),
     }
 }
 
@@ -270,7 +277,7 @@ const CA_USED_AS_LEAF: &str = "CaUsedAsEndEntity";
 
 /// Returns the message for a read error that was caused by a TLS alert. In TLS 1.3 a server rejects a client
 /// certificate only after the client has finished the handshake, so the alert arrives instead of the first reply.
-pub(super) fn complaint(error: &io::Error) -> Option<&'static str> {
+pub(in crate::node::redis) fn complaint(error: &io::Error) -> Option<&'static str> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     match inner {
         rustls::Error::AlertReceived(alert) => Some(alert_failure(*alert).message()),
@@ -424,6 +431,106 @@ impl ServerCertVerifier for AcceptAny {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
     }
+}
+
+/// Returns the machine's CAs. Reads them on the first call for a client, which blocks.
+fn machine_cas(machine: &MachineCas) -> Arc<LoadedCas> {
+    machine.get_or_load(|| {
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        let (file, directories) = (variable("SSL_CERT_FILE"), variable("SSL_CERT_DIR"));
+        let mut cas = LoadedCas::default();
+        // As in OpenSSL, the system's store is replaced only if both variables are set.
+        match (&file, &directories) {
+            (None, None) => cas.certificates = system_store(),
+            (Some(_), Some(_)) => {}
+            _ => cas.certificates = system_files(),
+        }
+        if let Some(file) = file {
+            add_file(&mut cas, "SSL_CERT_FILE", file.as_ref());
+        }
+        for directory in directories.iter().flat_map(env::split_paths) {
+            if !directory.as_os_str().is_empty() {
+                add_directory(&mut cas, "SSL_CERT_DIR", &directory);
+            }
+        }
+        if let Some(file) = variable("NODE_EXTRA_CA_CERTS").filter(|_| machine.is_node_js) {
+            add_file(&mut cas, "NODE_EXTRA_CA_CERTS", file.as_ref());
+        }
+        cas
+    })
+}
+
+/// Returns the operating system's store. A missing store is not an error: many containers have none.
+#[cfg(not(target_os = "macos"))]
+fn system_store() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// The keychain is not read: Apple's Security framework is unsafe in a forked process, and linking it requires
+/// Apple's SDK.
+#[cfg(target_os = "macos")]
+fn system_store() -> Vec<CertificateDer<'static>> {
+    system_files()
+}
+
+/// Returns the CAs in OpenSSL's default locations. `rustls_native_certs` skips them if either variable is set.
+fn system_files() -> Vec<CertificateDer<'static>> {
+    let mut cas = LoadedCas::default();
+    if cfg!(unix) {
+        add_file(&mut cas, "", Path::new("/etc/ssl/cert.pem"));
+        add_directory(&mut cas, "", Path::new("/etc/ssl/certs"));
+    }
+    cas.certificates
+}
+
+fn add_file(cas: &mut LoadedCas, variable: &str, path: &Path) {
+    if read_certificates(cas, variable, path) == Some(0) {
+        record_problem(cas, variable, path, "it contains no PEM certificate");
+    }
+}
+
+/// Files without certificates, such as revocation lists, are normal in a directory.
+fn add_directory(cas: &mut LoadedCas, variable: &str, path: &Path) {
+    match fs::read_dir(path) {
+        Ok(entries) => {
+            let paths = entries.flatten().map(|entry| entry.path());
+            for path in paths.filter(|path| path.is_file()) {
+                read_certificates(cas, variable, &path);
+            }
+        }
+        Err(error) => record_problem(cas, variable, path, &error.to_string()),
+    }
+}
+
+/// Adds the certificates of a file. Returns their number, or `None` after noting a problem.
+fn read_certificates(cas: &mut LoadedCas, variable: &str, path: &Path) -> Option<usize> {
+    let before = cas.certificates.len();
+    let mut failure = None;
+    match fs::File::open(path).and_then(|file| read_limited(file, PEM_BYTES_MAX)) {
+        Ok(bytes) => {
+            let results: Vec<Result<_, PemError>> =
+                CertificateDer::pem_slice_iter(&bytes).collect();
+            if results.iter().any(Result::is_err) {
+                failure = Some("it is not valid PEM".to_owned());
+            }
+            cas.certificates.extend(results.into_iter().flatten());
+        }
+        Err(error) => failure = Some(error.to_string()),
+    }
+    if let Some(why) = failure {
+        record_problem(cas, variable, path, &why);
+        return None;
+    }
+    Some(cas.certificates.len() - before)
+}
+
+fn record_problem(cas: &mut LoadedCas, variable: &str, path: &Path, why: &str) {
+    // A value with PEM text instead of a path may contain a private key.
+    let problem = match path.to_string_lossy().contains("-----") {
+        true => format!("{variable} must be a path, not PEM text"),
+        false => format!("cannot use {path:?} from {variable}: {why}"),
+    };
+    cas.problems.push(problem);
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use crate::node::redis::run::{LocalAddr, run_id};
+use crate::node::redis::dialer::LocalAddr;
+use crate::node::redis::server_id::run_id;
 use crate::protocol::{Encoded, RespValue};
 
 /// An id that no server gives to a connection.

@@ -1,0 +1,633 @@
+//! The background task that keeps one server connected, and the [`RedisNode`] handle that submits commands to it.
+//!
+//! The [`Driver`] alternates between two phases. While *connecting*, commands wait in the send queue until their
+//! deadline, or fail immediately during a long backoff. While *serving*, it writes commands, matches replies to them in
+//! order, and publishes the node's [`ConnectionState`].
+//!
+//! A late reply does not close the connection, because a new connection would lose the ordering between an acquire and
+//! its release. After `stall_after` without a reply, the connection is *stalled*: new acquires fail without being sent,
+//! while releases still go out. The connection is replaced only after four times that long, and at least a second.
+//!
+//! Replies also update the node's vote status from its *restart marker*, the key that reveals whether the server has
+//! lost data.
+
+use std::collections::VecDeque;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
+
+use crate::error::Fault;
+use crate::node::redis::backoff::{Backoff, Pause};
+use crate::node::redis::client_kill::ClientInfo;
+use crate::node::redis::dialer::Dialer;
+use crate::node::redis::faults::{
+    cancelled, closed, ends_connection, replaced, stalled, unresponsive,
+};
+use crate::node::redis::handshake::Handshake;
+use crate::node::redis::latency::LatencyTracker;
+use crate::node::redis::pipeline::{
+    Entry, InFlight, LateRenewals, is_cancelled, ping, with_info_fallback,
+};
+use crate::node::redis::send_queue::{QueueState, SendQueue};
+use crate::node::redis::sentinel_watcher::watch_sentinels;
+use crate::node::redis::session::{Opened, Session, open_session};
+use crate::node::redis::settings::{ClusterKind, NodeConfig};
+use crate::node::submission::Completions;
+use crate::node::{ConnectionState, Degradation, Node, Submission, VoteStatus};
+use crate::protocol::{
+    Capabilities, Command, Marker, MarkerState, Redirect, Reply, RespValue, parse,
+};
+
+/// The minimum time without a reply before a connection is closed, however short the node timeout is.
+const DISCONNECT_AFTER_MIN: Duration = Duration::from_secs(1);
+
+/// The minimum stall timeout. With zero, the timer would fire in a busy loop.
+const STALL_MIN: Duration = Duration::from_millis(1);
+
+/// A node at a Redis or Valkey address: a single server, a Sentinel group, or a cluster that is detected on connect.
+pub struct RedisNode {
+    display_address: String,
+    send_queue: Arc<SendQueue>,
+    state: watch::Receiver<ConnectionState>,
+    last_server_id: watch::Receiver<Option<Arc<str>>>,
+}
+
+impl Node for RedisNode {
+    fn address(&self) -> &str {
+        &self.display_address
+    }
+
+    fn submit(&self, submission: Submission) {
+        self.send_queue.submit(submission);
+    }
+
+    fn connection_state(&self) -> watch::Receiver<ConnectionState> {
+        self.state.clone()
+    }
+
+    fn epoch(&self) -> Option<u64> {
+        match self.send_queue.successor() {
+            Some(cluster) => cluster.epoch(),
+            None => self.state.borrow().epoch(),
+        }
+    }
+
+    fn capabilities(&self) -> Option<Capabilities> {
+        self.state.borrow().capabilities()
+    }
+
+    fn votes(&self) -> bool {
+        self.state.borrow().votes()
+    }
+
+    fn last_server_id(&self) -> Option<Arc<str>> {
+        self.last_server_id.borrow().clone()
+    }
+
+    fn close(&self) {
+        self.send_queue.close();
+    }
+}
+
+impl Drop for RedisNode {
+    fn drop(&mut self) {
+        self.send_queue.close();
+    }
+}
+
+/// A connection that lasts this long resets the backoff, even if it carried no commands.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+
+/// The background task of one node. Holds the state that outlives a connection.
+pub(super) struct Driver {
+    pub(super) dialer: Arc<Dialer>,
+    pub(super) send_queue: Arc<SendQueue>,
+    pub(super) state: watch::Sender<ConnectionState>,
+    /// The time by which the driver must stop. Set when the node is closed.
+    close_deadline: Option<Instant>,
+    backoff: Backoff,
+    latency: LatencyTracker,
+    epoch: u64,
+    late_renewals: LateRenewals,
+    previous: Option<ClientInfo>,
+}
+
+impl Driver {
+    /// Creates a node and its driver. The node connects when the driver is run.
+    pub(super) fn with_node(config: NodeConfig) -> (Driver, RedisNode) {
+        let dialer = Arc::new(Dialer::new(config));
+        let config = &dialer.config;
+        let send_queue = Arc::new(SendQueue::new(Arc::clone(config)));
+        let state = watch::Sender::new(ConnectionState::Connecting);
+        let node = RedisNode {
+            display_address: config.display_address.clone(),
+            send_queue: Arc::clone(&send_queue),
+            state: state.subscribe(),
+            last_server_id: dialer.last_server_id.subscribe(),
+        };
+        let driver = Driver {
+            backoff: Backoff::new(Arc::clone(&config.settings.entropy)),
+            latency: LatencyTracker::new(config.settings.stall_after),
+            dialer,
+            send_queue,
+            state,
+            close_deadline: None,
+            epoch: 0,
+            late_renewals: LateRenewals::default(),
+            previous: None,
+        };
+        (driver, node)
+    }
+
+    /// Keeps the node connected. Returns `None` when the node is closed, or the kind of cluster if the address turns
+    /// out to be one. Queued commands then stay in the queue.
+    pub(super) async fn run(&mut self) -> Option<ClusterKind> {
+        let dialer = Arc::clone(&self.dialer);
+        tokio::select! {
+            biased;
+            () = watch_sentinels(&dialer) => None,
+            cluster = self.stay_connected() => cluster,
+        }
+    }
+
+    /// Runs the driver of a cluster's shard until the shard is closed. A shard's handshake never reports a cluster.
+    pub(super) async fn run_shard(mut self) {
+        self.run().await;
+    }
+
+    /// Connects, serves and reconnects with backoff. Returns the same as [`Driver::run`].
+    async fn stay_connected(&mut self) -> Option<ClusterKind> {
+        // The first attempt starts immediately, and uses up the backoff's short pause.
+        let mut pause = Duration::ZERO;
+        self.backoff.next();
+        loop {
+            let (dialer, previous) = (Arc::clone(&self.dialer), self.previous.clone());
+            let attempt = Box::pin(async move {
+                sleep(pause).await;
+                open_session(&dialer, previous).await
+            });
+            let fault = match self.while_connecting(attempt).await? {
+                Ok(Opened::Server(session)) => {
+                    self.on_connected(&session);
+                    let since = Instant::now();
+                    let fault = self.serve(*session).await;
+                    if since.elapsed() >= STABLE_AFTER {
+                        self.backoff.reset();
+                    }
+                    let fault = fault?;
+                    tracing::info!(
+                        target: "quorlock::node", node = %self.dialer.config.display_address,
+                        epoch = self.epoch, class = fault.class.name(), "disconnected"
+                    );
+                    fault
+                }
+                Ok(Opened::Cluster(kind)) => return Some(kind),
+                Err(fault) => self.dialer.name_cluster_member(fault),
+            };
+            // The queued commands were never sent, whatever happened to the connection.
+            let fault = Fault {
+                may_have_run: false,
+                ..fault
+            };
+            self.state
+                .send_replace(ConnectionState::Down(fault.clone()));
+            pause = match self.backoff.next() {
+                Pause::Short(pause) => pause,
+                Pause::Long(pause) => {
+                    tracing::debug!(
+                        target: "quorlock::node", node = %self.dialer.config.display_address,
+                        class = fault.class.name(), delay = ?pause, "next dial"
+                    );
+                    self.wait_to_reconnect(pause, &fault).await;
+                    Duration::ZERO
+                }
+            };
+            if self.close_deadline.is_some() && self.send_queue.lock().queue.is_empty() {
+                return None;
+            }
+        }
+    }
+
+    /// Waits for a connection attempt, and meanwhile fails each queued command whose connect deadline passes. Returns
+    /// `None` if the node is closed first and has no queued commands left, or reaches its close deadline.
+    pub(super) async fn while_connecting<T>(
+        &mut self,
+        mut attempt: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        let mut earliest = self.reject_expired();
+        loop {
+            let limit = earliest.into_iter().chain(self.close_deadline).min();
+            tokio::select! {
+                biased;
+                result = &mut attempt => return Some(result),
+                () = sleep_until(limit.unwrap_or_else(Instant::now)), if limit.is_some() => {
+                    if self.close_deadline.is_some_and(|end| end <= Instant::now()) {
+                        return None;
+                    }
+                    earliest = self.reject_expired();
+                }
+                count = self.wait_for_submissions(), if self.close_deadline.is_none() => {
+                    let send_queue = self.send_queue.lock();
+                    let new = send_queue.queue.iter().rev().take(count);
+                    earliest = earliest.into_iter().chain(new.map(|one| one.connect_by)).min();
+                }
+            }
+            if self.close_deadline.is_some() && self.send_queue.lock().queue.is_empty() {
+                return None;
+            }
+        }
+    }
+
+    /// Numbers the new connection, logs it and publishes its state.
+    fn on_connected(&mut self, session: &Session) {
+        if session.handshake.killed_previous {
+            self.late_renewals.connection_killed(self.epoch);
+        }
+        self.epoch += 1;
+        self.previous.clone_from(&session.handshake.peer);
+        let facts = &session.handshake.info;
+        tracing::info!(
+            target: "quorlock::node", node = %self.dialer.config.display_address, epoch = self.epoch,
+            server = facts.server.as_deref().unwrap_or_default(),
+            version = facts.version.as_deref().unwrap_or_default(), "connected"
+        );
+        self.publish_state(&session.handshake);
+    }
+
+    /// Sleeps until the next connection attempt. Meanwhile, commands fail immediately with the last attempt's `fault`.
+    async fn wait_to_reconnect(&mut self, pause: Duration, fault: &Fault) {
+        let mut over = std::pin::pin!(sleep(pause));
+        loop {
+            self.reject_all(fault);
+            if self.close_deadline.is_some() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                _ = self.wait_for_submissions() => {}
+                () = &mut over => return,
+            }
+        }
+    }
+
+    /// Fails the queued commands whose connect deadline has passed. Returns the earliest remaining deadline.
+    fn reject_expired(&mut self) -> Option<Instant> {
+        let (now, mut told) = (Instant::now(), Completions::default());
+        let late = || match &*self.state.borrow() {
+            // The previous attempt's error is more useful than "still connecting".
+            ConnectionState::Down(fault) => fault.clone(),
+            _ => self.dialer.still_connecting(),
+        };
+        let mut send_queue = self.send_queue.lock();
+        for submission in std::mem::take(&mut send_queue.queue) {
+            if submission.connect_by <= now {
+                told.add(submission.responder, Err(late()));
+            } else {
+                send_queue.queue.push_back(submission);
+            }
+        }
+        let limits = send_queue
+            .queue
+            .iter()
+            .map(|submission| submission.connect_by);
+        limits.min()
+    }
+
+    /// Fails all queued commands with `fault`.
+    fn reject_all(&self, fault: &Fault) {
+        let mut told = Completions::default();
+        for submission in self.send_queue.lock().queue.drain(..) {
+            told.add(submission.responder, Err(fault.clone()));
+        }
+    }
+
+    /// Waits until a command is submitted or the node is closed, and returns the number of new commands. Once the node
+    /// is closed this returns immediately, so do not call it in a loop then.
+    async fn wait_for_submissions(&mut self) -> usize {
+        let fresh = poll_fn(|cx| self.send_queue.lock().poll_unseen(cx)).await;
+        let is_closed = self.send_queue.lock().is_closed;
+        self.begin_closing(is_closed);
+        fresh
+    }
+
+    /// Sets the close deadline if the node has just been closed. Returns true if it set the deadline.
+    fn begin_closing(&mut self, is_closed: bool) -> bool {
+        let is_news = is_closed && self.close_deadline.is_none();
+        if is_news {
+            self.close_deadline =
+                Some(Instant::now() + self.dialer.config.settings.connect_timeout);
+        }
+        is_news
+    }
+
+    /// Runs one connection until it ends. Returns the cause, or `None` if the node was closed.
+    async fn serve(&mut self, session: Session) -> Option<Fault> {
+        let send_queue = Arc::clone(&self.send_queue);
+        send_queue.lock().in_flight = Some(InFlight::new(session, &self.dialer));
+        let mut alarm = std::pin::pin!(sleep_until(Instant::now()));
+        // Declared outside the closure to reuse its allocation across polls.
+        let mut told = Completions::default();
+        poll_fn(|cx| {
+            let mut state = send_queue.lock();
+            let end = self.poll_serve(&mut state, alarm.as_mut(), cx, &mut told);
+            if let Poll::Ready(end) = &end {
+                if let Some(pipe) = &state.in_flight {
+                    self.late_renewals.record(pipe, self.epoch);
+                }
+                state.end_connection(end, &mut told);
+            }
+            drop(state);
+            told.deliver();
+            end
+        })
+        .await
+    }
+
+    /// Writes queued commands, reads replies and checks timeouts until all of them would block. Returns `Ready` when
+    /// the connection ends, after processing the replies that arrived before the end.
+    fn poll_serve(
+        &mut self,
+        state: &mut QueueState,
+        mut alarm: Pin<&mut Sleep>,
+        cx: &mut Context<'_>,
+        told: &mut Completions,
+    ) -> Poll<Option<Fault>> {
+        state.register_waker(cx);
+        state.take_rejected(told);
+        if self.begin_closing(state.is_closed) {
+            alarm.as_mut().reset(Instant::now());
+        }
+        let (queue, fresh) = match state.is_batched {
+            true => (&mut VecDeque::new(), 0),
+            false => (&mut state.queue, std::mem::take(&mut state.unseen)),
+        };
+        let Some(pipe) = &mut state.in_flight else {
+            return Poll::Ready(None);
+        };
+        if let Some(ear) = &mut pipe.subscriber
+            && ear.poll(cx)
+        {
+            pipe.handshake.capabilities.wake = ear.is_listening();
+            self.publish_state(&pipe.handshake);
+        }
+        if pipe.stalled {
+            reject_stalled(queue, fresh, pipe, told);
+        }
+        loop {
+            if let Some(primary) = &pipe.primary {
+                // Replies that are still unread must not count, so the connection is not drained.
+                if let Err(fault) = self.dialer.sentinels.check(primary) {
+                    return Poll::Ready(Some(fault));
+                }
+                if self.dialer.sentinels.is_stale() {
+                    return Poll::Pending;
+                }
+            }
+            pipe.refresh_auth(cx);
+            pipe.fill(queue, &self.dialer.config, told);
+            if pipe.is_drained() && (pipe.outdated.is_some() || self.close_deadline.is_some()) {
+                // Queued commands stay queued for the next connection, even if the node is closing.
+                return Poll::Ready(pipe.outdated.take());
+            }
+            if let Poll::Ready(replies) = pipe.connection.poll_replies(cx) {
+                let end = replies.err().or_else(|| self.process_replies(pipe, told));
+                if end.is_some() {
+                    return Poll::Ready(end);
+                }
+                continue;
+            }
+            let looks = pipe.is_timer_armed || !pipe.is_drained() || self.close_deadline.is_some();
+            if !looks && self.latency.poll_ping(cx, pipe.last_reply).is_ready() {
+                queue.push_back(ping(&self.dialer.config));
+                continue;
+            }
+            if !looks || alarm.as_mut().poll(cx).is_pending() {
+                pipe.is_timer_armed = looks;
+                return Poll::Pending;
+            }
+            if self.close_deadline.is_some_and(|end| end <= Instant::now()) {
+                return Poll::Ready(None);
+            }
+            let was_stalled = pipe.stalled;
+            match self.check_timeouts(pipe, told) {
+                Some(next) => alarm.as_mut().reset(next),
+                None => return Poll::Ready(Some(unresponsive())),
+            }
+            if pipe.stalled && !was_stalled {
+                let all = queue.len();
+                reject_stalled(queue, all, pipe, told);
+            }
+        }
+    }
+
+    /// Matches the received replies to their commands. Returns a fault if the connection must be closed.
+    fn process_replies(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
+        pipe.last_reply = Instant::now();
+        pipe.stalled = false;
+        let mut end = None;
+        while let Some(word) = pipe.next_reply() {
+            if pipe.confirmations.is_next {
+                let outdated = pipe
+                    .confirmations
+                    .on_reply(word, &pipe.handshake.server_id, told);
+                pipe.outdated = pipe.outdated.take().or(outdated);
+                continue;
+            }
+            if pipe.auth_refresh.is_next() {
+                pipe.auth_refresh.on_reply(&word);
+                continue;
+            }
+            pipe.replies.push(word);
+            let oldest = pipe.sent.front().map(|entry| entry.reply_count);
+            if oldest.is_some_and(|replies| pipe.replies.len() >= replies) {
+                let fault = self.complete_oldest(pipe, told);
+                end = end.or(fault);
+            }
+        }
+        end
+    }
+
+    /// Completes the oldest command, whose replies have all arrived. After `NOSCRIPT`, queues the command to be sent
+    /// once more with the script's source. Returns a fault if the connection must be closed.
+    fn complete_oldest(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
+        let entry = pipe.sent.pop_front()?;
+        pipe.auth_refresh.on_command_completed();
+        pipe.confirmations.is_next = entry.precedes_confirmation;
+        let lost =
+            |word: &RespValue| matches!(word, RespValue::Error(code, _) if code == "NOSCRIPT");
+        if !entry.resend_script && pipe.replies.iter().any(lost) {
+            pipe.replies.clear();
+            if is_cancelled(&entry.submission) {
+                told.add(entry.submission.responder, Err(cancelled()));
+            } else {
+                pipe.retries.push_back(Entry {
+                    resend_script: true,
+                    precedes_confirmation: false,
+                    batch_size: 0,
+                    ..entry
+                });
+            }
+            return None;
+        }
+        let command = &entry.submission.command;
+        let took = pipe.last_reply.duration_since(entry.sent_at);
+        if self.latency.record(command, took, pipe.last_reply) {
+            self.publish_state(&pipe.handshake);
+        }
+        if command.is_asking() && !pipe.replies.is_empty() {
+            pipe.replies.remove(0);
+        }
+        let redirect = entry
+            .capabilities
+            .sharded
+            .then(|| Redirect::parse(command, &pipe.replies));
+        if let Some(redirect) = redirect.flatten() {
+            pipe.replies.clear();
+            told.add(entry.submission.responder, redirect.map(Reply::Redirected));
+            return None;
+        }
+        let result = parse(command, &entry.capabilities, pipe.replies.drain(..));
+        let result = with_info_fallback(result, command, &pipe.handshake);
+        let outdated = self.apply_marker_reply(&mut pipe.handshake, command, &result);
+        pipe.outdated = pipe.outdated.take().or(outdated);
+        let mut result = pipe.handshake.vote_status.filter_result(command, result);
+        self.late_renewals.discount(command, &mut result);
+        let end = match &result {
+            Ok(_) => {
+                self.backoff.reset();
+                None
+            }
+            Err(fault) => ends_connection(fault).then(|| fault.clone()),
+        };
+        pipe.confirmations
+            .complete_or_hold(entry.submission, result, told);
+        end
+    }
+
+    /// Updates the stall and replica timeouts. Returns the time of the next check, or `None` if the server has been
+    /// silent for so long that the connection must be closed.
+    fn check_timeouts(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Instant> {
+        let now = Instant::now();
+        let stall_after = self.dialer.config.settings.stall_after.max(STALL_MIN);
+        let was_used = std::mem::take(&mut pipe.was_used);
+        let oldest = pipe.sent.front().map(|entry| entry.sent_at);
+        let look_every = pipe.confirmations.check_interval().unwrap_or(stall_after);
+        let Some(oldest) = oldest.or(pipe.confirmations.asked_at()) else {
+            // Keep the timer armed after recent traffic, so that the next caller can write without waking the driver.
+            pipe.is_timer_armed = was_used;
+            return Some(self.close_deadline.unwrap_or(now + look_every));
+        };
+        if let Some(fault) = pipe.confirmations.timeout_fault(now) {
+            pipe.confirmations.fail(&fault, told);
+            pipe.stalled = true;
+        }
+        let quiet_since = oldest.max(pipe.last_reply);
+        let give_up = quiet_since + DISCONNECT_AFTER_MIN.max(4 * stall_after);
+        if give_up <= now {
+            return None;
+        }
+        let stall = quiet_since + stall_after;
+        if !pipe.stalled && stall <= now {
+            pipe.stalled = true;
+        }
+        // Check again within `stall_after`: a reply may end the stall, and the next stall must be noticed in time.
+        let next = if pipe.stalled {
+            give_up.min(now + stall_after)
+        } else {
+            stall
+        };
+        let late_at = pipe
+            .confirmations
+            .replica_deadline()
+            .filter(|late_at| *late_at > now);
+        let next = late_at.map_or(next, |late_at| late_at.min(next));
+        let next = next.min(now + look_every);
+        Some(self.close_deadline.map_or(next, |end| end.min(next)))
+    }
+
+    /// Updates the vote status if `result` is a restart marker or a failure to read one. Returns a fault if the marker
+    /// belongs to a different server process, which only a new handshake can verify.
+    fn apply_marker_reply(
+        &mut self,
+        handshake: &mut Handshake,
+        command: &Command,
+        result: &Result<Reply, Fault>,
+    ) -> Option<Fault> {
+        match result {
+            Ok(Reply::Marker(marker))
+                if marker.state == MarkerState::Open
+                    && handshake.server_id.is_outdated_by(marker) =>
+            {
+                self.set_vote_status(handshake, VoteStatus::MarkerUnreadable(replaced()));
+                return Some(replaced());
+            }
+            Ok(Reply::Marker(marker)) => {
+                let marker = handshake.server_id.adjust_marker(Marker::clone(marker));
+                self.set_vote_status(handshake, VoteStatus::Marked(Arc::new(marker)));
+            }
+            Err(fault) if matches!(command, Command::Marker(_)) => {
+                self.set_vote_status(handshake, VoteStatus::MarkerUnreadable(fault.clone()));
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn set_vote_status(&mut self, handshake: &mut Handshake, standing: VoteStatus) {
+        if handshake.vote_status != standing {
+            handshake.vote_status = standing;
+            self.publish_state(handshake);
+        }
+    }
+
+    /// Publishes the current capabilities, vote status and latency as the node's connection state.
+    fn publish_state(&self, handshake: &Handshake) {
+        self.state.send_replace(ConnectionState::Up {
+            epoch: self.epoch,
+            capabilities: handshake.capabilities,
+            vote_status: handshake.vote_status.clone(),
+            degradation: self.latency.late().map(Degradation::Slow),
+        });
+    }
+}
+
+impl Drop for Driver {
+    /// Fails all remaining commands and publishes the closed state. This also runs if the runtime shuts down.
+    fn drop(&mut self) {
+        let mut told = Completions::default();
+        let mut send_queue = self.send_queue.lock();
+        send_queue.is_closed = true;
+        send_queue.take_rejected(&mut told);
+        send_queue.end_connection(&None, &mut told);
+        drop(send_queue);
+        self.reject_all(&closed());
+        self.state.send_replace(ConnectionState::Down(closed()));
+    }
+}
+
+/// Fails those of the last `count` queued commands that would create state on the server. A stalled server could run
+/// them long after their callers have timed out.
+fn reject_stalled(
+    queue: &mut VecDeque<Submission>,
+    fresh: usize,
+    pipe: &InFlight,
+    told: &mut Completions,
+) {
+    let lateness = pipe.confirmations.timeout_fault(Instant::now());
+    let fault = lateness.map_or_else(stalled, |fault| Fault {
+        may_have_run: false,
+        ..fault
+    });
+    for submission in queue.split_off(queue.len().saturating_sub(fresh)) {
+        if submission.command.leaves_state() {
+            told.add(submission.responder, Err(fault.clone()));
+        } else {
+            queue.push_back(submission);
+        }
+    }
+}
