@@ -1,14 +1,17 @@
-//! Error replies, classed by their first word.
+//! Interprets a server's error responses: as a [`Fault`], or as a cluster [`Redirect`].
+//!
+//! The class of a fault decides whether the engine retries. A fault also records whether the command may have run,
+//! which decides whether it needs a rollback. Fault messages never quote the server's text, because servers echo
+//! command arguments, which can contain owner tokens and passwords.
 
 use crate::error::{Fault, FaultClass};
 
 const OUT_OF_MEMORY: &str =
     "OOM: the server's memory is full; raise its maxmemory, or take a larger plan of the service";
 
-/// The fault an error reply means.
+/// Converts an error response to a fault.
 ///
-/// `code` is the reply's first word; `text` the rest, looked at only where the word says nothing
-/// (`ERR`) and never kept, because servers echo arguments.
+/// `code` is the first word of the response and `text` is the rest. `text` is examined only for the generic code `ERR`.
 pub fn classify(code: &str, text: &str) -> Fault {
     use FaultClass::{
         ForeignFormat, Operator, Permission, Topology, Transient, Unknown, Unsupported,
@@ -55,11 +58,11 @@ pub fn classify(code: &str, text: &str) -> Fault {
     }
 }
 
-/// `ERR` alone says nothing; these texts are stable over Redis 6 to 8 and Valkey 7 to 9.
+/// Classifies a generic `ERR` by its text. These texts are stable across Redis 6 to 8 and Valkey 7 to 9.
 fn classify_err_text(text: &str) -> Fault {
     use FaultClass::{ForeignFormat, Operator, Permission, Transient, Unknown, Unsupported};
     let has = |part: &str| text.contains(part);
-    // A script's own failure repeats the inner error behind "ERR Error running script …" (Redis 6).
+    // Redis 6 wraps an error inside a script as "ERR Error running script …", followed by the original error.
     for code in [
         "OOM",
         "READONLY",
@@ -118,7 +121,7 @@ fn classify_err_text(text: &str) -> Fault {
     } else if has("command not allowed when used memory") {
         Fault::refused(Operator, OUT_OF_MEMORY)
     } else if has("against a key holding the wrong kind of value")
-        // `DELEX` says it in words of its own.
+        // DELEX has a different message for this error.
         || has("should be of string type")
     {
         Fault::refused(ForeignFormat, "the key holds another type")
@@ -128,12 +131,12 @@ fn classify_err_text(text: &str) -> Fault {
             "the server could not read our command",
         )
     } else {
-        // It is not known what the server did, so the command may have run.
+        // The error is unknown, so the command may have run.
         Fault::unresolved(Unknown, "ERR of an unknown kind")
     }
 }
 
-/// The limit of a service's plan that is reached, which servers of one's own do not have.
+/// Returns a message if `text` reports that a quota of a managed service was exceeded.
 fn plan_limit_message(text: &str) -> Option<&'static str> {
     let has = |part: &str| text.contains(part);
     if !has("exceeded") {
@@ -154,7 +157,7 @@ fn plan_limit_message(text: &str) -> Option<&'static str> {
     })
 }
 
-/// Each service has words of its own for what it forbids.
+/// Returns true if `text` reports that a managed service blocks a command. Each provider words this differently.
 fn is_forbidden_by_service(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let is_about_one = ["command", "script"].iter().any(|what| text.contains(what));

@@ -1,200 +1,210 @@
-//! What the engine asks of one node, as data.
+//! The operations that the engine requests from one node, independent of their encoding.
+//!
+//! Terms used in this file:
+//!
+//! * The *queue node* of a lock is the one node that stores its waiter queue. The *waiting flag* is a short-lived key
+//!   that shows on other nodes that the lock has waiters.
+//! * A *ticket* transfers a held lock to another process, which *adopts* it.
+//! * A *tombstone* records that an attempt was rolled back, so that its command is rejected if it arrives late.
+//! * A *fencing counter* is the number on a node from which fencing tokens are issued.
 
 use crate::protocol::marker::MarkerUpdate;
 use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 
-/// One request to one node. Nodes run a connection's commands in the order they were submitted.
+/// One operation on one node. A node runs the commands of a connection in the order in which they were submitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Take the lock if its key is free.
+    /// Acquires the lock if it is free.
     Acquire(Claim),
-    /// Join the queue or refresh the position there, and acquire the lock if the caller is first and the lock is free.
+    /// Joins the queue or refreshes the position there. Acquires the lock if the caller is first and the lock is free.
     /// The caller keeps its position until it leaves.
     Poll(Claim, QueuePosition),
-    /// Leave the queue.
+    /// Removes a waiter from the queue.
     Leave {
-        /// The resource.
+        /// The lock.
         keys: Keys,
-        /// Who leaves.
+        /// The waiter to remove.
         waiter: WaiterId,
     },
-    /// Set the waiting flag.
+    /// Sets the waiting flag.
     SetWaitingFlag {
-        /// The resource.
+        /// The lock.
         keys: Keys,
-        /// When the flag expires.
+        /// The flag's TTL in milliseconds.
         ms: u64,
     },
-    /// Tell whether anybody stands in the queue.
+    /// Checks whether the lock has waiters.
     CheckQueue {
-        /// The resource.
+        /// The lock.
         keys: Keys,
     },
-    /// Tell the first in the queue that a holder has given the lock back.
+    /// Notifies the first waiter that the lock was released.
     NotifyNext {
-        /// The resource.
+        /// The lock.
         keys: Keys,
-        /// Call even if the lock is taken here. Set when the release did not find its own key, because the key that is
-        /// there may be stale. Otherwise it belongs to the next holder, and a called waiter could overtake that one.
+        /// Notifies the waiter even if the lock key exists. Set if the release did not find its own key, because the
+        /// existing key may then be stale. Otherwise the key belongs to the next holder, which a notified waiter could
+        /// overtake.
         even_if_locked: bool,
     },
-    /// Delete the key if it is still the caller's.
+    /// Deletes the lock key if the caller still owns it.
     Release(Release),
-    /// Renew leases.
+    /// Renews leases.
     Extend {
-        /// Which, at least one; all behind the same prefix.
+        /// The leases: at least one, all with the same key prefix.
         leases: Vec<Renewal>,
-        /// Set missing keys again, which only leases still valid may ask for, ahead of a hand-over
-        /// with this ticket.
+        /// If set, also restores missing keys, in preparation for a hand-over with this ticket. Allowed only for leases
+        /// that are still valid.
         restore_for: Option<TicketId>,
     },
-    /// Write a fencing token back where the caller still owns the key.
+    /// Raises the lock's fencing counter if the caller still owns the lock.
     RaiseFence {
-        /// The resource.
+        /// The lock.
         keys: Keys,
         /// The owner.
         token: OwnerToken,
-        /// What the counter must reach.
+        /// The minimum value of the counter afterwards.
         to: u64,
-        /// True where the key was set without being counted: the counter must also go past what it
-        /// is.
+        /// True if the counter was not raised when the key was set. It must then also exceed its current value.
         must_increase: bool,
     },
-    /// Swap the old owner for the new one, and register the new one as the ticket's worker.
+    /// Replaces the old owner with the new one, and registers the new one as the ticket's worker.
     Adopt {
         /// The new owner's claim.
         claim: Claim,
-        /// The owner that handed over.
+        /// The owner that created the ticket.
         from: OwnerToken,
-        /// Which hand-over.
+        /// The ticket.
         ticket: TicketId,
-        /// How long to remember that it was tried.
+        /// How long the node records the attempt, in milliseconds.
         retention_ms: u64,
-        /// Also take the lock if it is free. Allowed only while the ticket's keys block every majority.
+        /// Also acquires the lock if it is free. Allowed only while the ticket's keys block every majority.
         takes_free: bool,
     },
-    /// Swap back an adoption that found no majority.
+    /// Rolls back an adoption that did not reach a majority.
     Unadopt {
-        /// The resource.
+        /// The lock.
         keys: Keys,
-        /// The owner that handed over.
+        /// The owner that created the ticket, which is restored.
         from: OwnerToken,
         /// The adopter that failed.
         to: OwnerToken,
-        /// Which hand-over.
+        /// The ticket.
         ticket: TicketId,
-        /// How long to remember that the adoption was taken back, where it was not found; 0 = not.
+        /// The TTL of the adopter's tombstone in milliseconds, or 0 for no tombstone.
         tomb_ms: u64,
     },
-    /// The same about a read/write lock, for an owner that takes this stance in it: `Acquire`, `Poll`,
-    /// `Leave`, `Release`, `Raise`, `Adopt` or `Unadopt`.
+    /// Applies a command to a read/write lock, for an owner in this state. The inner command is `Acquire`, `Poll`,
+    /// `Leave`, `Release`, `RaiseFence`, `Adopt` or `Unadopt`.
     RwLock(RwState, Box<Command>),
-    /// Stand among the waiting writers of a read/write lock, and ask for nothing: no new reader comes in.
+    /// Registers a waiting writer of a read/write lock without requesting the lock. This blocks new readers.
     WriteIntent {
-        /// The resource.
+        /// The lock.
         keys: Keys,
-        /// Who intends to write.
+        /// The waiting writer.
         waiter: WaiterId,
-        /// True where it has the lock as upgradeable.
+        /// True if the waiter already holds the lock in upgradeable mode.
         upgrades: bool,
-        /// How long the intent counts; 0 takes it back.
+        /// How long the registration lasts, in milliseconds. 0 removes it.
         beat_ms: u64,
     },
-    /// Become weaker at once: a writer reads on, or an upgrade that found no majority is taken back.
+    /// Switches to a weaker mode of a read/write lock, or rolls back an upgrade that did not reach a majority.
     Downgrade {
-        /// The resource.
+        /// The lock.
         keys: Keys,
         /// The owner.
         token: OwnerToken,
-        /// What it is from now on.
+        /// The owner's new state.
         to: RwState,
-        /// True where it takes an upgrade back, which was no writer's turn.
+        /// True for the rollback of an upgrade. Unlike a completed write, it does not give waiting readers priority.
         undo: bool,
-        /// What is to be done for those who wait.
+        /// How to notify waiters.
         wake: Wake,
     },
-    /// Show who holds a read/write lock.
+    /// Lists the holders of a read/write lock.
     InspectRwLock {
-        /// The resource.
+        /// The lock.
         keys: Keys,
     },
-    /// Show a resource.
+    /// Reads the state of a mutex or semaphore.
     Inspect {
-        /// The resource.
+        /// The lock.
         keys: Keys,
     },
-    /// Tell how long it is still remembered that the job of this resource is done.
+    /// Checks whether a run-once job is marked as done, and when that mark expires.
     CheckDone {
-        /// The resource.
+        /// The job's lock.
         keys: Keys,
-        /// If set, the node reports "not done" only if this owner has the lock there, and refuses otherwise.
+        /// If set, the node reports "not done" only if this owner holds the lock there, and returns a refusal
+        /// otherwise.
         owner: Option<OwnerToken>,
     },
-    /// Remember that the job of this resource is done, where that is not known.
+    /// Marks a run-once job as done, unless the mark already exists.
     MarkDone {
-        /// The resource.
+        /// The job's lock.
         keys: Keys,
-        /// For how long.
+        /// The mark's TTL in milliseconds.
         ms: u64,
     },
-    /// Tell about the server.
+    /// Reads the server's `INFO`.
     Info,
-    /// Tell what of that may have changed on the same connection: role, replicas and settings.
+    /// Reads the server properties that can change during a connection: role, replicas and configuration.
     RefreshInfo,
-    /// Tell about the server's memory alone: whether it may evict locks.
+    /// Reads only the memory settings, which show whether the server may evict locks.
     MemoryInfo,
-    /// Acquire, renew and release a reserved key like a real lock.
+    /// Acquires, renews and releases a reserved key like a real lock, as a health check.
     Trial {
-        /// The key; in a cluster each server has its own, with its tag behind it.
+        /// The reserved key. In a cluster, each server has a different hash tag appended.
         key: std::sync::Arc<str>,
-        /// False where it is enough that the server would take a write, and nothing is written.
+        /// If false, only checks that the server accepts writes, and writes nothing.
         writes: bool,
         /// True if the client uses fencing tokens.
         fencing: bool,
     },
-    /// Answer, whatever it is: asked where nobody has asked anything for a while.
+    /// Checks that an idle connection still responds.
     Ping {
-        /// A key that never exists, which every user may read who may have locks.
+        /// A key that never exists. Reading it needs no ACL permission beyond those for locking, unlike `PING`.
         key: std::sync::Arc<str>,
     },
-    /// Keep the marker of the node.
+    /// Reads and updates the restart marker, which reveals whether the node has lost its data.
     Marker(MarkerUpdate),
 }
 
-/// A request to own a key.
+/// A request to own a lock on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// The resource.
+    /// The lock.
     pub keys: Keys,
-    /// The owner to be.
+    /// The new owner.
     pub token: OwnerToken,
-    /// How long the key lives.
+    /// The TTL of the lock key.
     pub ttl: Ttl,
-    /// The fencing token this client proposes; `None` means no fencing.
+    /// The fencing token that the client proposes, or `None` without fencing.
     pub proposal: Option<u64>,
-    /// True where waiters in the queue go first.
+    /// True if queued waiters have priority over this claim.
     pub respects_queue: bool,
-    /// Limits `heed_queue` to waiters with a smaller score than this one.
+    /// Limits `respects_queue` to waiters whose queue score is smaller than this one.
     pub queued_since: Option<u64>,
-    /// Whether a grant reports the waiting flag.
+    /// True if a grant should report the waiting flag.
     pub checks_flag: bool,
 }
 
-/// A waiter's place in the queue.
+/// A waiter's entry in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuePosition {
-    /// Who waits.
+    /// The waiter.
     pub waiter: WaiterId,
-    /// How long it counts as alive without polling again.
+    /// How long the entry stays alive without another poll, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The score that was its place before it left the queue; `None` means the end.
+    /// The waiter's previous score, which restores its position. `None` joins at the end of the queue.
     pub score: Option<u64>,
-    /// Of several names the one whose queue it is; of a semaphore the slot to look at first; else 0.
+    /// For a multi-resource lock, the index of the name whose queue is used. For a semaphore, the slot to try first.
+    /// Otherwise 0.
     pub index: usize,
 }
 
 impl QueuePosition {
-    /// Returns the value of [`Release::put_back`] that removes `waiter` from the queue.
+    /// Returns the value of [`Release::requeue`] that removes `waiter` from the queue.
     pub fn leaving(waiter: WaiterId) -> Self {
         QueuePosition {
             waiter,
@@ -210,59 +220,58 @@ impl QueuePosition {
     }
 }
 
-/// One waiter: its client's wake-up channel and a number within the client.
+/// The identity of a waiter across all clients.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WaiterId {
-    /// The client, as it names its channel.
+    /// The waiter's client.
     pub client: ClientId,
-    /// The number.
+    /// A number that is unique within the client.
     pub number: u64,
 }
 
-/// The name of one client in queues and channels: random, not a secret.
+/// The random ID of a client, used in queue entries and in the name of its wake-up channel. It is not a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(pub std::sync::Arc<str>);
 
-/// Giving a lock back.
+/// A request to release a lock on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
-    /// The resource.
+    /// The lock.
     pub keys: Keys,
     /// The owner.
     pub token: OwnerToken,
-    /// The lease's fencing token, which every node's counter is lifted to.
+    /// The lease's fencing token. The node raises its counter to at least this value.
     pub fence: Option<FencingToken>,
-    /// How long to remember this release where the key was not found; 0 = not.
+    /// The TTL of the owner's tombstone in milliseconds, or 0 for no tombstone.
     pub tombstone_ms: u64,
-    /// The ticket whose work is done.
+    /// The ticket or run-once job to mark as done.
     pub spent: Option<SpentTicket>,
-    /// What is to be done for those who wait.
+    /// How to notify waiters.
     pub wake: Wake,
-    /// The position of a waiter that found no majority and continues to wait, or [`Place::leaving`] for a holder that
-    /// is still in the queue.
+    /// The position of a waiter that did not reach a majority and continues to wait, or [`QueuePosition::leaving`] for
+    /// a holder that is still in the queue.
     pub requeue: Option<QueuePosition>,
 }
 
-/// What a release does for those who wait, where the queue is.
+/// How a release notifies waiters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wake {
-    /// Nothing: the queue is elsewhere.
+    /// Notifies no waiter. Used on nodes that do not store the queue.
     Skip,
-    /// Tells the first waiter where the lock is free here: a claim is undone.
+    /// Notifies the first waiter if the lock is free on this node. Used to roll back a failed attempt.
     IfFree,
-    /// Tells the first waiter, whoever has the lock here: a holder gives it back, who may have won without this node,
-    /// and a key that is there may have been left behind.
+    /// Notifies the first waiter even if another owner has the key here. Used for a holder's release: the holder may
+    /// have won without this node, and the key here may be stale.
     Always,
-    /// Tells the caller whether somebody waits, which is cheaper with plain commands where nobody does;
-    /// in a script the same as `Next`.
+    /// Reports whether there are waiters instead of notifying them, which is possible without a script. If the release
+    /// needs a script anyway, this is the same as `Always`.
     CheckQueue,
-    /// Of a read/write lock: a writer is done, whether this node knew of it or not. Tells the readers
-    /// that it kept out.
+    /// Notifies the readers that a writer of a read/write lock blocked, even if this node never granted that writer.
     ReadersTurn,
 }
 
 impl Wake {
-    /// True where the first waiter is to be told, the lock being free here or not.
+    /// Returns true if the first waiter must be notified. `is_free` is whether the lock is free on this node.
     pub fn should_notify(self, is_free: bool) -> bool {
         match self {
             Wake::Skip => false,
@@ -272,19 +281,20 @@ impl Wake {
     }
 }
 
-/// A ticket whose work is done.
+/// A ticket to mark as spent because its job is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpentTicket {
-    /// Which.
+    /// The ticket.
     pub ticket: TicketId,
-    /// Who handed over with it; a try that was taken back may have left its key.
+    /// The owner that created the ticket. The release also deletes this owner's key, which a rolled-back adoption may
+    /// have restored.
     pub from: OwnerToken,
-    /// How long to remember that.
+    /// How long the node keeps the mark, in milliseconds.
     pub retention_ms: u64,
 }
 
 impl SpentTicket {
-    /// The mark of a job that runs once, done by this owner.
+    /// Returns the mark for a run-once job that `owner` has completed.
     pub fn once(owner: OwnerToken, retention_ms: u64) -> Self {
         SpentTicket {
             ticket: TicketId::once(),
@@ -297,33 +307,30 @@ impl SpentTicket {
 /// One lease to renew.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Renewal {
-    /// The resource.
+    /// The lock.
     pub keys: Keys,
     /// The owner.
     pub token: OwnerToken,
-    /// How long the key lives from now.
+    /// The new TTL of the lock key.
     pub ttl: Ttl,
-    /// True where plain commands do not do: the key may be another's.
+    /// True if the key may belong to another owner. A script must then compare the owner before it sets the expiry.
     pub needs_script: bool,
     /// The position of this renewal among the renewals of its lease, starting at 1.
     pub sequence: u64,
     /// True if the key gets exactly `ttl`, even if that shortens its expiry. The server then stores `sequence` and
     /// ignores earlier renewals. Once a lease has sent an exact renewal, all its later renewals must be exact.
     pub is_exact: bool,
-    /// The lease's fencing token, where a node may not have it.
+    /// The lease's fencing token, if a node's counter may still be below it.
     pub fence: Option<FencingToken>,
-    /// How its owner stands in a read/write lock; `None` for every other lock. All leases of one command
-    /// are of one kind.
+    /// The owner's state in a read/write lock, or `None` for other lock types. One command must not mix the two.
     pub rw_state: Option<RwState>,
-    /// The worker lock of the lease's ticket. It is renewed by a separate command.
+    /// The lock that admits only one worker for the lease's ticket. It is renewed by a separate command.
     pub worker_lock: Option<Keys>,
 }
 
-/// What may be asked of every command.
+/// The properties of a command. They are computed in one `match`, so that a new command must define all of them.
 struct Properties<'a> {
-    /// One resource, or several held as one.
     keys: Option<&'a Keys>,
-    /// The longest time that a key may live which it sets or renews.
     ttl_max: Option<Ttl>,
     leaves_state: bool,
     votes: bool,
@@ -387,28 +394,28 @@ impl Command {
         }
     }
 
-    /// What it is about, where that is one resource or several held as one.
+    /// Returns the lock that the command applies to. Returns `None` for renewals and for server-level commands.
     pub fn keys(&self) -> Option<&Keys> {
         self.properties().keys
     }
 
-    /// True where running it late, after its clean-up, would leave something behind. Such a
-    /// command is not sent to a node that hangs, and not sent again once it is void.
+    /// Returns true if the command would leave keys behind if it ran after its rollback. Such a command is not sent to
+    /// a stalled node, and is not resent after it was cancelled.
     pub fn leaves_state(&self) -> bool {
         self.properties().leaves_state
     }
 
-    /// True where the answer is counted by a majority: a node that lost data gives none that counts.
+    /// Returns true if the reply counts toward a majority. Replies from a node that has lost data must not count.
     pub fn votes(&self) -> bool {
         self.properties().votes
     }
 
-    /// The longest time that a key may live which this command sets or renews.
+    /// Returns the longest TTL that this command sets on a lock key.
     pub fn ttl_max(&self) -> Option<Ttl> {
         self.properties().ttl_max
     }
 
-    /// The command itself, whether it is about a read/write lock or any other.
+    /// Returns the command without its [`Command::RwLock`] wrapper, if it has one.
     pub fn inner(&self) -> &Command {
         match self {
             Command::RwLock(_, inner) => inner,
@@ -416,7 +423,7 @@ impl Command {
         }
     }
 
-    /// The same as [`Command::bare`], for changing the command.
+    /// Returns the command without its [`Command::RwLock`] wrapper, for modification.
     pub fn inner_mut(&mut self) -> &mut Command {
         match self {
             Command::RwLock(_, inner) => inner,
@@ -424,7 +431,7 @@ impl Command {
         }
     }
 
-    /// True where it is about a read/write lock.
+    /// Returns true if the command applies to a read/write lock.
     pub fn is_rwlock(&self) -> bool {
         match self {
             Command::RwLock(..)
@@ -436,7 +443,7 @@ impl Command {
         }
     }
 
-    /// True where it says that the work of a ticket, or of a job that runs once, is done.
+    /// Returns true if the command marks a ticket or a run-once job as done.
     pub fn marks_done(&self) -> bool {
         let spent = match self.inner() {
             Command::Release(release) => release.spent.as_ref(),
@@ -445,8 +452,8 @@ impl Command {
         spent.is_some_and(|spent| spent.retention_ms > 0)
     }
 
-    /// The same command for a node that keeps the queue or not, and whose fencing counter was raised
-    /// already or not.
+    /// Returns a copy without the work that one node does not need. Only the queue node handles waiters, and a node
+    /// whose fencing counter is already raised does not need the token.
     pub fn for_node(&self, is_home: bool, raised: bool) -> Command {
         let mut command = self.clone();
         match command.inner_mut() {
@@ -465,7 +472,7 @@ impl Command {
         command
     }
 
-    /// True where it is the same for a node that keeps the queue and for one that does not.
+    /// Returns true if the queue node and the other nodes receive the same command.
     pub fn is_same_for_all_nodes(&self) -> bool {
         match self {
             Command::Release(release) => {
@@ -475,8 +482,10 @@ impl Command {
         }
     }
 
-    /// The same clean-up where an earlier command may still arrive behind it: it remembers itself
-    /// for `ms`, and puts no waiter back, who stands there again by itself. Other commands stay as they are.
+    /// Returns a copy of a release or rollback that also sets a tombstone for `ms` milliseconds. Use it if the original
+    /// request may still arrive on an old connection. Other commands are returned unchanged.
+    ///
+    /// The copy does not requeue a waiter, because the waiter rejoins the queue with its next poll.
     pub fn with_tombstone(&self, ms: u64) -> Command {
         let mut command = self.clone();
         match command.inner_mut() {

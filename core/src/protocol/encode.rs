@@ -1,4 +1,10 @@
-//! Commands as words for a server.
+//! Encodes a [`Command`] as Redis commands for one server.
+//!
+//! This file chooses between plain commands (`plain.rs`) and Lua scripts, and builds the script calls for mutexes,
+//! multi-resource locks and semaphores. `rwlock.rs` builds the calls for read/write locks.
+//!
+//! The order of keys and arguments must match the header comment of each script in `scripts/`. `parse.rs` must make the
+//! same choice between scripts and plain commands, because their responses differ.
 
 use std::borrow::Cow;
 
@@ -11,14 +17,14 @@ use crate::protocol::wire::Capabilities;
 use crate::protocol::{plain, script, shared, trial};
 use crate::types::{FencingToken, Keys, TicketId};
 
-/// The words for `command`; a fault where this server cannot serve it.
+/// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
 pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {
     let mut speech = Encoded::new();
     append(&mut speech, command, can)?;
     Ok(speech)
 }
 
-/// Appends the words for `command`. Returns a fault if this server cannot serve the command.
+/// Appends the frames of `command`. Returns a fault if the server cannot run it.
 pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(), Fault> {
     check_supported(command, can)?;
     match command {
@@ -39,7 +45,7 @@ pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) ->
         } => {
             for keys in keys.queue_keys() {
                 begin_leave(to, keys);
-                // Nobody leaves.
+                // An empty waiter makes the script notify the next waiter without removing one.
                 to.arg(b"");
                 channel_prefix_arg(to, keys, can);
                 if *in_any_case {
@@ -176,7 +182,7 @@ pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) ->
             }
         }
         Command::MemoryInfo => to.command(&["INFO", "memory"]),
-        // Refused as any other write where writes are refused, and costs no disk and no replica anything.
+        // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.
         Command::Trial {
             key, writes: false, ..
         } => {
@@ -199,7 +205,7 @@ pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) ->
     Ok(())
 }
 
-/// A fault where the user of this server may not run what the command needs.
+/// Returns a fault if the server or its ACL does not allow what `command` needs.
 fn check_supported(command: &Command, can: &Capabilities) -> Result<(), Fault> {
     let (class, why) = match command {
         _ if command.is_rwlock() && !(can.scripts && can.queue) => (
@@ -278,11 +284,12 @@ fn poll_slots(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &
     speech.number(can.counter_count());
 }
 
-/// Which of the queues of `keys` a waiter stands in. A semaphore has one, whatever its waiter looked at first.
+/// Returns the index of the queue that a waiter uses. A semaphore has one queue, and uses `index` for a slot instead.
 fn queue_index(keys: &Keys, place: &QueuePosition) -> usize {
     place.index.min(keys.queue_keys().len() - 1)
 }
 
+/// Returns the first four keys of both poll scripts.
 fn poll_keys(claim: &Claim, queued: &Keys, can: &Capabilities) -> Vec<String> {
     vec![
         can.fence_key(&claim.keys),
@@ -293,13 +300,13 @@ fn poll_keys(claim: &Claim, queued: &Keys, can: &Capabilities) -> Vec<String> {
 }
 
 fn release_script(speech: &mut Encoded, release: &Release, can: &Capabilities) {
-    // Which slots an unanswered claim was granted is not known: any may be.
+    // If a semaphore claim got no reply, any slot may have been granted.
     let keys = match release.keys.is_slot_choice_pending() {
         true => Cow::Owned(all_slots(&release.keys)),
         false => Cow::Borrowed(&release.keys),
     };
     let (tombstone, spent) = (keys.tombstone(&release.token), release.spent.as_ref());
-    // Without a ticket no mark is set, and any key that is declared already does.
+    // Without a ticket the script ignores this key, so any key that is already declared serves as a placeholder.
     let mark = spent.map_or_else(
         || tombstone.clone(),
         |spent| keys.ticket_mark(&spent.ticket),
@@ -310,7 +317,7 @@ fn release_script(speech: &mut Encoded, release: &Release, can: &Capabilities) {
         let used = 1 + usize::from(keys.needs_worker_lock());
         names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
     }
-    // Without a score it had no place: put back, it would stand before everybody.
+    // A waiter without a score had no position. Requeueing it with score 0 would put it ahead of all others.
     let place = release.requeue.as_ref();
     let place = place.filter(|place| can.queue && (place.score.is_some() || place.is_leaving()));
     speech.call_script(&script::RELEASE, names.iter());
@@ -381,14 +388,14 @@ fn begin_leave(speech: &mut Encoded, keys: &Keys) {
     speech.call_script(&script::LEAVE, names.iter());
 }
 
-/// What every claim begins with.
+/// Appends the first arguments of every claim: owner token, TTL and proposed fencing token.
 fn claim_args(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     speech.arg(claim.token.as_bytes());
     speech.number(claim.ttl.as_millis());
     proposal_arg(speech, claim, can);
 }
 
-/// What every poll begins with.
+/// Appends the first arguments of both poll scripts.
 fn poll_args(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
     claim_args(speech, claim, can);
     waiter_arg(speech, &claim.keys, &place.waiter, can);
@@ -400,7 +407,7 @@ fn poll_args(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &C
     channel_prefix_arg(speech, &claim.keys, can);
 }
 
-/// The semaphore with all its slots picked: some servers let a script touch no other keys than those it was given.
+/// Returns the semaphore with all its slots chosen. Some servers let a script access only the keys that it declares.
 fn all_slots(keys: &Keys) -> Keys {
     keys.with_slots(&(0..keys.total_permits()).collect::<Vec<_>>())
 }
@@ -409,7 +416,7 @@ fn lock_keys(keys: &Keys) -> impl Iterator<Item = String> {
     keys.parts().iter().map(|part| part.lock().to_owned())
 }
 
-/// Adds the locks, the queues and the beats; tells how many locks and how many queues there are.
+/// Appends the lock keys, queue keys and heartbeat keys. Returns the number of locks and the number of queues.
 fn add_locks_and_queues(names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
     names.extend(lock_keys(keys));
     let queues = keys.queue_keys();
@@ -418,8 +425,8 @@ fn add_locks_and_queues(names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
     (keys.parts().len() as u64, queues.len() as u64)
 }
 
-/// A waiter as it stands in the queue of `keys`: `s` listens, `p` polls; for a semaphore with how many
-/// slots it wants.
+/// Returns a waiter's queue member, `<client>:<number>[:<slots requested>]:<s|p>`. The suffix is `s` if the waiter is
+/// subscribed to notifications, and `p` if it polls.
 pub fn waiter_member(keys: &Keys, id: &WaiterId, listens: bool) -> String {
     let (client, number) = (&id.client.0, id.number);
     let ear = if listens { 's' } else { 'p' };
@@ -433,8 +440,8 @@ fn waiter_arg(speech: &mut Encoded, keys: &Keys, id: &WaiterId, can: &Capabiliti
     speech.arg(waiter_member(keys, id, can.wake).as_bytes());
 }
 
-/// The proposed token: none where the counter may not be used, 0 where the script cannot bound it
-/// by the server's clock.
+/// Appends the proposed fencing token. It is empty without fencing, and 0 if the script cannot check it against the
+/// server's clock.
 pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     match claim.proposal.filter(|_| can.fencing) {
         Some(micros) => speech.number(if can.time { micros } else { 0 }),
@@ -442,7 +449,7 @@ pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabiliti
     }
 }
 
-/// What the channels of waiters begin with; nothing where the user may not publish on them.
+/// Appends the prefix of the wake-up channels, or an empty string if the ACL denies `PUBLISH`.
 pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     match can.publish {
         true => speech.arg(keys.wake_channel_prefix().as_bytes()),
@@ -450,18 +457,19 @@ pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabi
     }
 }
 
-/// Which fencing counter is that of `keys`.
+/// Appends the index of the fencing counter of `keys`.
 pub(super) fn counter_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     speech.number(keys.counter(can.counter_count()));
 }
 
-/// All fencing counters of `keys`, each once: they are the last arguments.
+/// Appends the indexes of all fencing counters of `keys`, without duplicates. Scripts expect them last.
 fn counter_args(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     for counter in can.counters_of(keys) {
         speech.number(counter);
     }
 }
 
+/// Returns the value to raise a fencing counter to, or 0 to leave the counter unchanged.
 pub(super) fn fence_target(fence: Option<FencingToken>, can: &Capabilities) -> u64 {
     fence.filter(|_| can.fencing).map_or(0, FencingToken::get)
 }

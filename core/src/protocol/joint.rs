@@ -1,7 +1,8 @@
-//! Releases of different owners that share one call of a script, on servers without a compare-and-delete command. The
-//! call costs a server more than what it does for one key.
+//! Merges consecutive releases into one script call, on servers without a compare-and-delete command.
 //!
-//! It stands for the first line of each release, and its reply is taken apart into what these lines would have got.
+//! On these servers every release needs a script, and the call itself costs more than deleting one key. The merged call
+//! replaces the first frame of each release. Its response is split into the responses that those frames would have
+//! received, so the layers above the connection do not notice the merge.
 
 use crate::protocol::classify;
 use crate::protocol::command::{Command, Release};
@@ -9,10 +10,11 @@ use crate::protocol::script;
 use crate::protocol::speech::Encoded;
 use crate::protocol::wire::{Capabilities, RespValue};
 
-/// More would hold the server's one thread for too long at a time.
+/// The maximum number of releases per call. A larger batch would block the single-threaded server for too long.
 const RELEASES_MAX: usize = 64;
 
-/// The call for the releases that `commands` begin with, and how many they are; `None` where they are fewer than two.
+/// Merges the releases at the start of `commands`. Returns the script call and the number of releases in it, or `None`
+/// if fewer than two can be merged.
 pub fn merge<'a>(
     commands: impl Iterator<Item = &'a Command> + Clone,
     can: &Capabilities,
@@ -43,12 +45,12 @@ fn as_mergeable<'a>(command: &'a Command, can: &Capabilities) -> Option<&'a Rele
     }
 }
 
-/// The reply to a call for `count` releases, as one word for each.
+/// Splits the response to a merged call into one response for each of its `count` releases.
 pub fn split(reply: RespValue, count: usize) -> Vec<RespValue> {
     match reply {
         RespValue::List(words) if words.len() == count => words,
-        // It may be about one key alone, such as one that the user may not touch. Nothing was deleted, so each release
-        // goes again by itself, as it does where the server has lost the script.
+        // Nothing was deleted, and the error may concern only one key, such as a key that the ACL denies. Reporting
+        // NOSCRIPT makes the connection resend each release separately.
         RespValue::Error(code, text) if !classify(&code, &text).may_have_run => {
             vec![RespValue::Error("NOSCRIPT".into(), String::new()); count]
         }

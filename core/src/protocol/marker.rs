@@ -1,4 +1,11 @@
-//! The marker of a node: by which a server that lost data is told from one that kept it.
+//! The restart marker: a key on each node that reveals whether the server has lost its data.
+//!
+//! A server that restarts without its data could grant a lock that it has already granted. The marker stores the *run*
+//! of the server (an ID of the server process), the longest TTL in use, and whether the node may vote. If the marker is
+//! missing or belongs to another run, the node does not vote until that TTL has passed.
+//!
+//! This file defines the input and the result of `scripts/marker.lua`. The `quorum` module compares the markers of all
+//! nodes and decides when a node votes again. See "Restarted servers" in `docs/proofs.md`.
 
 use std::sync::Arc;
 
@@ -7,93 +14,93 @@ use crate::protocol::parse::unexpected_reply;
 use crate::protocol::{Reply, RespValue};
 use crate::types::Ttl;
 
-/// The format of what clients keep on servers that this version reads, with all before it. A server may need a
-/// later one: its marker says so.
+/// The newest version of the stored format that this client can read. A marker can require a newer one.
 pub const FORMAT: u64 = 1;
 
-/// Something done to a node's marker. Whatever it is, a marker that is missing is set, one of another
-/// run of the server is set back, and its longest ttl is raised.
+/// An update of a node's marker. Every update creates a missing marker, resets a marker from another run, and records
+/// the client's TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkerUpdate {
     /// The marker's key.
     pub key: Arc<str>,
-    /// What to do besides.
+    /// The additional operation to perform.
     pub op: MarkerOp,
-    /// The longest ttl that this client uses: a node that votes remembers it for as long as such a lease can live.
+    /// The longest TTL that this client uses. A voting node remembers it for as long as such a lease can live.
     pub ttl: Ttl,
-    /// The longest that any client is known to use: a node that lost its data waits for it.
+    /// The longest TTL that any client is known to use. A node that has lost its data waits this long.
     pub ttl_max: Ttl,
-    /// Random: what the node is called from now on, should it turn out to have lost its data.
+    /// A random ID, which becomes the node's ID if the node turns out to have lost its data.
     pub fresh_id: String,
-    /// Which run of the server this connection goes to; `None` where it may not be asked.
+    /// The run of the server behind this connection, or `None` if the server does not report one.
     pub run: Option<Arc<str>>,
-    /// False where it may go to another by now: then the marker is not compared.
+    /// False if a proxy may have switched the connection to another server. `run` is then not compared with the marker.
     pub compares_run: bool,
-    /// Whether the server keeps all that it acknowledged; `None` where it may not be asked.
+    /// Whether the server persists every write that it acknowledges, or `None` if that is unknown.
     pub is_durable: Option<bool>,
 }
 
-/// What to do to a marker.
+/// The operation that a [`MarkerUpdate`] performs in addition to its routine checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MarkerOp {
-    /// Nothing more.
+    /// Does nothing else.
     Refresh,
-    /// Let the node vote at once: it was found blank together with all others.
+    /// Lets the node vote immediately. All nodes were blank at the same time, so the deployment is new.
     Open {
-        /// The id it had then.
+        /// The node's ID at that time. The operation is ignored if the ID has changed.
         id: String,
-        /// The ids of all nodes that were found so.
+        /// The IDs of all nodes at that time.
         with: Vec<String>,
     },
-    /// Let the node vote once the longest ttl has passed since it was first seen.
+    /// Lets the node vote once the longest TTL has passed since its data loss was detected.
     NotVoting {
-        /// The id it was seen with.
+        /// The node's ID when it was checked. The operation is ignored if the ID has changed.
         id: String,
-        /// True where other nodes remember that the cluster was in use.
+        /// True if other nodes show that the deployment was already in use.
         in_use: bool,
     },
-    /// Let the node vote now, as its operator wants.
+    /// Lets the node vote immediately, at an operator's request.
     Admit,
 }
 
-/// Where a node stands.
+/// The voting state that a marker records. Only `Open` nodes vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerState {
-    /// Found without a marker; the other nodes have not been asked yet.
+    /// The node had no marker, and the other nodes have not been checked yet.
     New,
-    /// Found without a marker, and nobody who was asked remembers a use of the cluster.
+    /// The node had no marker, and none of the checked nodes shows earlier use.
     Blank,
-    /// Restarted; the longest ttl that the other nodes know has not been asked for yet.
+    /// The node restarted, and the other nodes have not been asked for their longest TTL yet.
     Lost,
-    /// Restarted; it votes again when its time is over.
+    /// The node restarted, and votes again when its waiting period ends.
     NotVoting,
-    /// It votes.
+    /// The node votes.
     Open,
 }
 
-/// A node's marker.
+/// The contents of a node's marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marker {
-    /// Where the node stands.
+    /// The node's voting state.
     pub state: MarkerState,
-    /// What it is called since it was last seen without its data.
+    /// A random ID that changes whenever the node is found without its data.
     pub id: String,
-    /// How long until it votes, by its own clock.
+    /// The milliseconds until the node votes, by the server's clock.
     pub left_ms: u64,
-    /// The longest ttl it knows of.
+    /// The longest TTL that the node remembers, in milliseconds.
     pub ttl_max_ms: u64,
-    /// Votes for leases that live for longer do not count: it would forget that ttl too early.
+    /// The longest TTL recorded in the current period, in milliseconds. Votes for a longer TTL do not count, because
+    /// the node would forget that TTL while the lease is still live.
     pub recorded_ttl_ms: u64,
-    /// The ids of the nodes it was opened together with, blank as they all were.
+    /// The IDs of the blank nodes that were opened together with this one.
     pub opened_with: Vec<String>,
-    /// The run of the server that it belongs to; `None` where that cannot be told.
+    /// The run that the marker belongs to, or `None` if it is unknown.
     pub run: Option<String>,
-    /// The node does not vote, and this run of it had been replaced by another before: both are at work.
+    /// True if the node does not vote and a run that was replaced has returned. Two servers share the address.
     pub runs_alternate: bool,
 }
 
 impl Marker {
-    /// Reads what the script says.
+    /// Parses the result of `marker.lua`.
     pub(super) fn parse(list: &[RespValue]) -> Result<Reply, Fault> {
         if let [RespValue::Bytes(word), RespValue::Int(format)] = list
             && word == b"newer"
@@ -129,7 +136,7 @@ impl Marker {
     }
 }
 
-/// The server keeps what this version must not touch: a format that it does not read, or a marker in another form.
+/// Returns the fault for a server that requires a newer client. `format` is 0 if the marker itself is unreadable.
 fn too_new(format: i64) -> Fault {
     let why = if format > 0 {
         format!(
@@ -141,18 +148,18 @@ fn too_new(format: i64) -> Fault {
     Fault::refused(FaultClass::Unsupported, why)
 }
 
-/// What a run is called that is known by its start, in seconds of the server's wall clock.
+/// The prefix of a run that is identified by the server's start time, in Unix seconds.
 pub(crate) const START_TIME_PREFIX: &str = "start:";
 
-/// Servers tell for how many seconds they run, so two readings of one start may be so far apart.
+/// The maximum difference between two readings of one start time. Servers report their uptime in whole seconds.
 const START_TIME_TOLERANCE_SECS: u64 = 2;
 
-/// When a run began, where it is known by that.
+/// Returns the start time of a run that is identified by it.
 fn start_time(run: &str) -> Option<u64> {
     run.strip_prefix(START_TIME_PREFIX)?.parse().ok()
 }
 
-/// True where two words stand for the same run of a server.
+/// Returns true if both strings identify the same run of a server.
 pub fn is_same_run(one: &str, other: &str) -> bool {
     match (start_time(one), start_time(other)) {
         (Some(one), Some(other)) => one.abs_diff(other) <= START_TIME_TOLERANCE_SECS,
@@ -161,7 +168,7 @@ pub fn is_same_run(one: &str, other: &str) -> bool {
 }
 
 impl MarkerState {
-    /// The letter that stands for it on the server.
+    /// Returns the letter that represents this state in the marker.
     pub const fn letter(self) -> &'static str {
         match self {
             MarkerState::New => "n",
@@ -172,7 +179,7 @@ impl MarkerState {
         }
     }
 
-    /// The state that a letter stands for.
+    /// Parses the result of [`MarkerState::letter`].
     pub fn from_letter(letter: &[u8]) -> Option<Self> {
         use MarkerState::{Blank, Lost, New, NotVoting, Open};
         let all = [New, Blank, Lost, NotVoting, Open];
@@ -180,14 +187,14 @@ impl MarkerState {
             .find(|state| state.letter().as_bytes() == letter)
     }
 
-    /// True where nothing on the node tells that the cluster was ever in use.
+    /// Returns true if nothing on the node shows that the deployment was ever used.
     pub const fn is_blank(self) -> bool {
         matches!(self, MarkerState::New | MarkerState::Blank)
     }
 }
 
 impl MarkerUpdate {
-    /// Several ids as the one word they are kept as.
+    /// Joins node IDs into one marker field. An empty list is `-`.
     pub fn join_ids(ids: &[String]) -> String {
         if ids.is_empty() {
             return "-".to_owned();
@@ -195,7 +202,7 @@ impl MarkerUpdate {
         ids.join(",")
     }
 
-    /// The ids in such a word.
+    /// Splits the result of [`MarkerUpdate::join_ids`].
     pub fn split_ids(word: &str) -> Vec<String> {
         let ids = word.split(',').filter(|id| !id.is_empty() && *id != "-");
         ids.map(str::to_owned).collect()

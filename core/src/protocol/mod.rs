@@ -1,4 +1,8 @@
-//! What is said to a server and what it says back, as data: commands, Lua scripts, replies. Pure.
+//! The protocol between the engine and one Redis or Valkey server, without any I/O.
+//!
+//! The engine describes an operation as a [`Command`]. [`Request::encode`] turns it into Redis commands or Lua script
+//! calls, depending on the server's [`Capabilities`]. The `node` module sends them, and [`parse()`] turns the responses
+//! into a [`Reply`]. `docs/wire-format.md` specifies the keys and commands.
 
 mod class;
 mod command;

@@ -1,4 +1,8 @@
-//! The words that come back, as replies.
+//! Parses a server's responses into a [`Reply`].
+//!
+//! This is the counterpart of `encode.rs`, and must make the same choice between scripts and plain commands. The header
+//! comment of each script in `scripts/` describes its result. A response with an unexpected shape is a fault that
+//! leaves open whether the command ran, so the caller still cleans up after it.
 
 use crate::error::{Fault, FaultClass};
 use crate::protocol::command::{Command, Renewal};
@@ -11,9 +15,7 @@ use crate::protocol::wire::{Capabilities, RespValue};
 use crate::protocol::{classify, plain, shared, trial};
 use crate::types::{FencingToken, Keys, OwnerToken};
 
-/// The reply to `command` in the server's words, of which there is one per line of [`encode`].
-///
-/// [`encode`]: crate::protocol::encode
+/// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
 pub fn parse(
     command: &Command,
     can: &Capabilities,
@@ -22,14 +24,14 @@ pub fn parse(
     let mut words = words.into_iter();
     let mut reply = parse_main(command, can, &mut words)?;
     if let (Command::Acquire(claim), Reply::Granted(grant)) = (command.inner(), &mut reply) {
-        // After an error the flag may be set.
+        // If the check failed, assume that the flag is set.
         grant.waiting_flag =
             claim.reads_flag(can) && !matches!(words.next(), Some(RespValue::Int(0)));
     }
     Ok(reply)
 }
 
-/// Parses every word except the check of the waiting flag, which is the last one.
+/// Parses all responses except the check of the waiting flag, which comes last.
 fn parse_main(
     command: &Command,
     can: &Capabilities,
@@ -57,7 +59,7 @@ fn parse_main(
         Command::RefreshInfo => return parse_refresh(words),
         _ => {}
     }
-    // Everything else is answered in one word, and about a read/write lock in the same.
+    // All other commands are decided by their first response. Read/write locks use the same formats as mutexes.
     let word = match words.next() {
         Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
         Some(word) => word,
@@ -120,7 +122,7 @@ fn parse_main(
     }
 }
 
-/// Parses the lock's value, if there is an `owner` to compare it with, and the time left of the job's mark.
+/// Parses the lock's value, if there is an `owner` to compare it with, and the remaining TTL of the job's "done" mark.
 fn parse_check_done(
     owner: Option<&OwnerToken>,
     mut words: impl Iterator<Item = RespValue>,
@@ -143,8 +145,7 @@ fn parse_check_done(
     }
 }
 
-/// One word for each lease, of which there may be several for one that holds several keys: it is
-/// renewed where all of them are.
+/// Combines one status per key into one status per lease. A lease is renewed only if all its keys are.
 pub(super) fn per_lease(
     leases: &[Renewal],
     words: impl Iterator<Item = Result<RenewStatus, Fault>>,
@@ -162,6 +163,7 @@ pub(super) fn per_lease(
     }
 }
 
+/// Builds the reply for a successful claim.
 pub(super) fn granted(
     counted: FenceStatus,
     again: bool,
@@ -177,7 +179,7 @@ pub(super) fn granted(
     }))
 }
 
-/// The fault in a word that is no answer.
+/// Returns the fault for a response that is an error, is missing, or has an unexpected type.
 pub(super) fn to_fault(word: Option<RespValue>) -> Fault {
     match word {
         Some(RespValue::Error(code, text)) => classify(&code, &text),
@@ -185,7 +187,8 @@ pub(super) fn to_fault(word: Option<RespValue>) -> Fault {
     }
 }
 
-/// A refusal has the waiter's score, or the owner where a lease was to be taken over, and which lock it is.
+/// Parses the result of a claim script. In a refusal, the fifth element is the holder's token if `is_adopt` is true,
+/// and the waiter's score otherwise.
 fn parse_claim(list: Vec<RespValue>, keys: &Keys, names_owner: bool) -> Result<Reply, Fault> {
     let text = |word: Option<&RespValue>| match word {
         Some(RespValue::Bytes(bytes)) => Ok(bytes.clone()),
@@ -254,6 +257,7 @@ fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {
     parse_fence(bytes).map(|token| token.map_or(FenceStatus::Unused, FenceStatus::Raised))
 }
 
+/// Parses a fencing token. An empty string means that there is none.
 pub(super) fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
     if bytes.is_empty() {
         return Ok(None);
@@ -267,12 +271,12 @@ pub(super) fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
         .ok_or_else(unexpected_reply)
 }
 
-/// A reply that does not fit its command: nothing is known of what the server did.
+/// Returns the fault for a response that does not match its command. The command may or may not have run.
 pub(super) fn unexpected_reply() -> Fault {
     Fault::unresolved(FaultClass::Protocol, "the reply does not fit the command")
 }
 
-/// The waiter's number in a wake-up message.
+/// Extracts the waiter's number from a wake-up message, which starts with `<client>:<number>`.
 pub fn waiter_number(message: &[u8]) -> Option<u64> {
     std::str::from_utf8(message)
         .ok()?

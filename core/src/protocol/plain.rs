@@ -1,8 +1,11 @@
-//! Claims and releases as plain commands, which cost a server a third of a script, and the answers to them; also what
-//! users get who may not run scripts: no fencing, no queue, no hand-over.
+//! Acquires, renews and releases locks with plain Redis commands instead of Lua scripts.
 //!
-//! Each line is a command of its own. That a fencing counter went up while the keys were the owner's is
-//! sure by their order, on one connection: first the keys, then the counters.
+//! Plain commands cost a server about a third of the CPU of a script, so they handle the uncontended case. They are
+//! also the fallback if the ACL denies scripts. That fallback has no fencing tokens, waiter queue or tickets.
+//!
+//! Unlike a script, a sequence of plain commands is not atomic. Safety depends on their order on one connection. For
+//! example, a claim sets the lock keys first and raises the fencing counters afterwards, so the counters are raised
+//! while the caller owns the lock.
 
 use crate::error::Fault;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
@@ -16,7 +19,7 @@ use crate::protocol::wire::{Capabilities, CompareDelete, RespValue};
 use crate::types::{FencingToken, Keys, TicketId, is_newer_format, is_own_format};
 
 impl Claim {
-    /// True where plain commands suffice. A semaphore's home picks the slots by script.
+    /// Returns true if the claim is sent as plain commands. Choosing semaphore slots always needs a script.
     pub fn is_plain(&self, can: &Capabilities) -> bool {
         match can.scripts {
             true => {
@@ -35,12 +38,12 @@ impl Claim {
 }
 
 impl Release {
-    /// True where its plain commands also ask whether somebody waits.
+    /// Returns true if the plain form of the release also checks for waiters.
     pub(crate) fn checks_queue(&self, can: &Capabilities) -> bool {
         self.wake == Wake::CheckQueue && can.queue
     }
 
-    /// True where plain commands suffice: nothing is to be remembered and nobody to be called.
+    /// Returns true if the release is sent as plain commands. Setting a mark or notifying a waiter needs a script.
     pub fn is_plain(&self, can: &Capabilities) -> bool {
         if !can.scripts {
             return !self.keys.is_multi();
@@ -53,19 +56,19 @@ impl Release {
             && (self.fence.is_none() || can.plain)
     }
 
-    /// What its plain commands raise the counters to.
+    /// Returns the value that the plain form of the release raises the fencing counters to.
     fn plain_fence_target(&self, can: &Capabilities) -> Option<FencingToken> {
         self.fence.filter(|_| can.plain)
     }
 }
 
-/// True where no script is needed to have all `keys` or none.
+/// Returns true if plain commands can set either all of `keys` or none.
 fn is_atomic_without_script(keys: &Keys, can: &Capabilities) -> bool {
     !keys.is_multi()
         || can.msetex && can.compare_delete.is_some() && !can.sharded && !keys.is_semaphore()
 }
 
-/// True where a user who may not run scripts can have the command.
+/// Returns true if `command` can run on a server that denies scripts.
 pub(super) fn works_without_scripts(command: &Command, can: &Capabilities) -> bool {
     match command {
         Command::Acquire(claim) => claim.is_plain(can),
@@ -84,7 +87,7 @@ pub(super) fn works_without_scripts(command: &Command, can: &Capabilities) -> bo
     }
 }
 
-/// The keys if they are free, then the counters.
+/// Encodes a claim: sets the keys if they are free, raises the fencing counters, and checks for waiters.
 pub(super) fn claim(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     if claim.keys.is_multi() {
         set_all_if_free(speech, claim);
@@ -100,7 +103,7 @@ pub(super) fn claim(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     }
 }
 
-/// Checks whether the waiting flag of any of the keys is set.
+/// Encodes a check of the waiting flags, which show that another node has a queue for one of the keys.
 pub(super) fn check_flag(speech: &mut Encoded, keys: &Keys) {
     speech.command(&["EXISTS"]);
     for queued in keys.queue_keys() {
@@ -122,7 +125,7 @@ fn set_if_free(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
     }
 }
 
-/// All keys where nobody has any. Who has the first tells whether they are the claim's own already.
+/// Encodes `MSETEX … NX` for all keys. The preceding `GET` shows whether this claim already owns them.
 fn set_all_if_free(speech: &mut Encoded, claim: &Claim) {
     let parts = claim.keys.parts();
     speech.command(&["GET", claim.keys.lock()]);
@@ -137,7 +140,7 @@ fn set_all_if_free(speech: &mut Encoded, claim: &Claim) {
     speech.number(claim.ttl.as_millis());
 }
 
-/// Whether anybody waits for any of the keys.
+/// Encodes a check for waiters on any of the keys.
 fn check_queue(speech: &mut Encoded, keys: &Keys) {
     speech.command(&["EXISTS"]);
     for queued in keys.queue_keys() {
@@ -145,7 +148,7 @@ fn check_queue(speech: &mut Encoded, keys: &Keys) {
     }
 }
 
-/// The counters of `keys`, each with what it is to be at least. One said twice goes up once.
+/// Appends the `ZADD` arguments that raise each fencing counter to `to`. A counter that is listed twice changes once.
 fn counter_scores(speech: &mut Encoded, keys: &Keys, to: u64, can: &Capabilities) {
     for part in keys.parts() {
         speech.number(to);
@@ -153,6 +156,7 @@ fn counter_scores(speech: &mut Encoded, keys: &Keys, to: u64, can: &Capabilities
     }
 }
 
+/// Encodes a release: deletes the keys, raises the fencing counters, and checks for waiters.
 pub(super) fn release(speech: &mut Encoded, release: &Release, can: &Capabilities) {
     delete(speech, release, can);
     if let Some(fence) = release.plain_fence_target(can) {
@@ -164,7 +168,7 @@ pub(super) fn release(speech: &mut Encoded, release: &Release, can: &Capabilitie
     }
 }
 
-/// Renews each lease where the key is its owner's.
+/// Encodes a renewal with `SET … IFEQ`, for servers that deny scripts.
 pub(super) fn extend(speech: &mut Encoded, leases: &[Renewal]) {
     for lease in leases {
         let token = lease.token.as_bytes();
@@ -176,8 +180,8 @@ pub(super) fn extend(speech: &mut Encoded, leases: &[Renewal]) {
     }
 }
 
-/// True where keys only have to be given their time and read, all at once, and no counter is to be raised. In a cluster a
-/// slot may be on its way, and then only single commands are served.
+/// Returns true if the renewal only has to set expiries and read owners, and can read all keys with one `MGET`. A
+/// cluster is excluded because it serves only single commands while a slot migrates.
 pub(super) fn is_simple_renewal(
     leases: &[Renewal],
     fill_in: Option<&TicketId>,
@@ -192,7 +196,7 @@ pub(super) fn is_simple_renewal(
     !can.sharded && fill_in.is_none() && leases.iter().all(is_plain)
 }
 
-/// True where [`lengthen`] does.
+/// Returns true if the leases can be renewed by [`renew_with_pexpire`].
 pub(super) fn can_use_pexpire(
     leases: &[Renewal],
     fill_in: Option<&TicketId>,
@@ -201,8 +205,10 @@ pub(super) fn can_use_pexpire(
     can.pexpire_gt && is_simple_renewal(leases, fill_in, can)
 }
 
-/// Gives every key its time, and then asks whose it is: a key that is still the owner's was so when it got its time.
-/// One that is another's by then lives no shorter for it.
+/// Encodes `PEXPIRE … GT` for every key, followed by one `MGET` of the owners.
+///
+/// If the caller still owns a key at the `MGET`, it also owned the key at the `PEXPIRE`. If another owner has the key,
+/// `GT` ensures that its expiry is not shortened.
 pub(super) fn renew_with_pexpire(speech: &mut Encoded, leases: &[Renewal]) {
     for lease in leases {
         for part in lease.keys.parts() {
@@ -222,6 +228,7 @@ pub(super) fn inspect(speech: &mut Encoded, keys: &Keys) {
     speech.command(&["PTTL", keys.lock()]);
 }
 
+/// Encodes a compare-and-delete of each key. Servers without such a command get a minimal script.
 fn delete(speech: &mut Encoded, release: &Release, can: &Capabilities) {
     for part in release.keys.parts() {
         let lock = part.lock();
@@ -234,7 +241,7 @@ fn delete(speech: &mut Encoded, release: &Release, can: &Capabilities) {
     }
 }
 
-/// The answers to the lines of a claim.
+/// Parses the responses to [`claim`].
 pub(super) fn parse_claim(
     claim: &Claim,
     can: &Capabilities,
@@ -260,7 +267,7 @@ pub(super) fn parse_claim(
             }
             Some(RespValue::Int(_)) => FenceStatus::ProposalTooLow,
             word => {
-                // The keys may be set all the same.
+                // The keys may have been set despite this error.
                 let fault = to_fault(word);
                 return set.and(Err(Fault {
                     may_have_run: true,
@@ -273,7 +280,7 @@ pub(super) fn parse_claim(
     match set? {
         Ok(again) => match queue.flatten() {
             Some(RespValue::Int(0)) | None => granted(counted, again, None, Vec::new()),
-            // Others wait: the keys are given back.
+            // The keys were set, but waiters have priority. The caller releases the keys.
             Some(RespValue::Int(_)) => Ok(Reply::Refused(Refusal::new(RefusalKind::Queued))),
             word => Err(Fault {
                 may_have_run: true,
@@ -287,13 +294,13 @@ pub(super) fn parse_claim(
     }
 }
 
-/// Whether as many counters went up as `keys` have.
+/// Returns true if `raised`, the result of `ZADD … CH`, equals the number of fencing counters of `keys`.
 fn all_counters_raised(raised: i64, keys: &Keys, can: &Capabilities) -> bool {
     let is = |count: usize| usize::try_from(raised) == Ok(count);
     is(keys.parts().len()) || keys.is_multi() && is(can.counters_of(keys).len())
 }
 
-/// Whether `SET … NX GET` found the key free, or found the claim's own token there; else who has it.
+/// Parses the response to `SET … NX GET`. The inner result is a refusal, or whether the claim already owned the key.
 fn parse_set(claim: &Claim, word: Option<RespValue>) -> Result<Result<bool, Refusal>, Fault> {
     match word {
         Some(RespValue::Nil | RespValue::Okay) => Ok(Ok(false)),
@@ -303,7 +310,7 @@ fn parse_set(claim: &Claim, word: Option<RespValue>) -> Result<Result<bool, Refu
     }
 }
 
-/// The same of several keys, by what `GET` of the first and `MSETEX … NX` of all said.
+/// Parses the responses to [`set_all_if_free`]. The result has the same meaning as in [`parse_set`].
 fn parse_msetex(
     claim: &Claim,
     owner: Option<RespValue>,
@@ -312,19 +319,20 @@ fn parse_msetex(
     match set {
         Some(RespValue::Int(1)) => Ok(Ok(false)),
         Some(RespValue::Int(0)) => Ok(match owner {
-            // They are set together.
+            // The keys are set atomically, so owning the first means owning all.
             Some(RespValue::Bytes(value)) if value == claim.token.as_bytes() => Ok(true),
             Some(RespValue::Bytes(value)) => Err(Refusal {
                 key_index: Some(0),
                 ..refusal_for(&value)
             }),
-            // It is another, which the queue's script will tell.
+            // A key other than the first is held. The poll script will report which one.
             _ => Err(Refusal::new(RefusalKind::Held)),
         }),
         word => Err(to_fault(word)),
     }
 }
 
+/// Returns the refusal for a lock key that contains another owner's `value`.
 fn refusal_for(value: &[u8]) -> Refusal {
     Refusal::new(if is_own_format(value) {
         RefusalKind::Held
@@ -335,7 +343,7 @@ fn refusal_for(value: &[u8]) -> Refusal {
     })
 }
 
-/// The answers to the lines of a release.
+/// Parses the responses to [`release`].
 pub(super) fn parse_release(
     release: &Release,
     can: &Capabilities,
@@ -345,13 +353,13 @@ pub(super) fn parse_release(
     for _ in release.keys.parts() {
         match words.next() {
             Some(RespValue::Int(1)) => {}
-            // The command answers 0 for a missing key and for another owner's alike.
+            // The command returns 0 both for a missing key and for another owner's key.
             Some(RespValue::Int(_)) => found = ReleaseStatus::Missing,
             word => return Err(to_fault(word)),
         }
     }
     if release.plain_fence_target(can).is_some() {
-        // The keys are gone all the same; a counter that could not be raised is another lock's concern.
+        // Ignore the response to ZADD. The keys are deleted even if the counter could not be raised.
         words.next();
     }
     match words.next().filter(|_| release.checks_queue(can)) {
@@ -360,21 +368,21 @@ pub(super) fn parse_release(
     }
 }
 
-/// The answers to the lines of [`extend`].
+/// Parses the responses to [`extend`].
 pub(super) fn parse_extend(
     leases: &[Renewal],
     words: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let words = words.map(|word| match word {
         RespValue::Okay => Ok(RenewStatus::Renewed),
-        // IFEQ tells neither a missing key nor another owner apart.
+        // IFEQ does not distinguish a missing key from another owner's key.
         RespValue::Nil => Ok(RenewStatus::OtherOwner),
         word => Err(to_fault(Some(word))),
     });
     per_lease(leases, words)
 }
 
-/// The answers to the lines of [`lengthen`].
+/// Parses the responses to [`renew_with_pexpire`].
 pub(super) fn parse_pexpire_renewal(
     leases: &[Renewal],
     mut words: impl Iterator<Item = RespValue>,
@@ -405,7 +413,7 @@ pub(super) fn parse_pexpire_renewal(
     per_lease(leases, said)
 }
 
-/// The answers to the lines of [`inspect`].
+/// Parses the responses to [`inspect`].
 pub(super) fn parse_view(mut words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
     let value = match words.next() {
         Some(RespValue::Bytes(bytes)) => Some(bytes),

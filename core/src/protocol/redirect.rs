@@ -5,22 +5,22 @@ use crate::error::{Fault, FaultClass};
 use crate::protocol::command::Command;
 use crate::protocol::wire::RespValue;
 
-/// Where a command is to be said instead.
+/// A `MOVED` or `ASK` redirection to another server of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redirect {
-    /// The server; without a host it is at the one that answered.
+    /// The server to send the command to. An empty host means the host that responded.
     pub target: Endpoint,
-    /// True where it is so for this command only (`ASK`), because its slot is on its way there.
+    /// True for `ASK`, which applies only to this command because its slot is being migrated.
     pub is_ask: bool,
 }
 
 impl Redirect {
-    /// What the words that answer `command` say of another server, if any do.
+    /// Finds a redirection in the responses to `command`. Returns `None` if there is none to act on.
     ///
-    /// A command of several lines is never followed along `ASK`: each line has keys of its own, some of which may
-    /// still be here. It can be asked again soon.
+    /// `ASK` is not followed for a command with several frames, because the keys of some frames may not have migrated
+    /// yet. The result is then a transient fault, and the caller can retry.
     pub fn parse(command: &Command, words: &[RespValue]) -> Option<Result<Redirect, Fault>> {
-        // A marker belongs to its server, wherever its slot goes.
+        // A restart marker describes one server, so it must not follow its slot to another.
         if matches!(command, Command::Marker(_)) {
             return None;
         }
@@ -35,7 +35,7 @@ impl Redirect {
                 })?;
         let is_release = matches!(command, Command::Release(_));
         match endpoint(text) {
-            // The lock is gone; the rest is another's concern.
+            // The first frame has already deleted the lock, so there is nothing to resend.
             _ if is_release && index > 0 => None,
             Some(at) if !once || words.len() == 1 => Some(Ok(Redirect {
                 target: at,
@@ -49,7 +49,7 @@ impl Redirect {
     }
 }
 
-/// The address behind the slot's number.
+/// Parses the address in the text of a redirection, `<slot> <host>:<port>`.
 fn endpoint(text: &str) -> Option<Endpoint> {
     let (host, port) = text.split_ascii_whitespace().nth(1)?.rsplit_once(':')?;
     Some(Endpoint {

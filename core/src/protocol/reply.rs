@@ -1,97 +1,100 @@
-//! What one node answers, as data.
+//! The parsed replies of one node, independent of whether a script or plain Redis commands produced them.
+//!
+//! A reply is one node's view. The `quorum` module combines the replies of all nodes into a decision.
 
 use crate::protocol::marker::Marker;
 use crate::protocol::redirect::Redirect;
 use crate::types::{FencingToken, Mode};
 
-/// A node's answer to a [`crate::protocol::Command`].
+/// A node's reply to a [`Command`](crate::protocol::Command).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The key is the caller's.
+    /// The caller owns the lock on this node.
     Granted(Grant),
-    /// The key is not the caller's.
+    /// The caller does not own the lock on this node.
     Refused(Refusal),
-    /// What became of each lease, in the order asked.
+    /// The result for each renewed lease, in request order.
     Extended(Vec<RenewStatus>),
-    /// What a release or a roll-back found.
+    /// The result of a release, a downgrade or a rollback.
     Released(ReleaseStatus),
-    /// The same, and somebody waits here and was not called.
+    /// The result of a release that found waiters and did not notify them.
     ReleasedWithWaiters(ReleaseStatus),
-    /// The counter after a write-back; `None` where the key is not the caller's.
+    /// The fencing counter after it was raised, or `None` if the caller does not own the lock.
     Raised(Option<FencingToken>),
     /// Whether the waiter was in the queue.
     Left(bool),
-    /// Whether anybody stands in the queue.
+    /// Whether the lock has waiters.
     HasWaiters(bool),
-    /// A resource on this node.
+    /// The state of a mutex or semaphore.
     Inspected(LockView),
-    /// For how many milliseconds more it is remembered that the job is done; `None` where it is not.
+    /// The milliseconds until a run-once job's "done" mark expires, or `None` if there is no mark.
     DoneFor(Option<u64>),
-    /// The mark of a completed job, or the waiting flag, is stored.
+    /// The "done" mark or the waiting flag was stored.
     Stored,
-    /// The server takes what a lock needs.
+    /// A trial lock or a ping succeeded.
     Ok,
-    /// Who holds a read/write lock on this node.
+    /// The holders of a read/write lock.
     RwLockHolders(RwLockView),
-    /// The server.
+    /// The server's properties.
     Info(Box<ServerInfo>),
-    /// The node's marker.
+    /// The node's restart marker.
     Marker(Box<Marker>),
-    /// Another server of the cluster has the keys.
+    /// Another server of the cluster is responsible for the keys.
     Redirected(Redirect),
 }
 
-/// A key won.
+/// The details of a successful claim on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// What the node's fencing counter says of it.
+    /// The effect of the claim on the node's fencing counter.
     pub fence: FenceStatus,
-    /// True where the key was already the caller's: an earlier reply was lost, or two entries of
-    /// the node list are one server.
+    /// True if the caller already owned the key. Either an earlier reply was lost, or two entries of the node list are
+    /// the same server.
     pub already_owned: bool,
-    /// The place the waiter had, if it came from the queue.
+    /// The waiter's queue score, if the claim was made from the queue.
     pub score: Option<u64>,
-    /// The slots that a semaphore's home picked.
+    /// The semaphore slots that the node chose.
     pub slots: Vec<u32>,
-    /// True if the claim checked the waiting flag and found it set.
+    /// True if the claim checked the waiting flag, which shows that another node has a queue, and found it set.
     pub waiting_flag: bool,
 }
 
-/// What a fencing counter says of a key won.
+/// The effect of a successful claim on the node's fencing counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceStatus {
-    /// It was not asked, or cannot count.
+    /// Fencing is off, or the node does not support it.
     Unused,
-    /// It went up to exactly this while the key was the caller's.
+    /// The counter was raised to exactly this value while the caller owned the key.
     Raised(FencingToken),
-    /// It was at the proposal or past it already: the key is not counted yet.
+    /// The counter was already at or above the proposed token. It has not been raised for this claim yet.
     ProposalTooLow,
 }
 
-/// A key not won.
+/// The details of a rejected claim on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Why.
+    /// The reason.
     pub kind: RefusalKind,
-    /// How long the holder's key still lives, if known.
+    /// The remaining TTL of the holder's key in milliseconds, if known.
     pub ttl_ms: Option<u64>,
-    /// Waiters before this one in the queue, and 1 for any number ahead of a newcomer; 1 where a ticket was refused that somebody had adopted.
+    /// The number of waiters ahead of the caller. For a caller that is not queued, 1 means "at least one". For an
+    /// adoption, 1 means that the ticket was already adopted.
     pub waiters_ahead: Option<u64>,
-    /// This waiter's score, to keep its place by.
+    /// The waiter's queue score, which lets it keep its position.
     pub score: Option<u64>,
-    /// The owner's token, where an adopter needs to know whether one other adopter has a majority.
+    /// The holder's token. Set only for adoptions, which must find out whether one other adopter has a majority.
     pub owner: Option<Vec<u8>>,
-    /// Which of several names it is that was not won, where that was told.
+    /// For a multi-resource lock, the index of the name that was unavailable, if known.
     pub key_index: Option<usize>,
 }
 
 impl Refusal {
-    /// Returns true if waiters are ahead of the caller on this node, whether the lock is free there or not.
+    /// Returns true if waiters are ahead of the caller on this node, whether or not the lock is free there.
     pub fn has_waiters_ahead(&self) -> bool {
         self.kind == RefusalKind::Queued || self.waiters_ahead > Some(0)
     }
 
-    /// A refusal with nothing known but the reason.
+    /// Creates a refusal that has only a reason.
     pub fn new(why: RefusalKind) -> Self {
         Refusal {
             kind: why,
@@ -104,49 +107,50 @@ impl Refusal {
     }
 }
 
-/// Why a key was not won.
+/// The reason why a node rejected a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RefusalKind {
-    /// Another Quorlock owner holds it.
+    /// Another Quorlock client holds the lock.
     Held,
-    /// What stands there was written by a newer version of Quorlock, and only that can read it.
+    /// A newer Quorlock version wrote the key, in a format that this version cannot read.
     Newer,
-    /// A foreign library holds it.
+    /// Another library holds the lock.
     Foreign,
-    /// It is free, but others wait for it.
+    /// The lock is free, but waiters are ahead of the caller.
     Queued,
-    /// This attempt's own release came first.
+    /// The rollback of this attempt arrived before the attempt itself.
     Tombstoned,
-    /// There is no key to adopt.
+    /// The key that the caller expected to adopt or to own does not exist.
     Missing,
-    /// The ticket's work is done.
+    /// The ticket's job is already done.
     Spent,
 }
 
-/// What became of one lease in an extension.
+/// The result of renewing one lease on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RenewStatus {
-    /// Its key lives on.
+    /// The key was renewed.
     Renewed,
-    /// Its key lives on, and its fencing counter could not be raised.
+    /// The key was renewed, but the fencing counter could not be raised.
     FenceNotRaised,
-    /// Its key lives on, for longer than it was to: the server's clock may have been set back.
+    /// The key already expires later than requested. The server's clock may have been set back.
     ExpiresLater,
-    /// Its key lives on, on a node that the restart guard keeps from voting. This counts only if the node also confirmed
-    /// the current deadline: see [`crate::quorum::Backing`].
+    /// The key was renewed on a node that may not vote because it restarted recently. This counts only if the node also
+    /// confirmed the lease's current deadline.
     RenewedWhileGuarded,
-    /// There is no key.
+    /// The key does not exist.
     Missing,
-    /// Another owns it.
+    /// Another owner has the key.
     OtherOwner,
-    /// It was missing and was set again.
+    /// The key was missing and was set again.
     Restored,
-    /// There is no answer that counts: for example, its server in a cluster did not reply, or a later renewal ran first.
+    /// There is no usable result. For example, the key's server in a cluster did not reply, or a later renewal ran
+    /// first.
     Unconfirmed,
 }
 
 impl RenewStatus {
-    /// What becomes of a lease with two keys: the word that counts less.
+    /// Returns the worse of two results. A lease with several keys has the worst result of its keys.
     pub fn worst(self, other: RenewStatus) -> RenewStatus {
         let weight = |word| match word {
             RenewStatus::Renewed => 0,
@@ -165,84 +169,84 @@ impl RenewStatus {
     }
 }
 
-/// What a release found.
+/// The result of a release on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReleaseStatus {
-    /// The caller's key, now deleted (or swapped back).
+    /// The caller's key was deleted, or restored to its previous owner.
     Done,
-    /// No key.
+    /// The key does not exist.
     Missing,
-    /// Another owner's key, left alone.
+    /// Another owner has the key, which was left unchanged.
     OtherOwner,
 }
 
-/// A resource on one node.
+/// The state of a mutex or semaphore on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LockView {
-    /// The key's value, if it is a string; a secret.
+    /// The lock key's value, if it is a string. This is a secret.
     pub value: Option<Vec<u8>>,
-    /// True where the key holds another type.
+    /// True if the lock key has a type other than string.
     pub other_type: bool,
-    /// How long the key still lives; `None` for ever or no key.
+    /// The remaining TTL in milliseconds, or `None` if the key is missing or never expires.
     pub ttl_ms: Option<u64>,
-    /// The resource's fencing counter.
+    /// The lock's fencing counter.
     pub counter: Option<FencingToken>,
-    /// Waiters in the queue here; `None` where the user may not ask.
+    /// The number of waiters on this node, or `None` if the ACL denies reading the queue.
     pub waiters: Option<u64>,
-    /// The slots of a semaphore that are taken.
+    /// The occupied slots of a semaphore.
     pub slots: Vec<SlotView>,
 }
 
-/// A slot of a semaphore that is taken on one node.
+/// An occupied semaphore slot on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlotView {
-    /// Its number.
+    /// The slot number.
     pub slot: u32,
-    /// Its key's value; a secret.
+    /// The value of the slot's key. This is a secret.
     pub value: Vec<u8>,
-    /// How long the key still lives; `None` for ever.
+    /// The remaining TTL in milliseconds, or `None` if the key never expires.
     pub ttl_ms: Option<u64>,
 }
 
-/// A read/write lock on this node.
+/// The state of a read/write lock on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RwLockView {
-    /// Who holds it: the strongest first, readers in the order in which their time ends.
+    /// The writer or upgradeable holder first, then the readers in order of expiry.
     pub holders: Vec<RwLockHolder>,
-    /// Waiters in its queues here.
+    /// The number of waiting readers and writers.
     pub waiters: u64,
 }
 
-/// One holder of a read/write lock on this node.
+/// One holder of a read/write lock on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RwLockHolder {
-    /// How it holds it.
+    /// The holder's mode.
     pub mode: Mode,
-    /// Its token; a secret.
+    /// The holder's owner token. This is a secret.
     pub owner: Vec<u8>,
-    /// How long its place still lives.
+    /// The remaining TTL in milliseconds.
     pub ttl_ms: u64,
 }
 
-/// What a server says of itself; each part only where it may be asked.
+/// A server's properties from `INFO` and `CONFIG GET`. A field is `None` if the server did not report it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServerInfo {
-    /// `redis` or `valkey`, `memory` for the embedded node.
+    /// `redis`, `valkey`, or `memory` for the embedded server.
     pub server: Option<String>,
-    /// Its version.
+    /// The server's version.
     pub version: Option<String>,
     /// `standalone`, `cluster` or `sentinel`.
     pub mode: Option<String>,
     /// `master` or `slave`.
     pub role: Option<String>,
-    /// The id of this run of the server, by which a server listed twice shows.
+    /// The ID of the server process. It reveals a server that is listed under two addresses.
     pub run_id: Option<String>,
-    /// Whether an append-only file is on.
+    /// Whether AOF persistence is enabled.
     pub append_only: Option<bool>,
     /// `maxmemory-policy`.
     pub eviction: Option<String>,
-    /// `maxmemory` in bytes, 0 for none.
+    /// `maxmemory` in bytes, or 0 for no limit.
     pub memory_max: Option<u64>,
-    /// Connected replicas.
+    /// The number of connected replicas.
     pub replicas: Option<u64>,
 }

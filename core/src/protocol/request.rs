@@ -10,18 +10,19 @@ use crate::protocol::encode::encode;
 use crate::protocol::speech::Encoded;
 use crate::protocol::wire::Capabilities;
 
-/// A command shared by the nodes it goes to. Nodes with the same abilities get the same words, so
-/// these are made once.
+/// A command that is shared by all nodes that it is sent to.
+///
+/// The encoding for the first node is cached and reused for every node with the same capabilities.
 pub struct Request {
     command: Command,
-    /// True where it is said to a server that is about to get the slot.
+    /// True if the command follows a cluster's `ASK` redirection and must be preceded by `ASKING`.
     is_asking: bool,
     encoded: OnceLock<(Capabilities, Result<Encoded, Fault>)>,
 }
 
 impl Request {
-    /// Hands the words for a server with these abilities to `say`; a fault where it cannot serve
-    /// the command.
+    /// Encodes the command for a server with the given capabilities, and passes the result to `consume`. Returns a
+    /// fault if the server cannot run the command.
     pub fn encode<T>(
         &self,
         can: &Capabilities,
@@ -42,7 +43,7 @@ impl Request {
         }
     }
 
-    /// The same for another server of a cluster: `once`, where the slot is only on its way there.
+    /// Returns a copy to send to another server of a cluster. `is_ask` is true for `ASK` and false for `MOVED`.
     pub fn redirected(&self, once: bool) -> Self {
         Request {
             is_asking: once,
@@ -50,7 +51,7 @@ impl Request {
         }
     }
 
-    /// True where its first reply is not about the command.
+    /// Returns true if the first response belongs to `ASKING`, not to the command.
     pub fn is_asking(&self) -> bool {
         self.is_asking
     }

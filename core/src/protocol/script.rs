@@ -1,17 +1,25 @@
-//! The Lua scripts, by name and digest.
+//! The Lua scripts that run on servers, assembled at compile time from the files in `scripts/`.
+//!
+//! Each file starts with a comment that lists its `KEYS`, `ARGV` and result. Redis scripts cannot import each other, so
+//! shared functions are prepended to each script that needs them. Files named `shared_*.lua` implement read/write
+//! locks.
 
 use std::sync::LazyLock;
 
-/// A script: the text a server runs and the digest it is called by.
+/// A Lua script with its SHA-1 digest.
 pub struct Script {
     name: &'static str,
     body: &'static str,
     digest: LazyLock<String>,
 }
 
-/// Declares the scripts, each behind the shared functions of `lib.lua`, and of each file that it
-/// is `beside`. Where a common case needs none of them it stands before or alone: a server makes a
-/// script's functions anew at every call.
+/// Declares the scripts. By default a script is `lib.lua` followed by its file.
+///
+/// * `alone` omits `lib.lua`.
+/// * `beside "file"` inserts another helper file after `lib.lua`.
+/// * `after "file"` puts a fast path before `lib.lua`.
+///
+/// A server recreates a script's functions on every call, so frequent cases avoid `lib.lua` or return before it.
 macro_rules! scripts {
     (@body $file:literal alone) => { include_str!($file) };
     (@body $file:literal) => { concat!(include_str!("scripts/lib.lua"), include_str!($file)) };
@@ -29,12 +37,12 @@ macro_rules! scripts {
         };
     )*
 
-        /// Every script.
+        /// All scripts.
         #[cfg(any(test, feature = "testing"))]
         pub(crate) static SCRIPTS: &[&Script] = &[$(&$name),*];
 
-        /// Makes all digests now. A process that forked while the engine made one would leave it locked for ever
-        /// in its child.
+        /// Computes all digests. Call this before the engine starts: a `fork` during the lazy computation would leave
+        /// the digest locked permanently in the child.
         pub(crate) fn init_digests() {
             $( LazyLock::force(&$name.digest); )*
         }
@@ -42,55 +50,55 @@ macro_rules! scripts {
 }
 
 scripts! {
-    /// Takes locks on one node.
+    /// Acquires one or more locks.
     ACQUIRE = "scripts/acquire.lua" after "scripts/acquire_free.lua";
-    /// Waits in a queue and takes the locks when first.
+    /// Waits in a queue, and acquires the locks if the caller is first.
     POLL = "scripts/poll.lua";
-    /// Waits in the queue of a semaphore and takes slots when it is its turn.
+    /// Waits in a semaphore's queue, and acquires slots if enough are free.
     POLL_SLOTS = "scripts/poll_slots.lua";
     /// Leaves a queue.
     LEAVE = "scripts/leave.lua";
-    /// Gives locks back.
+    /// Releases locks and notifies waiters.
     RELEASE = "scripts/release.lua";
-    /// Gives locks back where that is all.
+    /// Releases locks if only a compare-and-delete is needed.
     DELETE = "scripts/delete.lua" alone;
-    /// Renews many leases.
+    /// Renews a batch of leases.
     EXTEND = "scripts/extend.lua" beside "scripts/sequence.lua";
-    /// Renews many leases where that is all.
+    /// Renews a batch of leases if only the expiries change.
     RENEW = "scripts/renew.lua" alone;
-    /// Writes a fencing token back.
+    /// Raises fencing counters.
     RAISE = "scripts/raise.lua";
-    /// Takes a lease over.
+    /// Transfers a lock to the adopter of a ticket.
     ADOPT = "scripts/adopt.lua" beside "scripts/ticket.lua";
-    /// Takes an adoption back.
+    /// Rolls back an adoption.
     UNADOPT = "scripts/unadopt.lua" alone;
-    /// Shows a lock, or the slots of a semaphore.
+    /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
-    /// Keeps the marker of a node.
+    /// Reads and updates the restart marker.
     MARKER = "scripts/marker.lua" alone;
-    /// Takes a read/write lock in one of its modes.
+    /// Acquires a read/write lock.
     SHARED_CLAIM = "scripts/shared_claim.lua" beside "scripts/shared.lua";
-    /// Gives a read/write lock back.
+    /// Releases a read/write lock.
     SHARED_RELEASE = "scripts/shared_release.lua" beside "scripts/shared.lua";
     /// Renews leases of read/write locks.
     SHARED_EXTEND = "scripts/shared_extend.lua" beside "scripts/shared.lua" beside "scripts/sequence.lua";
-    /// Makes an owner weaker.
+    /// Downgrades a read/write lock, or rolls back an upgrade.
     SHARED_SHIFT = "scripts/shared_shift.lua" beside "scripts/shared.lua";
-    /// Writes a fencing token back for an owner of a read/write lock.
+    /// Raises the fencing counter of a read/write lock.
     SHARED_RAISE = "scripts/shared_raise.lua" beside "scripts/shared.lua";
-    /// Waits among the writers.
+    /// Registers a waiting writer.
     SHARED_INTEND = "scripts/shared_intend.lua" beside "scripts/shared.lua";
-    /// Stops waiting for a read/write lock.
+    /// Leaves the queue of a read/write lock.
     SHARED_LEAVE = "scripts/shared_leave.lua" beside "scripts/shared.lua";
-    /// Takes over what an owner of a read/write lock has.
+    /// Transfers a read/write lock to the adopter of a ticket.
     SHARED_ADOPT = "scripts/shared_adopt.lua" beside "scripts/shared.lua" beside "scripts/ticket.lua";
-    /// Takes such an adoption back.
+    /// Rolls back the adoption of a read/write lock.
     SHARED_UNADOPT = "scripts/shared_unadopt.lua" beside "scripts/shared.lua";
-    /// Shows a read/write lock.
+    /// Lists the holders of a read/write lock.
     SHARED_INSPECT = "scripts/shared_inspect.lua" beside "scripts/shared.lua";
     /// Detects a proxy that sends scripts to different servers.
     ROUTING = "scripts/routing.lua" alone;
-    /// Asks what this user may do.
+    /// Detects which commands the ACL allows.
     PROBE = "scripts/probe.lua" alone;
 }
 
@@ -101,7 +109,7 @@ impl std::fmt::Debug for Script {
 }
 
 impl Script {
-    /// Another script, such as one of an older release.
+    /// Creates a script for a test, such as a script of an older release. Its digest is empty.
     #[cfg(feature = "testing")]
     pub fn new(name: &'static str, body: &'static str) -> Self {
         Script {
@@ -111,17 +119,17 @@ impl Script {
         }
     }
 
-    /// The file's name.
+    /// Returns the path of the script's main file.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The text.
+    /// Returns the Lua source code.
     pub fn body(&self) -> &'static str {
         self.body
     }
 
-    /// The SHA-1 digest in hex, as `EVALSHA` takes it.
+    /// Returns the SHA-1 digest in hex, for `EVALSHA`.
     pub fn digest(&self) -> &str {
         &self.digest
     }

@@ -4,8 +4,9 @@ use crate::protocol::command::Renewal;
 use crate::protocol::wire::Capabilities;
 
 impl Renewal {
-    /// Returns true if the renewal carries its sequence number to this server. Without the permissions for a queue, a
-    /// script may not be allowed to compare expiries with `PTTL`, so every renewal is numbered.
+    /// Returns true if the renewal carries its sequence number, which stops a delayed renewal from shortening the lock
+    /// (see `scripts/sequence.lua`). Without the permissions for a queue, a script may not be allowed to compare
+    /// expiries with `PTTL`, so every renewal is numbered.
     pub(super) fn is_numbered(&self, can: &Capabilities) -> bool {
         self.is_exact || !can.queue
     }

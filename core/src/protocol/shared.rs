@@ -1,4 +1,7 @@
-//! Commands about read/write locks as words, and what only they are answered with.
+//! Encodes the commands of read/write locks as calls of the `scripts/shared_*.lua` scripts.
+//!
+//! Read/write locks always need scripts. The order of keys and arguments must match each script's header comment. The
+//! results have the same format as for mutexes and are parsed in `parse.rs`, except for the list of holders.
 
 use crate::error::{Fault, FaultClass};
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, WaiterId, Wake};
@@ -9,21 +12,22 @@ use crate::protocol::speech::Encoded;
 use crate::protocol::wire::{Capabilities, RespValue};
 use crate::types::{Keys, Mode, OwnerToken, RwState};
 
-/// What a waiter of a read/write lock waits for.
+/// The access that a waiter of a read/write lock requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaiterKind {
-    /// To read.
+    /// Read access.
     Reader,
-    /// To read, with the right to write later.
+    /// Read access that can be upgraded later.
     Upgradeable,
-    /// To write.
+    /// Write access.
     Writer,
-    /// To write, which it has the right to.
+    /// Write access for the current upgradeable holder.
     Upgrader,
 }
 
 impl WaiterKind {
-    /// Whoever claims the lock in this stance. An operation behind the first is an upgrade.
+    /// Returns the kind of a waiter that requests `state`. A write that is not the owner's first operation is an
+    /// upgrade.
     pub fn of(stance: RwState) -> Self {
         match stance.mode {
             Mode::Read => WaiterKind::Reader,
@@ -43,19 +47,21 @@ impl WaiterKind {
     }
 }
 
-/// A waiter as it stands in a queue: what it waits for, and `s` where it listens, `p` where it polls.
+/// Returns a waiter's queue member, `<client>:<number>:<kind>:<s|p>`. The suffix is `s` if the waiter is subscribed to
+/// notifications, and `p` if it polls.
 pub fn queue_member(id: &WaiterId, kind: WaiterKind, listens: bool) -> String {
     let way = if listens { 's' } else { 'p' };
     format!("{}:{}:{}:{way}", id.client.0, id.number, kind.letter())
 }
 
-/// The words for a command about a read/write lock; a fault where no such lock knows it, which is the caller's mistake.
+/// Appends the script call for `command`. Returns a fault if read/write locks do not support it, which is an engine
+/// bug.
 pub(super) fn encode(
     speech: &mut Encoded,
     command: &Command,
     can: &Capabilities,
 ) -> Result<(), Fault> {
-    // Those that have none say in words of their own how an owner holds the lock.
+    // Commands without the wrapper carry their own state or need none, so this default is only a placeholder.
     let stance = match command {
         Command::RwLock(stance, _) => *stance,
         _ => RwState::initial(Mode::Read),
@@ -206,7 +212,7 @@ fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can:
     let (keys, spent) = (&release.keys, release.spent.as_ref());
     let marks = [
         keys.tombstone(&release.token),
-        // Without a ticket no mark is set, and any key that is declared already does.
+        // Without a ticket the script ignores this key, so any key that is already declared serves as a placeholder.
         spent.map_or_else(|| keys.exclusive(), |spent| keys.ticket_mark(&spent.ticket)),
     ];
     let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
@@ -216,7 +222,7 @@ fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can:
     speech.number(fence_target(release.fence, can));
     speech.number(release.tombstone_ms);
     speech.number(wake_code(release.wake));
-    // Without a score it had no place.
+    // A waiter without a score had no position to restore.
     let place = release.requeue.as_ref();
     waiter_args(
         speech,
@@ -230,7 +236,7 @@ fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can:
     counter_arg(speech, keys, can);
 }
 
-/// A script about one lock, with the keys that all have, and `more`.
+/// Starts a script call with the seven keys that `shared.lua` expects, followed by `more`.
 fn call_script(
     speech: &mut Encoded,
     can: &Capabilities,
@@ -253,13 +259,14 @@ fn call_script(
     speech.call_script(script, names.iter());
 }
 
+/// Appends the owner's token, mode and operation number.
 fn owner_args(speech: &mut Encoded, token: &OwnerToken, stance: RwState) {
     speech.arg(token.as_bytes());
     speech.arg(stance.mode.letter().as_bytes());
     speech.number(stance.op);
 }
 
-/// A waiter, its beat and its old score; three empty words where nobody waits.
+/// Appends the waiter's queue member, heartbeat and previous score, or three empty arguments if there is no waiter.
 fn waiter_args(
     speech: &mut Encoded,
     stance: RwState,
@@ -281,7 +288,7 @@ fn waiter_args(
     }
 }
 
-/// What is to be done for those who wait.
+/// Returns the script argument for `wake`: 0 notifies no waiter, 1 notifies the next, and 2 also ends a writer's turn.
 fn wake_code(wake: Wake) -> u64 {
     match wake {
         Wake::Skip => 0,
@@ -290,7 +297,7 @@ fn wake_code(wake: Wake) -> u64 {
     }
 }
 
-/// What `shared_inspect.lua` says.
+/// Parses the result of `shared_inspect.lua`.
 pub(super) fn parse_holders(list: &[RespValue]) -> Option<RwLockView> {
     let (first, rest) = list.split_first()?;
     let RespValue::Int(waiters) = first else {

@@ -1,4 +1,7 @@
-//! What servers show of themselves and of locks, as data.
+//! Parses the responses to `INFO` and `CONFIG GET`.
+//!
+//! Health checks and warnings use the result to detect unsafe setups, such as key eviction or missing persistence.
+//! Managed services omit fields and deny `CONFIG`, so every field is optional.
 
 use crate::error::Fault;
 use crate::protocol::classify;
@@ -7,7 +10,7 @@ use crate::protocol::reply::{LockView, Reply, ServerInfo, SlotView};
 use crate::protocol::wire::RespValue;
 use crate::types::Keys;
 
-/// The lines of `INFO` that matter to a lock.
+/// Extracts the relevant fields of `INFO`. Values can end up in logs, so they are limited to 64 printable characters.
 pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
     let text = String::from_utf8_lossy(bytes);
     let field = |name: &str| {
@@ -38,10 +41,11 @@ pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
     }
 }
 
-/// What is asked for in a server's configuration.
+/// The parameters that are read with `CONFIG GET`.
 pub(super) const SETTINGS: [&str; 2] = ["maxmemory-policy", "appendonly"];
 
-/// What may change while a connection lasts. Of settings nothing is told where the user may not ask.
+/// Parses the responses to `INFO replication` and to `CONFIG GET` for each of [`SETTINGS`]. A parameter is `None` if
+/// the server denies `CONFIG GET`.
 pub(super) fn parse_refresh(mut words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
     let told = match words.next() {
         Some(RespValue::Bytes(bytes)) => parse_info(&bytes),
@@ -61,7 +65,7 @@ pub(super) fn parse_refresh(mut words: impl Iterator<Item = RespValue>) -> Resul
     })))
 }
 
-/// One pair of a `CONFIG GET` reply.
+/// Returns the value of the parameter `name` in a `CONFIG GET` response.
 pub fn config_value<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
     let RespValue::List(list) = answer else {
         return None;
@@ -74,7 +78,7 @@ pub fn config_value<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
     })
 }
 
-/// A lock, or the slots of a semaphore that are taken.
+/// Parses the result of `inspect.lua`.
 pub(super) fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
     let [
         RespValue::Int(waiters),
@@ -114,7 +118,7 @@ pub(super) fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault
         }
     }
     if keys.is_semaphore() {
-        // Each slot has a counter of its own.
+        // Each slot has a separate counter, so no single value describes the semaphore.
         view.counter = None;
     }
     Ok(Reply::Inspected(view))

@@ -1,21 +1,26 @@
-//! A command in the words that go over the wire (RESP), side by side in one piece of memory.
+//! RESP, the Redis wire format: an encoder for commands and a type for responses.
+//!
+//! One engine operation can consist of several Redis commands, called *frames*. Their arguments are encoded once into
+//! one buffer, which is shared by all nodes. The start of a frame is added when it is written to a connection, because
+//! a script call can be sent as either `EVALSHA` or `EVAL`.
 
 use smallvec::SmallVec;
 
 use crate::protocol::script::Script;
 
-/// The lines that one command is said in, each a command for the server.
+/// A sequence of encoded Redis commands.
 #[derive(Debug, Clone)]
 pub struct Encoded {
-    /// Every word as a bulk string.
+    /// The arguments of all frames, as RESP bulk strings.
     bytes: Vec<u8>,
     frames: SmallVec<[Frame; 4]>,
 }
 
-/// One line of a speech.
+/// One Redis command within an [`Encoded`].
 #[derive(Debug, Clone, Copy)]
 pub struct Frame {
-    /// The script to call; the words are then the number of keys, the keys, and the arguments.
+    /// The script to call, if any. The frame's arguments are then the number of keys, the keys, and the script's
+    /// `ARGV`.
     pub script: Option<&'static Script>,
     arg_count: usize,
     start: usize,
@@ -23,7 +28,7 @@ pub struct Frame {
 }
 
 impl Encoded {
-    /// Nothing said yet.
+    /// Creates an empty sequence.
     pub fn new() -> Self {
         Encoded {
             bytes: Vec::with_capacity(384),
@@ -31,14 +36,14 @@ impl Encoded {
         }
     }
 
-    /// One plain command.
+    /// Creates a sequence with one plain command.
     pub fn plain(words: &[&str]) -> Self {
         let mut speech = Encoded::new();
         speech.command(words);
         speech
     }
 
-    /// Adds a plain command; more may follow.
+    /// Starts a frame for a plain command. More arguments can be appended.
     pub fn command(&mut self, words: &[&str]) {
         self.begin(None);
         for word in words {
@@ -46,7 +51,7 @@ impl Encoded {
         }
     }
 
-    /// Adds a line that calls a script with these keys; its arguments follow.
+    /// Starts a frame that calls `script` with `keys`. The script's arguments are appended next.
     pub fn call_script<K: AsRef<str>>(
         &mut self,
         script: &'static Script,
@@ -59,7 +64,7 @@ impl Encoded {
         }
     }
 
-    /// The same said to a server of a cluster that is about to get the slot of its only line.
+    /// Puts `ASKING` before the first frame, as a cluster requires after an `ASK` redirection.
     pub(super) fn with_asking(mut self) -> Self {
         self.command(&["ASKING"]);
         self.frames.rotate_right(1);
@@ -76,7 +81,7 @@ impl Encoded {
         });
     }
 
-    /// Adds a word to the last line.
+    /// Appends an argument to the last frame.
     pub fn arg(&mut self, word: &[u8]) {
         write_header(&mut self.bytes, b'$', word.len());
         self.bytes.extend_from_slice(word);
@@ -91,7 +96,7 @@ impl Encoded {
         }
     }
 
-    /// Adds a word made of pieces.
+    /// Appends one argument that is the concatenation of `segments`.
     pub fn arg_from_segments(&mut self, pieces: &[&str]) {
         write_header(
             &mut self.bytes,
@@ -104,23 +109,23 @@ impl Encoded {
         self.end_arg();
     }
 
-    /// Adds a number in decimal digits.
+    /// Appends a decimal number.
     pub fn number(&mut self, number: u64) {
         let mut room = [0; 20];
         self.arg(digits(number, &mut room));
     }
 
-    /// Adds `1` for yes and an empty word for no.
+    /// Appends `1` for true, or an empty string for false.
     pub fn flag(&mut self, yes: bool) {
         self.arg(if yes { b"1" } else { b"" });
     }
 
-    /// The lines one by one.
+    /// Returns the frames in order.
     pub fn frames(&self) -> impl ExactSizeIterator<Item = Frame> {
         self.frames.iter().copied()
     }
 
-    /// The words of one of the lines, for who sends them in a way of his own.
+    /// Decodes the arguments of `frame`, for callers that do not send RESP, such as the embedded server.
     pub fn args_of(&self, line: Frame) -> Vec<&[u8]> {
         let mut rest = &self.bytes[line.start..line.end];
         let mut words = Vec::with_capacity(line.arg_count);
@@ -135,7 +140,8 @@ impl Encoded {
         words
     }
 
-    /// Writes one of the lines as it goes over the wire: a script by its digest, or with its text.
+    /// Appends `frame` to `out` as a RESP array. A script is called with `EVAL` if `with_text` is true, and with
+    /// `EVALSHA` otherwise.
     pub fn write(&self, line: Frame, with_text: bool, out: &mut Vec<u8>) {
         let call = line.script.map(|script| match with_text {
             true => (&b"EVAL"[..], script.body()),
@@ -166,8 +172,9 @@ fn write_bulk(out: &mut Vec<u8>, word: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Writes the header of an array (`*`) or a bulk string (`$`).
 fn write_header(out: &mut Vec<u8>, kind: u8, count: usize) {
-    // Every word has one: nearly all are so short that nothing need be counted at run time.
+    // This runs for every argument, and nearly all lengths have one or two digits.
     let (tens, ones) = (b'0' + (count / 10 % 10) as u8, b'0' + (count % 10) as u8);
     match count {
         0..10 => return out.extend_from_slice(&[kind, ones, b'\r', b'\n']),
@@ -181,6 +188,7 @@ fn write_header(out: &mut Vec<u8>, kind: u8, count: usize) {
     out.extend_from_slice(&room[first..]);
 }
 
+/// Formats `number` in decimal at the end of `buffer`, and returns the digits.
 fn digits(mut number: u64, room: &mut [u8]) -> &[u8] {
     let mut first = room.len();
     loop {

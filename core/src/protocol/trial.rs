@@ -17,8 +17,8 @@ const OWNER: &str = "q1.0000000000000000000000000000000000000000.health/0/rust/"
 /// The key expires after this time if the release fails.
 const TTL_MS: u64 = 1000;
 
-/// Appends the commands of one trial on `key`. Real locks use plain commands or scripts depending on contention, so the
-/// trial runs both forms if the server supports both.
+/// Returns the commands of one trial on `key`, each with the capabilities to encode it for. Real locks use plain
+/// commands or scripts depending on contention, so the trial runs both forms if the server supports both.
 pub(super) fn encode(
     speech: &mut Encoded,
     key: &str,

@@ -1,48 +1,50 @@
-//! What a server can do with a client's words, and what it says back.
+//! The features that a server supports, and the keys and script arguments that depend on them.
+//!
+//! The handshake detects the capabilities of each connection. They depend on the server's version and on the user's ACL
+//! permissions. The encoder uses them to choose between scripts and plain commands, and to omit optional work.
 
 use std::collections::BTreeSet;
 
 use crate::types::{FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FencingToken, Keys};
 
-/// What a server and its user can do, found out at connect without any secret.
+/// The features that a server supports and that its ACL allows. They are probed at connect without sending a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Capabilities {
-    /// Scripts may run.
+    /// Lua scripts can run.
     pub scripts: bool,
-    /// The server's clock may be read, so a proposal of a fencing token can be bounded.
+    /// `TIME` is allowed, so a proposed fencing token can be checked against the server's clock.
     pub time: bool,
-    /// Fencing counters may be read and raised.
+    /// Fencing counters can be read and raised.
     pub fencing: bool,
-    /// Sorted sets may be used: this node can keep a queue.
+    /// The sorted set commands for a waiter queue are allowed.
     pub queue: bool,
-    /// Waiters that listen may be called: the user may publish on their channels.
+    /// `PUBLISH` is allowed on the wake-up channels of waiting clients.
     pub publish: bool,
-    /// The client's wake-up channel is subscribed. Without it waiters ask.
+    /// This client is subscribed to its wake-up channel. Otherwise its waiters poll.
     pub wake: bool,
-    /// The server takes nothing else on a subscribed connection, so that the channel has one of its own.
+    /// The subscription needs a separate connection, because the server rejects other commands on a subscribed one.
     pub dedicated_subscriber: bool,
-    /// Claims may go as plain commands, which cost the server a third of a script: it has the commands, a
-    /// proposal can be bounded here, and what an earlier connection still holds can be ended.
+    /// Locks can be acquired with plain commands, at a third of the server CPU of a script. This requires that the
+    /// server has the commands, that fencing proposals can be bounded, and that an old connection can be killed.
     pub plain: bool,
-    /// `SET … NX` can tell who has the key. Older servers are asked that behind it.
+    /// `SET … NX GET` is supported. Older servers need a separate `GET` to report the holder.
     pub set_nx_get: bool,
-    /// Several keys can be set with one plain command, if all are free.
+    /// `MSETEX … NX` is supported, which sets several keys if all are free.
     pub msetex: bool,
-    /// Leases may be renewed by plain commands, which cost the server half of a script: `PEXPIRE` can be told never to
-    /// shorten a key's life, and several keys may be read at once.
+    /// `PEXPIRE … GT` and `MGET` are supported, which renew leases at half the server CPU of a script.
     pub pexpire_gt: bool,
-    /// Scripts may read several keys at once.
+    /// Scripts can call `MGET`.
     pub mget_in_scripts: bool,
-    /// A compare-and-delete command.
+    /// The server's compare-and-delete command, if it has one.
     pub compare_delete: Option<CompareDelete>,
-    /// The server is one of a cluster: what is used together must be in one slot.
+    /// The server is part of a cluster, so the keys of one command must be in the same hash slot.
     pub sharded: bool,
     /// The server's sentinels do not let the client see a failover in progress.
     pub hides_failovers: bool,
 }
 
 impl Capabilities {
-    /// Where the fencing counters of `keys` stand on this server.
+    /// Returns the key of the sorted set that contains the fencing counters of `keys`.
     pub(super) fn fence_key(&self, keys: &Keys) -> String {
         match self.sharded {
             true => keys.fence_in_slot(),
@@ -50,7 +52,7 @@ impl Capabilities {
         }
     }
 
-    /// How many counters stand there.
+    /// Returns the number of fencing counters in that sorted set.
     pub(super) fn counter_count(&self) -> u64 {
         match self.sharded {
             true => FENCE_COUNTERS_PER_SLOT,
@@ -58,13 +60,13 @@ impl Capabilities {
         }
     }
 
-    /// Which of them `keys` have, each once: two resources may share one.
+    /// Returns the fencing counters of `keys` without duplicates. Two names can share a counter.
     pub(super) fn counters_of(&self, keys: &Keys) -> BTreeSet<u64> {
         let of = |part: &Keys| part.counter(self.counter_count());
         keys.parts().iter().map(of).collect()
     }
 
-    /// What both can do.
+    /// Returns the capabilities that are usable on both servers.
     pub fn intersect(self, other: &Capabilities) -> Self {
         Capabilities {
             scripts: self.scripts && other.scripts,
@@ -86,9 +88,12 @@ impl Capabilities {
     }
 }
 
-/// The largest proposal of a fencing token that may go as plain commands, `since` after a server's clock
-/// said `micros`: a second ahead, as the scripts have it, and as much more as the clocks may have run
-/// apart. A client whose wall clock is far off must not carry the counters off.
+/// Returns the largest fencing token that may be proposed with plain commands, `since` after the server's clock read
+/// `micros`.
+///
+/// Proposals come from the client's wall clock, and a clock that is far ahead must not push the counters into the
+/// future. Scripts cap a proposal at one second ahead of the server's clock. This function applies the same cap on the
+/// client, with an allowance for clock drift.
 pub fn max_proposal(micros: u64, since: std::time::Duration) -> u64 {
     let since = u64::try_from(since.as_micros()).unwrap_or(u64::MAX);
     let apart = (since / 64).min(10_000_000);
@@ -96,30 +101,30 @@ pub fn max_proposal(micros: u64, since: std::time::Duration) -> u64 {
     micros.saturating_add(ahead).min(FencingToken::LIMIT - 1)
 }
 
-/// A compare-and-delete command of newer servers.
+/// A command that deletes a key only if it has a given value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompareDelete {
-    /// Valkey 9.
+    /// `DELIFEQ`, since Valkey 9.
     DelIfEq,
-    /// Redis 8.4.
+    /// `DELEX … IFEQ`, since Redis 8.4.
     DelEx,
 }
 
-/// One reply of a server, apart from any client library.
+/// One RESP response, in a form that does not depend on the `redis` crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RespValue {
-    /// Nothing.
+    /// A null.
     Nil,
     /// `+OK`.
     Okay,
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// Bytes.
+    /// A string.
     Bytes(Vec<u8>),
-    /// A list; a map is a list of keys and values in turn.
+    /// An array. A map is represented as alternating keys and values.
     List(Vec<RespValue>),
-    /// An error reply: its first word and the rest.
+    /// An error: its code, such as `NOPERM`, and the rest of its message.
     Error(String, String),
-    /// A type no command of ours is answered with.
+    /// A type that no Quorlock command returns.
     Other,
 }

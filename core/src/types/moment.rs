@@ -1,24 +1,30 @@
-//! Time as an argument: readings of the engine's clock, and the trait that gives them.
+//! Time: clock readings, lease TTLs, and the Redlock validity calculation.
+//!
+//! Nothing here reads a clock. The engine gets time from a [`Clock`] and randomness from an [`Entropy`], so that the
+//! simulation can replace both.
+//!
+//! The Redlock specification defines `validity = ttl - elapsed - drift`. The elapsed time starts before the first byte
+//! of the request is sent. All rounding shortens the validity, so a holder stops before its keys expire.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A reading of a [`Clock`]: nanoseconds since an origin that means nothing outside the process.
+/// A reading of a monotonic [`Clock`], in nanoseconds. Readings are comparable only within one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BootTime(u64);
 
 impl BootTime {
-    /// The reading `nanos` nanoseconds after the clock's origin.
+    /// Creates the reading that is `nanos` nanoseconds after the clock's origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         BootTime(nanos)
     }
 
-    /// Nanoseconds since the clock's origin.
+    /// Returns the nanoseconds since the clock's origin.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// The time from `earlier` to this moment, zero if it lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this reading.
     pub fn since(self, earlier: BootTime) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -42,22 +48,24 @@ impl Sub<Duration> for BootTime {
     }
 }
 
-/// Where the engine reads time. Validity is judged by `now` alone; `wall_micros` only proposes
-/// fencing tokens, which stay correct whatever it says.
+/// The engine's source of time.
+///
+/// Lease validity depends only on [`Clock::now`]. The wall clock only provides proposals for fencing tokens, and tokens
+/// remain correct if it is inaccurate.
 pub trait Clock: Send + Sync + 'static {
-    /// Elapsed time that counts suspend and never goes back.
+    /// Returns the current monotonic time, which includes time spent in system suspend.
     fn now(&self) -> BootTime;
 
-    /// Unix time in microseconds, as far as this machine knows.
+    /// Returns this machine's Unix time in microseconds.
     fn wall_micros(&self) -> u64;
 
-    /// The longest the engine may sleep before it looks at the clock again. A timer that does not
-    /// count suspend would otherwise report a lost lease late after a resume.
+    /// Returns the longest time that the engine may sleep between two clock checks. Timers can pause during system
+    /// suspend, so a longer sleep would delay the report of a lost lease after a resume.
     fn max_sleep(&self) -> Duration;
 }
 
-/// Where the engine takes randomness: owner tokens and the jitter of retries.
+/// The engine's source of randomness, used for owner tokens and retry jitter.
 pub trait Entropy: Send + Sync + 'static {
-    /// Fills `bytes`; each call gives new bytes, also after a fork.
+    /// Fills `bytes` with random data. A forked child must not repeat its parent's output.
     fn fill(&self, bytes: &mut [u8]);
 }

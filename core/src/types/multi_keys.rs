@@ -7,28 +7,29 @@ use crate::error::{Error, Result};
 use crate::types::Keys;
 use crate::types::name::fnv_1a;
 
-/// The most names of one multi-resource lock.
+/// The maximum number of names in a multi-resource lock.
 const NAMES_MAX: usize = 64;
-/// The most permits of a semaphore: its home looks at every slot in one step.
+/// The maximum number of permits of a semaphore. One script call reads all its slots, so the number must be bounded.
 pub const PERMITS_MAX: u32 = 1000;
 
-/// What several locks held as one are.
+/// The extra data of a multi-resource lock or a semaphore.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MultiKeys {
+    /// The semaphore's name, or all resource names joined by commas.
     name: String,
-    /// The locks, each with a key and a fencing counter of its own.
+    /// The individual locks. Each has a separate lock key and is assigned a fencing counter.
     parts: Vec<Keys>,
     slots: Option<SemaphoreSlots>,
 }
 
-/// A semaphore's side of it.
+/// The permits that a caller requests from a semaphore. Each permit is a numbered slot with a separate lock key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct SemaphoreSlots {
-    /// How many there are.
+    /// The total number of slots.
     limit: u32,
-    /// How many are wanted.
+    /// The number of slots requested.
     wanted: u32,
-    /// Which; none while the home has not picked them.
+    /// The chosen slot numbers. Empty until the slots have been chosen.
     numbers: Vec<u32>,
 }
 
@@ -39,8 +40,9 @@ impl MultiKeys {
 }
 
 impl Keys {
-    /// The keys of several resources, in the order of their names; refuses no name, too many, one
-    /// twice. Of one alone they are the same as [`Keys::new`] gives.
+    /// Returns the keys of a multi-resource lock, sorted by name. For a single name, the result equals [`Keys::new`].
+    ///
+    /// Fails if `names` is empty, too long, or contains an invalid or duplicate name.
     pub fn multi<S: AsRef<str>>(prefix: &str, names: &[S]) -> Result<Self> {
         if names.is_empty() {
             return Err(Error::invalid("names", "must hold at least one name"));
@@ -81,7 +83,8 @@ impl Keys {
         ))
     }
 
-    /// The keys of any `wanted` of the `limit` slots of the semaphore `name`, not picked yet.
+    /// Returns the keys for a request of `wanted` out of `limit` slots of the semaphore `name`. The slots are chosen
+    /// later, with [`Keys::with_slots`].
     pub fn semaphore(prefix: &str, name: &str, limit: u32, wanted: u32) -> Result<Self> {
         if !(1..=PERMITS_MAX).contains(&limit) {
             let message = format!("must be from 1 to {PERMITS_MAX}, is {limit}");
@@ -111,14 +114,14 @@ impl Keys {
         ))
     }
 
-    /// The same semaphore with these slots picked.
+    /// Returns this semaphore's keys with the slots `numbers` chosen.
     pub fn with_slots(&self, numbers: &[u32]) -> Self {
         let Some(multi_keys) = self.multi_keys() else {
             return self.clone();
         };
         let (limit, wanted) = (self.total_permits(), self.requested_permits());
         let prefix_bytes = self.prefix().len();
-        // Neighbours have counters of their own: holders of different slots do not disturb each other.
+        // Adjacent slots use different fencing counters, so that concurrent holders do not compete for one counter.
         let slot = |&number: &u32| {
             let hash = self.hash().wrapping_add(u64::from(number));
             Keys::from_parts(
@@ -141,7 +144,7 @@ impl Keys {
         Keys::from_parts(self.hash(), prefix_bytes, stem, Some(Box::new(picked)))
     }
 
-    /// Every lock that these keys stand for; none while the slots are not picked.
+    /// Returns the individual locks: one for a mutex, and none for a semaphore whose slots are not chosen yet.
     pub fn parts(&self) -> &[Keys] {
         match self.multi_keys() {
             None => std::slice::from_ref(self),
@@ -149,7 +152,7 @@ impl Keys {
         }
     }
 
-    /// What there is a queue for: a semaphore has one for all its slots.
+    /// Returns the locks that have a waiter queue. A semaphore has one queue for all its slots.
     pub fn queue_keys(&self) -> &[Keys] {
         match self.is_semaphore() {
             true => std::slice::from_ref(self),
@@ -157,7 +160,7 @@ impl Keys {
         }
     }
 
-    /// The first of them; the keys themselves while there is none.
+    /// Returns the first individual lock, or `self` if there is none.
     pub(super) fn first(&self) -> &Keys {
         match self.multi_keys() {
             None => self,
@@ -165,50 +168,51 @@ impl Keys {
         }
     }
 
-    /// The first of several alone where a planted bug says so; else all of them.
+    /// Returns only the first lock if `is_injected` is true, and all locks otherwise. Used by injected bugs.
     pub(crate) fn first_only_if(&self, planted: bool) -> Keys {
         if planted { self.first() } else { self }.clone()
     }
 
-    /// True where they stand for more than one lock, or for any of several.
+    /// Returns true for several locks, and for a semaphore whose slots are not chosen yet.
     pub fn is_multi(&self) -> bool {
         self.multi_keys()
             .is_some_and(|multi_keys| multi_keys.parts.len() != 1)
     }
 
-    /// True where they are several resources, each with a home and a queue of its own.
+    /// Returns true for a multi-resource lock. Each of its names has a separate queue, possibly on a different node.
     pub fn has_multiple_queues(&self) -> bool {
         self.is_multi() && !self.is_semaphore()
     }
 
-    /// True where they stand for slots of a semaphore.
+    /// Returns true for a semaphore.
     pub fn is_semaphore(&self) -> bool {
         self.multi_keys()
             .is_some_and(|multi_keys| multi_keys.slots.is_some())
     }
 
-    /// True where they stand for slots that are not picked yet.
+    /// Returns true for a semaphore whose slots are not chosen yet.
     pub fn is_slot_choice_pending(&self) -> bool {
         self.multi_keys()
             .is_some_and(|multi_keys| multi_keys.parts.is_empty())
     }
 
-    /// The numbers of the slots; empty for anything but a semaphore.
+    /// Returns the chosen slot numbers of a semaphore. Empty for other lock types.
     pub fn slots(&self) -> &[u32] {
         self.semaphore_slots().map_or(&[], |slots| &slots.numbers)
     }
 
-    /// How many slots the semaphore has; 0 for anything else.
+    /// Returns the total number of slots of a semaphore, or 0 for other lock types.
     pub fn total_permits(&self) -> u32 {
         self.semaphore_slots().map_or(0, |slots| slots.limit)
     }
 
-    /// How many slots of the semaphore are wanted; 0 for anything else.
+    /// Returns the number of slots requested from a semaphore, or 0 for other lock types.
     pub fn requested_permits(&self) -> u32 {
         self.semaphore_slots().map_or(0, |slots| slots.wanted)
     }
 
-    /// What callers stand in line for: the semaphore as a whole, whatever slots they want of it.
+    /// Returns the identity under which callers wait. All requests for one semaphore share it, regardless of their
+    /// slots.
     pub fn queue_key(&self) -> Keys {
         if self.is_semaphore() {
             Keys::from_parts(
@@ -222,7 +226,7 @@ impl Keys {
         }
     }
 
-    /// The keys whose queue is stood in: of several resources the one at `index`.
+    /// Returns the lock whose queue a waiter uses: the name at `index` of a multi-resource lock, and otherwise `self`.
     pub fn queue_at(&self, index: usize) -> &Keys {
         match self.multi_keys() {
             Some(multi_keys) if multi_keys.slots.is_none() => {

@@ -1,4 +1,15 @@
-//! What is locked, and the keys that stand for it on a server.
+//! The names of all Redis keys and channels that belong to a lock.
+//!
+//! The lock key is the client's key prefix followed by the caller's name for the lock. Other Redlock libraries that use
+//! the same key therefore exclude Quorlock, and are excluded by it.
+//!
+//! All other state of a lock, such as its waiter queue, is stored in *companion keys*. They start with the same prefix,
+//! so one ACL pattern covers them, and they hash to the same Redis Cluster slot as the lock key.
+//!
+//! Key names and hashes are part of the stored format (`docs/wire-format.md`). Changing them would stop clients of
+//! different versions from excluding each other.
+//!
+//! "Slot" has two meanings here: a *semaphore slot* is one permit, and a *cluster slot* is a Redis Cluster hash slot.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -9,46 +20,46 @@ use crate::types::multi_keys::MultiKeys;
 use crate::types::slot::{slot_of, tag_for_slot};
 use crate::types::{OwnerToken, TicketId};
 
-/// The longest key, prefix included.
+/// The maximum length of a lock key in bytes, including the prefix.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// How everything that Quorlock keeps beside locks begins, behind the prefix. No lock may be named so:
-/// it would be another lock's queue or counter.
+/// The start of every internal key, after the client's prefix. Lock names must not start with it, because they could
+/// collide with another lock's queue or with the fencing counters.
 const RESERVED_PREFIX: &str = "quorlock:";
 
-/// What the fencing counters are named.
+/// The name of the sorted set that stores the fencing counters.
 const FENCE: &str = "fence";
 
-/// Fencing counters of one node behind one prefix, members of one sorted set. Resources share them, so that
-/// they need neither expire nor be remembered elsewhere: the memory they take is bounded, and a token never
-/// goes back.
+/// The number of fencing counters per node and prefix. They are the members of one sorted set.
+///
+/// Locks share counters by hash. Memory use is therefore bounded, so counters never have to expire and tokens never
+/// decrease.
 pub const FENCE_COUNTERS: u64 = 4096;
 
-/// The same in a cluster, for each of its slots: a counter must be where the lock is.
+/// The number of fencing counters per cluster slot. In a cluster, a counter must be in the same slot as its lock.
 pub const FENCE_COUNTERS_PER_SLOT: u64 = 4;
 
-/// The keys of one resource on one node.
+/// The identity of a lock, from which all its key names are derived. Cheap to clone.
 ///
-/// The lock key is what the caller named, behind the prefix, so that other libraries on the same
-/// key exclude us and we them. What Quorlock adds for the resource stands in companion keys with the
-/// lock key's hash tag and prefix, so that an ACL on the prefix covers them.
+/// One type covers mutexes, read/write locks, multi-resource locks and semaphores, so that voting, renewal and release
+/// work the same way for all of them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keys(Arc<Inner>);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Inner {
     hash: u64,
-    /// How much of the lock key is the prefix.
+    /// The length of the prefix within `lock`.
     prefix_bytes: usize,
     lock: String,
-    /// Where they stand for several locks held as one.
+    /// Set for multi-resource locks and semaphores.
     multi_keys: Option<Box<MultiKeys>>,
-    /// True where they are a read/write lock's, which is another resource than the mutex of the name.
+    /// True for a read/write lock, which is independent of the mutex with the same name.
     is_rwlock: bool,
 }
 
 impl Keys {
-    /// The keys of `name` behind `prefix`; refuses an empty or too long name.
+    /// Returns the keys of the mutex `name`. Fails if the name is empty, too long, or starts with `quorlock:`.
     pub fn new(prefix: &str, name: &str) -> Result<Self> {
         if name.is_empty() {
             return Err(Error::invalid("name", "must not be empty"));
@@ -101,8 +112,7 @@ impl Keys {
         self.0.multi_keys.as_deref()
     }
 
-    /// The keys of the read/write lock `name`. They stand beside the mutex of that name, which they do
-    /// not exclude.
+    /// Returns the keys of the read/write lock `name`. It does not exclude the mutex with the same name.
     pub fn rwlock(prefix: &str, name: &str) -> Result<Self> {
         let Keys(mutex) = Keys::new(prefix, name)?;
         Ok(Keys(Arc::new(Inner {
@@ -114,17 +124,17 @@ impl Keys {
         })))
     }
 
-    /// True where they are a read/write lock's.
+    /// Returns true for a read/write lock.
     pub fn is_rwlock(&self) -> bool {
         self.0.is_rwlock
     }
 
-    /// The key that everything else here is named by.
+    /// Returns the key from which the names of the companion keys are derived.
     pub fn base_key(&self) -> &str {
         &self.0.lock
     }
 
-    /// The name as the caller gave it; of several, all of them.
+    /// Returns the name without the prefix. The names of a multi-resource lock are joined by commas.
     pub fn name(&self) -> &str {
         match self.multi_keys() {
             None => &self.0.lock[self.0.prefix_bytes..],
@@ -132,17 +142,17 @@ impl Keys {
         }
     }
 
-    /// The lock key itself; of several, the first.
+    /// Returns the lock key. If there are several, returns the first.
     pub fn lock(&self) -> &str {
         &self.first().0.lock
     }
 
-    /// The fencing counters behind this prefix.
+    /// Returns the key of the fencing counters on a standalone server.
     pub fn fence(&self) -> String {
         fence_key(self.prefix())
     }
 
-    /// The same in a cluster: counters in the slot of the lock.
+    /// Returns the key of the fencing counters in a cluster, which is in the lock's cluster slot.
     pub fn fence_in_slot(&self) -> String {
         format!(
             "{}:{{{}}}",
@@ -151,77 +161,79 @@ impl Keys {
         )
     }
 
-    /// Which of `counters` is this resource's, and that of all that share it.
+    /// Returns the index of this lock's fencing counter, if there are `counters` in total.
     pub fn counter(&self, counters: u64) -> u64 {
         self.first().hash() % counters
     }
 
-    /// The waiters in order of arrival.
+    /// Returns the key of the waiter queue, a sorted set in arrival order.
     pub fn queue(&self) -> String {
         self.queue_segments().concat()
     }
 
-    /// The same for who need not have it in one piece.
+    /// Returns [`Keys::queue`] as segments to concatenate, which avoids an allocation.
     pub fn queue_segments(&self) -> [&str; 6] {
         self.companion_segments("queue")
     }
 
-    /// The flag that shows on other nodes than the queue node that the lock has waiters, in pieces to concatenate.
+    /// Returns the key of the waiting flag as segments to concatenate. A lock's queue is stored on only one node. The
+    /// flag shows on other nodes that the lock has waiters.
     pub fn waiting_flag(&self) -> [&str; 6] {
         self.companion_segments("waiting")
     }
 
-    /// Until when each waiter counts as alive.
+    /// Returns the key of the sorted set that stores when each waiter's heartbeat expires.
     pub fn heartbeats(&self) -> String {
         self.companion("beats")
     }
 
-    /// What the slots of the semaphore of this name are named by, and all that is kept beside them.
+    /// Returns the base key of the semaphore with this name.
     pub(super) fn semaphore_base_key(&self) -> String {
         let (prefix, lock) = (self.prefix(), self.base_key());
         match hash_tag(lock) {
-            // Behind the mark of other locks it would be what is kept for the lock "{tag}:slots".
+            // The usual "=" separator would collide with the companion keys of a lock named "{tag}:slots".
             Some(_) => [prefix, RESERVED_PREFIX, "%", lock, ":slots"].concat(),
             None => self.companion("slots"),
         }
     }
 
-    /// How often each waiter of a semaphore that wants much was passed.
+    /// Returns the key that counts how many times each semaphore waiter was bypassed by requests for fewer slots.
     pub fn bypass_counts(&self) -> String {
         self.companion("passes")
     }
 
-    /// Who writes, or is upgradeable, in a read/write lock.
+    /// Returns the key that stores the writer or upgradeable holder of a read/write lock.
     pub fn exclusive(&self) -> String {
         self.companion("seat")
     }
 
-    /// Until when each reader of a read/write lock has its place.
+    /// Returns the key of the sorted set that stores each reader with its expiry time.
     pub fn readers(&self) -> String {
         self.companion("readers")
     }
 
-    /// What each reader did last, and whose turn it is.
+    /// Returns the key that stores each reader's latest operation number, and whether readers go before the next
+    /// writer.
     pub fn operations(&self) -> String {
         self.companion("operations")
     }
 
-    /// Readers that wait, in order of arrival.
+    /// Returns the key of the queue of waiting readers.
     pub fn reader_queue(&self) -> String {
         self.companion("readqueue")
     }
 
-    /// Writers that wait, in order of arrival: while one does, no new reader comes in.
+    /// Returns the key of the queue of waiting writers. A waiting writer blocks new readers.
     pub fn writer_queue(&self) -> String {
         self.companion("writequeue")
     }
 
-    /// Until when each of both counts as alive.
+    /// Returns the key that stores the heartbeat expiry of waiting readers and writers.
     pub fn rwlock_heartbeats(&self) -> String {
         self.companion("sharedbeats")
     }
 
-    /// The mark left where a release came before its acquire.
+    /// Returns the key of an owner's tombstone. A release sets it so that an acquire that arrives later is rejected.
     pub fn tombstone(&self, token: &OwnerToken) -> String {
         self.companion(&["tomb:", token.id()].concat())
     }
@@ -232,13 +244,12 @@ impl Keys {
         self.companion(&["tomb:", token.id(), ":renewal"].concat())
     }
 
-    /// The mark that a ticket was seen, and that its work is done.
+    /// Returns the key that stores the state of a ticket: `seen`, `taken` or `spent`.
     pub fn ticket_mark(&self, ticket: &TicketId) -> String {
         self.companion(&["spent:", ticket.as_str()].concat())
     }
 
-    /// The marks that tell that a message about a hand-over came late: what became of the ticket, and that the
-    /// owner gave the lock back.
+    /// Returns the ticket's mark and the owner's tombstone. Scripts read both to detect a delayed hand-over command.
     pub fn late_command_markers(&self, ticket: &TicketId, owner: &OwnerToken) -> [String; 2] {
         [self.ticket_mark(ticket), self.tombstone(owner)]
     }
@@ -260,12 +271,12 @@ impl Keys {
         [format!("{mark}:adopter"), format!("{mark}:worker")]
     }
 
-    /// What the channels of waiting clients begin with.
+    /// Returns the common prefix of all clients' wake-up channels.
     pub fn wake_channel_prefix(&self) -> String {
         wake_channel(self.prefix(), "")
     }
 
-    /// A stable number from the key, which chooses the resource's home node and its counter.
+    /// Returns a stable hash of the key. It selects the lock's fencing counter and the node that stores its queue.
     pub fn hash(&self) -> u64 {
         self.0.hash
     }
@@ -281,10 +292,10 @@ impl Keys {
     fn companion_segments<'a>(&'a self, what: &'a str) -> [&'a str; 6] {
         let (prefix, lock) = (self.prefix(), self.base_key());
         if self.is_semaphore() {
-            // The semaphore is a companion itself.
+            // A semaphore's base key is already a companion key, so it has the prefix and the hash tag.
             return [lock, ":", what, "", "", ""];
         }
-        // The mark keeps "a" and "{a}" apart.
+        // A lock key with a hash tag needs no braces. The "=" keeps the companions of "a" and "{a}" distinct.
         let (open, close) = if hash_tag(lock).is_some() {
             ("=", ":")
         } else {
@@ -295,13 +306,13 @@ impl Keys {
 }
 
 impl Hash for Keys {
-    /// Of the stem alone, which tells nearly all apart: there may be many names behind it.
+    /// Hashes only the base key. That distinguishes nearly all locks, and is cheap for a lock with many names.
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.base_key().hash(state);
     }
 }
 
-/// The same in every version and language, which a standard hasher does not promise.
+/// Computes the 64-bit FNV-1a hash. Unlike Rust's default hasher, it is the same in every version and language.
 pub(crate) fn fnv_1a(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -318,27 +329,27 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// The fencing counters behind a prefix.
+/// Returns the key of the fencing counters for `prefix`.
 pub fn fence_key(prefix: &str) -> String {
     [prefix, RESERVED_PREFIX, FENCE].concat()
 }
 
-/// The channel on which nodes call the waiters of one client.
+/// Returns the Pub/Sub channel on which nodes notify the waiters of `client`.
 pub fn wake_channel(prefix: &str, client: &str) -> String {
     format!("{prefix}quorlock:wake:{client}")
 }
 
-/// The key of a node's marker, one for each prefix.
+/// Returns the key of the restart marker, which reveals whether a node has lost its data.
 pub fn marker_key(prefix: &str) -> String {
     format!("{prefix}{RESERVED_PREFIX}marker")
 }
 
-/// A key that is no lock's, for trying what a server takes.
+/// Returns the reserved key on which the health check tries locking.
 pub fn trial_key(prefix: &str) -> String {
     format!("{prefix}{RESERVED_PREFIX}trial")
 }
 
-/// The part of `key` that a cluster hashes alone, as the cluster specification defines it.
+/// Returns the hash tag of `key`, as defined by the Redis Cluster specification.
 pub(super) fn hash_tag(key: &str) -> Option<&str> {
     let (_, rest) = key.split_once('{')?;
     let (tag, _) = rest.split_once('}')?;

@@ -5,13 +5,14 @@ use std::sync::LazyLock;
 use crate::types::Keys;
 use crate::types::name::hash_tag;
 
-/// How many slots a cluster has.
+/// The number of hash slots in a Redis Cluster.
 pub const CLUSTER_SLOTS: u16 = 16384;
 
-/// The tags of the first and the last slot. Every handshake needs them, and finding all tags takes milliseconds.
+/// The hash tags of the first and last cluster slots. They are precomputed because every handshake needs them, and
+/// building the full table takes milliseconds.
 pub const FIRST_AND_LAST_SLOT_TAGS: [u32; 2] = [3560, 39296];
 
-/// For each slot the smallest number whose digits are in it: a tag to name keys of that slot by.
+/// For each cluster slot, the smallest number whose decimal form hashes to that slot.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     const NONE: u32 = u32::MAX;
     let mut tags = vec![NONE; usize::from(CLUSTER_SLOTS)];
@@ -29,21 +30,23 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     tags
 });
 
-/// The slot of a key, as the cluster specification defines it.
+/// Returns the cluster slot of `key`, as defined by the Redis Cluster specification.
 pub fn slot_of(key: &str) -> u16 {
     crc16(hash_tag(key).unwrap_or(key).as_bytes()) % CLUSTER_SLOTS
 }
 
-/// The smallest number whose digits are in `slot`. The first time all are looked for, which no fork may interrupt:
-/// ask once before the engine does.
+/// Returns a hash tag that places a key in `slot`: the smallest number whose decimal form hashes to it.
+///
+/// The first call builds a table under a lock, which a concurrent `fork` would leave locked in the child. Make that
+/// call before the engine's thread can.
 pub fn tag_for_slot(slot: u16) -> u32 {
     TAGS[usize::from(slot % CLUSTER_SLOTS)]
 }
 
 impl Keys {
-    /// The slot that all of these keys are in, whatever is kept beside them; `None` where they are in several.
+    /// Returns the cluster slot of all lock keys and companion keys, or `None` if they are not in the same slot.
     pub fn cluster_slot(&self) -> Option<u16> {
-        // What is kept beside a lock is named by its whole key, which a brace would cut short.
+        // Without a hash tag, companion keys use the whole lock key as their tag. A "}" would end that tag early.
         let own = |keys: &Keys| {
             let stem = keys.base_key();
             (hash_tag(stem).is_some() || !stem.contains('}')).then(|| slot_of(stem))
@@ -59,7 +62,7 @@ impl Keys {
     }
 }
 
-/// CRC-16/XMODEM.
+/// Computes CRC-16/XMODEM.
 fn crc16(bytes: &[u8]) -> u16 {
     const TABLE: [u16; 256] = {
         let mut table = [0; 256];

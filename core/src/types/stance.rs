@@ -1,33 +1,33 @@
-//! How the holder of a read/write lock stands in it.
+//! The modes of a read/write lock, and the state that orders one owner's mode changes.
 
 use crate::error::words;
 
-/// How a read/write lock is held. Each is stronger than those before it.
+/// The mode in which a read/write lock is held, ordered from weakest to strongest.
 ///
-/// Closed: programs match it without `_`, so it gets no further variant.
+/// This enum is exhaustive: no variant will be added, so you can match it without `_`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mode {
-    /// With other readers, and with one upgradeable holder.
+    /// Shared with other readers and with at most one upgradeable holder.
     Read,
-    /// With readers, without another upgradeable holder or writer. It alone can wait to become a writer.
+    /// Shared with readers, but excludes writers and other upgradeable holders. Only this mode can upgrade to `Write`.
     Upgradeable,
-    /// With nobody else.
+    /// Exclusive.
     Write,
 }
 
 impl Mode {
     words! {
-        /// The mode in one stable lower-case word.
+        /// Returns the mode's stable lowercase name: `read`, `upgradeable` or `write`.
         self;
         Mode::Read => "read",
         Mode::Upgradeable => "upgradeable",
         Mode::Write => "write",
     }
 
-    /// Every mode.
+    /// All modes, from weakest to strongest.
     pub(crate) const ALL: [Mode; 3] = [Mode::Read, Mode::Upgradeable, Mode::Write];
 
-    /// The letter that stands for it on a server.
+    /// Returns the letter that represents this mode on servers.
     pub(crate) const fn letter(self) -> &'static str {
         match self {
             Mode::Read => "r",
@@ -36,25 +36,27 @@ impl Mode {
         }
     }
 
-    /// The mode of a letter.
+    /// Parses the result of [`Mode::letter`].
     pub(crate) fn from_letter(letter: &[u8]) -> Option<Self> {
         let mut all = Mode::ALL.into_iter();
         all.find(|mode| mode.letter().as_bytes() == letter)
     }
 }
 
-/// A mode and the operation of its owner that gave it. A node refuses what is older than what it
-/// has heard from that owner, so that a message that comes late or twice undoes nothing newer.
+/// An owner's mode in a read/write lock, with the number of the operation that set it.
+///
+/// A node rejects an operation number lower than the one that it has stored for the owner. A delayed or duplicated
+/// command therefore cannot undo a later upgrade or downgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RwState {
-    /// How it is held.
+    /// The mode in which the lock is held.
     pub mode: Mode,
-    /// The owner's operation, counted from 1: claiming or adopting the lock.
+    /// The operation number. Acquiring or adopting the lock is 1, and each mode change adds 1.
     pub op: u64,
 }
 
 impl RwState {
-    /// The stance a lock is claimed or adopted in.
+    /// Returns the state of an owner that acquires or adopts the lock in `mode`.
     pub fn initial(mode: Mode) -> Self {
         RwState { mode, op: 1 }
     }

@@ -1,4 +1,8 @@
-//! The right to a lock, as text that travels inside a job.
+//! Tickets, which transfer a held lock to another process, and their string encoding.
+//!
+//! A holder detaches its lock and sends the ticket along with a job. The worker adopts the ticket and becomes the
+//! holder, so the lock is never free in between. Encoded tickets are stored in job queues and read by other Quorlock
+//! versions, so the encoding must not change (`docs/wire-format.md`).
 
 use std::fmt;
 use std::time::Duration;
@@ -9,45 +13,47 @@ use crate::error::{Error, Result, TicketState};
 use crate::types::token::random_hex;
 use crate::types::{Entropy, FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, Ttl};
 
-/// How the text of a mutex's ticket begins: format and version.
+/// The format tag of a mutex ticket.
 const MUTEX_FORMAT: &str = "qlt1";
-/// How the text of every other ticket begins; it says what it is for.
+/// The format tag of all other tickets. This format has a field for the lock type.
 const TYPED_FORMAT: &str = "qlt2";
 
-/// What stands in the place of a hand-over's name where a job runs once; no such name looks like it.
+/// The ID that marks a run-once job as done. It cannot collide with a random ID, which has 24 hex digits.
 const ONCE: &str = "once";
 
-/// The name of one hand-over, which marks it as spent when its work is done. Not a secret.
+/// The unique ID of a ticket. Servers record under this ID whether the ticket was used. It is not a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TicketId(String);
 
 impl TicketId {
-    /// An id never used before.
+    /// Generates a random ID.
     pub fn random(entropy: &dyn Entropy) -> Self {
         TicketId(random_hex(entropy)[..24].to_owned())
     }
 
-    /// The mark of a job that runs once: the same for everybody, so that everybody finds it.
+    /// Returns the fixed ID under which all clients record that a run-once job is done.
     pub fn once() -> Self {
         TicketId(ONCE.to_owned())
     }
 
-    /// True for the mark of a job that runs once.
+    /// Returns true if this is [`TicketId::once`].
     pub fn is_once(&self) -> bool {
         self.0 == ONCE
     }
 
-    /// As text.
+    /// Returns the ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// The right to take over one held lock, made by `guard.detach()` and used up by
-/// `client.adopt(ticket)`.
+/// A credential that transfers a held lock to another process.
 ///
-/// [`Ticket::encode`] gives printable text for a job's data; whoever has it can take the lock, so
-/// treat it like a password. `Debug` shows the resource and the id only.
+/// [`Guard::detach`](crate::Guard::detach) creates a ticket, and [`Client::adopt`](crate::Client::adopt) takes over its
+/// lock. Use [`Ticket::encode`] to put the ticket into a job's payload.
+///
+/// Anyone who has the ticket can take the lock, so treat it like a password. `Debug` prints only the resource and the
+/// ID.
 ///
 /// ```
 /// # use quorlock::{blocking::Client, Ticket};
@@ -68,21 +74,21 @@ pub struct Ticket {
     pub(crate) fence: Option<FencingToken>,
 }
 
-/// What a ticket is for.
+/// The type of lock that a ticket transfers.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum TicketKind {
     /// A mutex.
     Mutex,
-    /// Several resources held as one.
+    /// A multi-resource lock, with its names.
     Multi(Vec<String>),
-    /// Slots of a semaphore with this limit.
+    /// A semaphore, with its total number of permits and the slots that are held.
     Semaphore(u32, Vec<u32>),
     /// A read/write lock, held in this mode.
     RwLock(Mode),
 }
 
 impl Ticket {
-    /// A new ticket for a lease that is about to be handed over.
+    /// Creates a ticket for a lease that is about to be detached.
     pub(crate) fn new(
         id: TicketId,
         keys: &Keys,
@@ -107,7 +113,7 @@ impl Ticket {
         }
     }
 
-    /// The same for a lease that holds a read/write lock in `mode`.
+    /// Turns this into a ticket for a read/write lock held in `mode`. `None` leaves the ticket unchanged.
     pub(crate) fn with_rwlock_mode(self, mode: Option<Mode>) -> Self {
         Ticket {
             kind: mode.map_or(self.kind, TicketKind::RwLock),
@@ -115,7 +121,7 @@ impl Ticket {
         }
     }
 
-    /// How a read/write lock is held; `None` where it is another lock's.
+    /// Returns the mode of a read/write lock, or `None` for other lock types.
     pub(crate) fn mode(&self) -> Option<Mode> {
         match self.kind {
             TicketKind::RwLock(mode) => Some(mode),
@@ -123,7 +129,7 @@ impl Ticket {
         }
     }
 
-    /// The keys behind `prefix` that it is for.
+    /// Returns the keys of the ticket's lock under the key prefix `prefix`.
     pub(crate) fn keys(&self, prefix: &str) -> Result<Keys> {
         match &self.kind {
             TicketKind::Mutex => Keys::new(prefix, &self.name),
@@ -136,30 +142,30 @@ impl Ticket {
         }
     }
 
-    /// The resource this ticket is for; of several, all of them.
+    /// Returns the name of the lock. The names of a multi-resource lock are joined by commas.
     pub fn resource(&self) -> &str {
         &self.name
     }
 
-    /// How long it is good for, from when it was made, until somebody adopts it.
+    /// Returns how long the lock stays reserved for an adopter, measured from the ticket's creation.
     pub fn ttl(&self) -> Duration {
         self.ttl.as_duration()
     }
 
-    /// The fencing token of the lease that was handed over; the adopter gets a larger one.
+    /// Returns the fencing token of the detached lease, or `None` if it had none. The adopter gets a larger token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.fence
     }
 
-    /// The hand-over's id: safe to log, the same for every delivery of the ticket.
+    /// Returns the ticket's ID. It is safe to log, and is the same for every delivery of the ticket.
     pub fn id(&self) -> &str {
         &self.id.0
     }
 
-    /// The ticket as printable ASCII without spaces or quotes:
-    /// `qlt1:<id>:<ttl_ms>:<fence or 0>:<token>:<name>:<checksum>` for a mutex, and with
-    /// `<kind>:<names or name>:<numbers>` in place of the name for everything else; percent-encoded
-    /// fields.
+    /// Encodes the ticket as printable ASCII without spaces or quotes. Treat the result like a password.
+    ///
+    /// A mutex ticket has the form `qlt1:<id>:<ttl_ms>:<fence or 0>:<token>:<name>:<checksum>`. Other tickets start
+    /// with `qlt2` and have `<kind>:<names>:<numbers>` in place of `<name>`. Names and the token are percent-encoded.
     pub fn encode(&self) -> String {
         let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let (mark, what) = match &self.kind {
@@ -192,8 +198,13 @@ impl Ticket {
         format!("{body}:{}", checksum(&body))
     }
 
-    /// Reads a ticket's text; says what is wrong with it without repeating it. One that a newer version has made is not
-    /// lost: the error's [`Error::ticket_state`] is [`TicketState::Newer`].
+    /// Parses a string that [`Ticket::encode`] returned.
+    ///
+    /// # Errors
+    ///
+    /// Returns an `InvalidArgument` error if the string is not a valid ticket. The message never contains the string.
+    /// If a newer Quorlock version created the ticket, [`Error::ticket_state`] is [`TicketState::Newer`], and an
+    /// upgraded process can still adopt it.
     pub fn decode(text: &str) -> Result<Self> {
         let wrong = |why: &'static str| Error::invalid("ticket", why);
         let newer = || {
@@ -289,13 +300,13 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// True for what the text of any version begins with: `qlt` and a number.
+/// Returns true for the format tag of any version: `qlt` followed by a number.
 fn is_format_tag(mark: &str) -> bool {
     let number = mark.strip_prefix("qlt").unwrap_or_default();
     !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The limit and the slots, if they fit.
+/// Parses a semaphore's limit followed by its slot numbers. Returns `None` if one is out of range or a slot repeats.
 fn parse_semaphore(numbers: &[u32]) -> Option<TicketKind> {
     let (&limit, slots) = numbers.split_first()?;
     let unlike = |(index, slot): (usize, &u32)| !slots[..index].contains(slot);
@@ -304,7 +315,7 @@ fn parse_semaphore(numbers: &[u32]) -> Option<TicketKind> {
         .then(|| TicketKind::Semaphore(limit, slots.to_vec()))
 }
 
-/// Eight hex digits that show a ticket cut short by a queue's limits; no protection against forgery.
+/// Returns eight hex digits that detect truncation, for example by a job queue. They do not prevent forgery.
 fn checksum(body: &str) -> String {
     sha1_smol::Sha1::from(body).hexdigest()[..8].to_owned()
 }

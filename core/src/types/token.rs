@@ -1,28 +1,31 @@
-//! Who owns a key: the token a holder writes into it.
+//! Owner tokens: the values stored in lock keys.
+//!
+//! Servers compare the token before they renew or delete a key, so only the owner can do either. A token also carries a
+//! readable label, which lets `inspect` identify the holder without a second key.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::types::Entropy;
 
-/// Random bytes in a token: 160 bits.
+/// The number of random bytes in a token (160 bits).
 pub(crate) const TOKEN_RANDOM_BYTES: usize = 20;
 
-/// How every token of Quorlock begins, which tells it from a foreign library's.
+/// The prefix that distinguishes Quorlock's tokens from the values that other libraries store.
 pub(crate) const TOKEN_PREFIX: &str = "q1.";
 
-/// The longest owner label inside a token.
+/// The maximum length of an owner label in bytes.
 pub(crate) const LABEL_BYTES_MAX: usize = 96;
 
 /// The value of a lock key: `q1.<40 hex digits>.<owner label>`.
 ///
-/// The digits are 160 fresh bits for every attempt; servers compare the whole value. The label says
-/// who holds the lock and is what `inspect` shows; the digits are a secret and never printed.
+/// Each acquisition attempt generates new random digits. They are a secret and must not be logged. Servers compare the
+/// whole value, including the label.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OwnerToken(Arc<str>);
 
 impl OwnerToken {
-    /// A token never used before.
+    /// Generates a random token with `label`.
     pub fn random(entropy: &dyn Entropy, label: &OwnerLabel) -> Self {
         let length = TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES + 1 + label.0.len();
         let mut text = String::with_capacity(length);
@@ -33,22 +36,22 @@ impl OwnerToken {
         OwnerToken(text.into())
     }
 
-    /// The token written as `text`, if it has Quorlock's form.
+    /// Parses a token. Returns `None` if `text` is not in Quorlock's format.
     pub fn parse(text: &str) -> Option<Self> {
         split(text).map(|_| OwnerToken(text.into()))
     }
 
-    /// The bytes as they stand on the server.
+    /// Returns the bytes that are stored on the server.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    /// The token in full; a secret.
+    /// Returns the whole token, which is a secret.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// The random digits alone.
+    /// Returns the 40 random hex digits.
     pub fn id(&self) -> &str {
         &self.0[TOKEN_PREFIX.len()..TOKEN_PREFIX.len() + 2 * TOKEN_RANDOM_BYTES]
     }
@@ -60,13 +63,13 @@ impl fmt::Debug for OwnerToken {
     }
 }
 
-/// Who a holder says it is: `host/pid/language/free text`, printable, no secret.
+/// A printable description of a holder: `host/pid/language/custom text`. It is not a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnerLabel(String);
 
 impl OwnerLabel {
-    /// A label of these parts; characters outside printable ASCII become `?`, and it is cut to
-    /// [`LABEL_BYTES_MAX`] bytes.
+    /// Creates a label. Replaces characters outside printable ASCII with `?`, and truncates to [`LABEL_BYTES_MAX`]
+    /// bytes.
     pub fn new(host: &str, pid: u32, language: &str, text: &str) -> Self {
         let mut label = format!("{host}/{pid}/{language}/{text}");
         label = label
@@ -83,13 +86,13 @@ impl OwnerLabel {
         OwnerLabel(label)
     }
 
-    /// The label inside a lock key's value; `None` where a foreign library wrote it.
+    /// Extracts the label from a lock key's value. Returns `None` if the value is not in Quorlock's format.
     pub fn from_lock_value(value: &[u8]) -> Option<Self> {
         let (_, label) = split(std::str::from_utf8(value).ok()?)?;
         Some(OwnerLabel(label.to_owned()))
     }
 
-    /// The label as text.
+    /// Returns the label as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -101,12 +104,12 @@ impl fmt::Display for OwnerLabel {
     }
 }
 
-/// True where `value` was written by Quorlock.
+/// Returns true if `value` is an owner token in the format that this version writes.
 pub fn is_own_format(value: &[u8]) -> bool {
     std::str::from_utf8(value).ok().and_then(split).is_some()
 }
 
-/// True where `value` was written by a newer version of Quorlock, in a form of its own: `q2.…`.
+/// Returns true if `value` is an owner token of a newer Quorlock version, such as `q2.…`.
 pub fn is_newer_format(value: &[u8]) -> bool {
     let digits = value.strip_prefix(b"q").unwrap_or_default();
     let length = digits
@@ -116,7 +119,7 @@ pub fn is_newer_format(value: &[u8]) -> bool {
     length > 0 && digits.get(length) == Some(&b'.') && !value.starts_with(TOKEN_PREFIX.as_bytes())
 }
 
-/// The 40 digits and the label of a token.
+/// Splits a token into its random digits and its label.
 fn split(text: &str) -> Option<(&str, &str)> {
     let (digits, label) = text.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
     let hex =
@@ -124,7 +127,7 @@ fn split(text: &str) -> Option<(&str, &str)> {
     hex.then_some((digits, label))
 }
 
-/// 160 fresh bits as hex digits.
+/// Returns 160 random bits as hex digits.
 pub(crate) fn random_hex(entropy: &dyn Entropy) -> String {
     let mut hex = String::with_capacity(2 * TOKEN_RANDOM_BYTES);
     push_random_hex(entropy, &mut hex);

@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// A lease's time to live: whole milliseconds, 10 ms to 24 h.
+/// A lease's time to live: a whole number of milliseconds between 10 ms and 24 hours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ttl(u64);
 
 impl Ttl {
-    /// The shortest ttl: below it the drift and a server's clock tick leave no validity.
+    /// The minimum TTL. Below it, the drift allowance and the server's clock resolution leave no usable validity.
     pub const MIN: Ttl = Ttl(10);
-    /// A minute.
+    /// One minute.
     pub(crate) const MINUTE: Ttl = Ttl(60 * 1000);
     /// Five minutes.
     pub(crate) const FIVE_MINUTES: Ttl = Ttl(5 * 60 * 1000);
-    /// The longest ttl.
+    /// The maximum TTL.
     pub const MAX: Ttl = Ttl(24 * 60 * 60 * 1000);
 
-    /// A ttl of `ms` milliseconds, if within bounds.
+    /// Creates a TTL of `ms` milliseconds. Fails if `ms` is out of range.
     pub fn from_millis(ms: u64) -> Result<Self> {
         Self::checked("ttl_ms", ms)
     }
 
-    /// A ttl of `span`, rounded down to milliseconds, if within bounds.
+    /// Creates a TTL from `span`, rounded down to milliseconds. If it is out of range, the error names `field`.
     pub(crate) fn from_duration(field: &str, span: Duration) -> Result<Self> {
         Self::checked(field, u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
     }
@@ -40,12 +40,12 @@ impl Ttl {
         Err(Error::invalid(field, message))
     }
 
-    /// In milliseconds.
+    /// Returns the TTL in milliseconds.
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// As a duration.
+    /// Returns the TTL as a duration.
     pub const fn as_duration(self) -> Duration {
         Duration::from_millis(self.0)
     }

@@ -7,27 +7,27 @@ use std::time::Duration;
 
 use crate::types::{BootTime, Ttl};
 
-/// The constant part of the drift: a key's expiry is rounded to milliseconds on the server, and
-/// measured keys lived up to 0.6 ms less than they should.
+/// The constant part of the drift allowance. Servers round expiry times to milliseconds, and in measurements keys
+/// expired up to 0.6 ms early.
 pub(crate) const DRIFT_CONSTANT: Duration = Duration::from_millis(2);
 
-/// One part in this many of the ttl is allowed for clocks of different speed (1 %).
+/// The TTL is divided by this number to allow for clocks that run at different rates (1 %).
 pub(crate) const DRIFT_DIVISOR: u64 = 100;
 
-/// The share of a ttl that is given up for clocks that run apart: 1 % rounded up, plus 2 ms.
+/// Returns the part of `ttl` that is reserved for clock drift: 1 % rounded up, plus 2 ms.
 pub fn drift(ttl: Ttl) -> Duration {
     Duration::from_millis(ttl.as_millis().div_ceil(DRIFT_DIVISOR)) + DRIFT_CONSTANT
 }
 
-/// The instant from which a lease with `ttl`, asked for at `sent`, may no longer be used.
+/// Returns the time at which a lease stops being valid, if it was requested with `ttl` at time `sent`.
 pub fn deadline(sent: BootTime, ttl: Ttl) -> BootTime {
     sent + ttl.as_duration().saturating_sub(drift(ttl))
 }
 
-/// A ttl with which a lease asked for now may be used for `left`, and hardly longer.
+/// Returns a TTL whose validity is at least `left` and only a few milliseconds more, clamped to the range of [`Ttl`].
 pub fn ttl_covering(left: Duration) -> Ttl {
     let ms = (left + DRIFT_CONSTANT).as_millis() + 1;
-    // What clocks may run apart is a part of the ttl itself, and is rounded up.
+    // The drift allowance is 1 % of the resulting TTL, rounded up. That is about 1/99 of the validity.
     let ms = ms + ms / u128::from(DRIFT_DIVISOR - 1) + 2;
     let bounded = ms.clamp(Ttl::MIN.as_millis().into(), Ttl::MAX.as_millis().into());
     u64::try_from(bounded)
@@ -36,7 +36,7 @@ pub fn ttl_covering(left: Duration) -> Ttl {
         .unwrap_or(Ttl::MAX)
 }
 
-/// The votes that make a majority of `nodes` configured nodes: floor(N/2) + 1.
+/// Returns the number of votes that form a majority of `nodes` nodes.
 pub const fn quorum(nodes: usize) -> usize {
     nodes / 2 + 1
 }

@@ -1,36 +1,38 @@
-//! The commands that the scripts and the plain commands of the engine use, as a server runs them.
+//! The Redis commands that the embedded server implements.
+//!
+//! Only the commands and options that the engine and its Lua scripts use are supported. Their results and errors match
+//! a real server's. Results are Lua values, because most calls come from scripts.
 
 use crate::node::memory::keyspace::{Data, Keyspace, Scores, Text};
 use crate::node::memory::lua::{LuaResult, Value};
 use crate::protocol::{ClientId, RespValue, waiter_number};
 
-/// What `INFO` tells of every embedded server. It has no append-only file to speak of: its data end with the
-/// process that uses them.
+/// The embedded server's `INFO`. It omits persistence, because the data and all its clients are in the same process.
 const INFO: &str = concat!(
     "server_name:memory\r\nredis_version:",
     env!("CARGO_PKG_VERSION"),
     "\r\nredis_mode:standalone\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n"
 );
 
-/// Stands for a publish on the channel of a client: passes on the number of the waiter that is called, and says
-/// whether anybody listens.
+/// The implementation of `PUBLISH`. It delivers a waiter's number to a client, and returns true if the client is
+/// subscribed.
 pub(super) type Publish<'a> = &'a mut dyn FnMut(&ClientId, u64) -> bool;
 
-/// Commands at work on a server's data. The clock stands still while one call is run, as on a server.
+/// The context in which one command or script runs. As on a real server, time does not advance during a script.
 pub(super) struct Commands<'a> {
     pub(super) keys: &'a mut Keyspace,
-    /// The server's clock in microseconds of Unix time.
+    /// The server's Unix time in microseconds.
     pub(super) now_micros: u64,
     pub(super) publish: Publish<'a>,
 }
 
 impl Commands<'_> {
-    /// Runs one command; gives its reply as a script sees it.
+    /// Runs one command. Returns its result as `redis.call` would.
     pub(super) fn run<'v>(&mut self, words: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         Ok(match *words {
             [b"GET", key] => bulk(self.text(key)?),
-            // A key of another type is none here.
+            // MGET returns nil for a key of another type.
             [b"MGET", ref keys @ ..] => {
                 let texts = keys.iter().map(|key| bulk(self.text(key).ok().flatten()));
                 list(texts)
@@ -57,7 +59,7 @@ impl Commands<'_> {
                 Some(at_ms) => self.keys.expire(key, at_ms, now_ms),
                 None => self.keys.remove(key, now_ms),
             }),
-            // A key that stays lives longer than any time.
+            // GT treats a key without an expiry as having an infinite TTL.
             [b"PEXPIRE", key, ms, b"GT"] => {
                 let (at_ms, is_at_ms) = (
                     self.expiry_after(integer(ms)?),
@@ -122,7 +124,7 @@ impl Commands<'_> {
                 list(parts.map(|part| number(part as f64)).into_iter())
             }
             [b"PUBLISH", _, message] => {
-                // Channels end with the client that a waiter's name begins with.
+                // A message starts with the ID of the client whose channel it is sent to.
                 let client = message
                     .split(|byte| *byte == b':')
                     .next()
@@ -145,7 +147,7 @@ impl Commands<'_> {
         self.now_micros / 1000
     }
 
-    /// The time `ms` from now; nothing where that has passed.
+    /// Returns the Unix time in milliseconds that is `ms` from now, or `None` if `ms` is not positive.
     fn expiry_after(&self, ms: i64) -> Option<u64> {
         let ms = u64::try_from(ms).ok().filter(|ms| *ms > 0)?;
         Some(self.now_ms().saturating_add(ms))
@@ -176,12 +178,12 @@ impl Commands<'_> {
         }
     }
 
-    /// The members with such scores in their order; those with the same score in the order of their names.
+    /// Returns the members whose score satisfies `is_wanted`, sorted by score and then by name.
     fn members(&self, key: &[u8], is_wanted: impl Fn(f64) -> bool) -> LuaResult<Vec<(f64, &Text)>> {
         let scores = self.scores(key)?.into_iter().flatten();
         let wanted = scores.filter(|(_, score)| is_wanted(**score));
         let mut members: Vec<_> = wanted.map(|(member, score)| (*score, member)).collect();
-        // They are in the order of their names already.
+        // The map is ordered by name, and the sort is stable.
         members.sort_by(|one, other| one.0.total_cmp(&other.0));
         Ok(members)
     }
@@ -218,7 +220,7 @@ impl Commands<'_> {
         Ok(if gets { old } else { Value::Okay })
     }
 
-    /// Sets several keys if none of them is there.
+    /// Implements `MSETEX … NX`: sets all keys if none of them exists.
     fn msetex<'v>(&mut self, pairs: i64, rest: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         let Some((pairs, [b"NX", options @ ..])) = rest.split_at_checked(2 * pairs as usize) else {
@@ -297,7 +299,7 @@ fn one_if<'v>(yes: bool) -> Value<'v> {
     Value::Number(f64::from(yes))
 }
 
-/// A score as servers write it.
+/// Formats a score as Redis does.
 fn number<'v>(score: f64) -> Value<'v> {
     Value::format_number(score, 17)
 }
@@ -316,7 +318,7 @@ fn float(word: &[u8]) -> LuaResult<f64> {
     parsed.ok_or_else(|| error("ERR", "value is not a valid float"))
 }
 
-/// One end of a range of scores, and the score there that is not within it.
+/// Parses a bound of a score range. Returns the score, and the same score again if the bound is exclusive.
 fn bound(word: &[u8]) -> LuaResult<(f64, Option<f64>)> {
     match word.strip_prefix(b"(") {
         Some(word) => float(word).map(|score| (score, Some(score))),

@@ -1,25 +1,28 @@
-//! Keys, values and when they expire.
+//! The embedded server's key-value storage, with expiry.
+//!
+//! Every method takes the current time and treats expired keys as missing. There is no background task: writes remove
+//! expired keys incrementally.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// A text that scripts read without a copy.
+/// A Redis string. It is reference-counted, so that scripts can read it without copying.
 pub(super) type Text = Arc<[u8]>;
 
-/// Every so many writes, twice as many keys are looked at and removed where they have expired. So memory shrinks
-/// again however many keys were used once and never looked at any more.
+/// The number of writes between two sweeps for expired keys. Each sweep checks twice that many keys, so removal keeps
+/// up even if every write creates a key that is never read again.
 const WRITES_PER_SWEEP: usize = 16;
 
-/// The members of a sorted set with their scores. Most are found by name: an order is made where one is asked for.
+/// A sorted set, as a map from member to score. Most lookups are by member, so members are sorted by score on demand.
 pub(super) type Scores = BTreeMap<Text, f64>;
 
-/// What a key holds.
+/// The value of a key.
 #[derive(Debug, Clone)]
 pub(super) enum Data {
     Text(Text),
     Sorted(Scores),
-    /// A type that no command of ours reads: another library's lock format.
+    /// Any other type. Tests use it to imitate another library's lock format.
     #[cfg(any(test, feature = "testing"))]
     Other,
 }
@@ -27,7 +30,7 @@ pub(super) enum Data {
 #[derive(Debug, Clone)]
 struct Entry {
     value: Data,
-    /// In milliseconds of the server's clock; the entry is gone at this very moment.
+    /// The expiry as Unix time in milliseconds. The entry is already expired at exactly this time.
     expires_ms: Option<u64>,
 }
 
@@ -37,12 +40,12 @@ impl Entry {
     }
 }
 
-/// All keys of one server. Time is an argument: what has expired is not there, removed or not.
+/// All keys of one server.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Keyspace {
     entries: BTreeMap<Box<[u8]>, Entry>,
     writes: usize,
-    /// Where the next sweep begins.
+    /// The key at which the next sweep starts.
     sweep_cursor: Box<[u8]>,
 }
 
@@ -52,19 +55,19 @@ impl Keyspace {
         entry.is_live(now_ms).then_some(&entry.value)
     }
 
-    /// The value of a key, to change it in place; its expiry stays.
+    /// Returns a key's value for modification. Its expiry does not change.
     pub(super) fn get_mut(&mut self, key: &[u8], now_ms: u64) -> Option<&mut Data> {
         let entry = self.entries.get_mut(key)?;
         entry.is_live(now_ms).then_some(&mut entry.value)
     }
 
-    /// When a key expires: `None` where it is not there, `Some(None)` where it stays.
+    /// Returns a key's expiry time: `None` if the key does not exist, and `Some(None)` if it never expires.
     pub(super) fn expiry(&self, key: &[u8], now_ms: u64) -> Option<Option<u64>> {
         let entry = self.entries.get(key)?;
         entry.is_live(now_ms).then_some(entry.expires_ms)
     }
 
-    /// Sets when a key expires; false where it is not there.
+    /// Sets a key's expiry time. Returns false if the key does not exist.
     pub(super) fn expire(&mut self, key: &[u8], at_ms: u64, now_ms: u64) -> bool {
         let entry = self.entries.get_mut(key);
         let Some(entry) = entry.filter(|entry| entry.is_live(now_ms)) else {
@@ -74,7 +77,7 @@ impl Keyspace {
         true
     }
 
-    /// Writes a key, whatever it held.
+    /// Sets a key, replacing any previous value and expiry.
     pub(super) fn set(&mut self, key: &[u8], value: Data, expires_ms: Option<u64>, now_ms: u64) {
         self.sweep(now_ms);
         let new = Entry { value, expires_ms };
@@ -84,13 +87,13 @@ impl Keyspace {
         }
     }
 
-    /// Removes a key; false where it was not there.
+    /// Removes a key. Returns false if it did not exist.
     pub(super) fn remove(&mut self, key: &[u8], now_ms: u64) -> bool {
         let entry = self.entries.remove(key);
         entry.is_some_and(|entry| entry.is_live(now_ms))
     }
 
-    /// All keys that live, in order, with when they expire.
+    /// Returns all unexpired keys in order, with their values and expiry times.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn iter(&self, now_ms: u64) -> impl Iterator<Item = (&[u8], &Data, Option<u64>)> {
         let live = self.entries.iter();
@@ -108,7 +111,7 @@ impl Keyspace {
         let seen = next.by_ref().take(2 * WRITES_PER_SWEEP);
         let expired = seen.filter(|(_, entry)| !entry.is_live(now_ms));
         let expired: Vec<_> = expired.map(|(key, _)| key.clone()).collect();
-        // Behind the last one it begins again.
+        // After the last key, wrap around to the first.
         self.sweep_cursor = next.next().map(|(key, _)| key.clone()).unwrap_or_default();
         for key in expired {
             self.entries.remove(&key);

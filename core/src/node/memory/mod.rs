@@ -1,5 +1,10 @@
-//! The embedded node, `memory://name`: a server inside this process, for programs that need no
-//! lock beyond it, and for tests. It gets the words that real servers get, and runs the scripts that they run.
+//! The embedded server behind `memory://name` URLs, for tests and for locks within a single process.
+//!
+//! It receives the same commands and runs the same Lua scripts as a real server, so the locking logic has only one
+//! implementation. The simulation also uses it.
+//!
+//! From top to bottom: `server` handles clients and the clock, `store` runs encoded requests, `commands` implements the
+//! Redis commands, `lua` interprets scripts, and `keyspace` stores the data.
 
 mod commands;
 mod keyspace;

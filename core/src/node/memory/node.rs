@@ -9,7 +9,7 @@ use crate::node::memory::server::MemoryServer;
 use crate::node::{ConnectionState, Node, Submission, VoteStatus};
 use crate::protocol::{Capabilities, ClientId, CompareDelete};
 
-/// What an embedded server can do: as much as the newest real ones.
+/// The embedded server's capabilities, which match the newest real servers.
 pub(super) const CAPABILITIES: Capabilities = Capabilities {
     scripts: true,
     time: true,
@@ -28,8 +28,9 @@ pub(super) const CAPABILITIES: Capabilities = Capabilities {
     hides_failovers: false,
 };
 
-/// A [`MemoryServer`] as one client's node. Every command is run and answered before `submit`
-/// returns, so the link is up from the first moment to the last.
+/// One client's connection to a [`MemoryServer`].
+///
+/// Every command completes before `submit` returns. The connection is up from its creation until it is closed.
 pub struct MemoryNode {
     server: Arc<MemoryServer>,
     address: String,
@@ -48,7 +49,7 @@ impl MemoryNode {
         let link = watch::Sender::new(ConnectionState::Up {
             epoch: 1,
             capabilities: CAPABILITIES,
-            // Whoever lost its data is gone with it.
+            // No restart check is needed: if the data is lost, so are all its holders.
             vote_status: VoteStatus::Unguarded,
             degradation: None,
         });

@@ -1,4 +1,7 @@
-//! An embedded server: data, a clock, and the clients that listen to it.
+//! The embedded server and the [`Node`] through which a client uses it.
+//!
+//! The server adds a clock and Pub/Sub subscriptions to a [`MemoryStore`]. Commands run synchronously on the caller's
+//! thread, and one mutex serializes them like the single thread of a real server.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,11 +16,11 @@ use crate::node::memory::store::MemoryStore;
 use crate::protocol::{Claim, ClientId, Command, Reply, Request, max_proposal};
 use crate::types::Clock;
 
-/// A server inside this process, shared by all clients that connect to it.
+/// An in-process server, shared by all clients that connect to it.
 pub struct MemoryServer {
     clock: Arc<dyn Clock>,
-    /// How far Unix time was ahead of `clock` when the server began. From then on its own clock never steps, and all
-    /// that a server tells by its clock goes by one that runs as keys expire.
+    /// Unix time minus `clock` at the server's creation. The server adds it to the monotonic clock, so `TIME` and key
+    /// expiry are unaffected by later changes to the system's wall clock.
     unix_offset_micros: u64,
     run_id: String,
     inner: Mutex<Inner>,
@@ -26,20 +29,21 @@ pub struct MemoryServer {
 #[derive(Default)]
 struct Inner {
     store: MemoryStore,
-    /// A client that lists this server twice listens twice.
+    /// The open connections of each client. A client that lists this server twice has two.
     listeners: BTreeMap<ClientId, Vec<Listener>>,
     connections: u64,
 }
 
+/// A connection and its subscription to wake-up messages.
 struct Listener {
     connection: u64,
     wake: UnboundedSender<u64>,
 }
 
 impl MemoryServer {
-    /// A server without data that goes by `clock`.
+    /// Creates an empty server that reads the time from `clock`.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        // Unlike within the process is all that is asked of a run id.
+        // The run ID only has to be unique within the process.
         static SERVERS: AtomicU64 = AtomicU64::new(0);
         let run_id = format!("memory-{}", SERVERS.fetch_add(1, Ordering::Relaxed));
         let ahead_micros = clock.wall_micros().saturating_sub(elapsed_micros(&*clock));
@@ -51,8 +55,7 @@ impl MemoryServer {
         })
     }
 
-    /// Connects a client; the numbers of its waiters that are woken go to `wake` until the node is
-    /// closed or dropped.
+    /// Connects a client. Until the node is closed or dropped, `wake` receives the number of each notified waiter.
     pub fn connect(
         self: &Arc<Self>,
         address: String,
@@ -70,14 +73,14 @@ impl MemoryServer {
         MemoryNode::new(self.clone(), address, client, connection)
     }
 
-    /// Looks into the server's data, or changes them behind the clients' backs.
+    /// Calls `with` with the server's data and its Unix time in microseconds, so that a test can read or change keys.
     #[cfg(any(test, feature = "testing"))]
     pub fn with_store<T>(&self, with: impl FnOnce(&mut MemoryStore, u64) -> T) -> T {
         let now_micros = self.now_micros();
         with(&mut self.lock().store, now_micros)
     }
 
-    /// Runs a command of a connection; `None` once that was disconnected.
+    /// Runs a request. Returns `None` if the connection is closed.
     pub(super) fn run(
         &self,
         client: &ClientId,
@@ -96,7 +99,7 @@ impl MemoryServer {
         }
         let mut publish = |client: &ClientId, waiter: u64| {
             let there = listeners.get(client).map_or(&[][..], Vec::as_slice);
-            // All of them, not just the first.
+            // Use `count`, because `any` would stop after the first subscriber.
             there
                 .iter()
                 .filter(|listener| listener.wake.send(waiter).is_ok())
@@ -111,8 +114,8 @@ impl MemoryServer {
             ..
         }) = &**request
         {
-            // A script cuts a proposal from the future, and counts nothing where somebody has the lock: so the counter
-            // shows the holder's token, whoever tried meanwhile.
+            // Use the script if the proposed fencing token needs capping or the lock is held. Unlike plain commands, it
+            // does not raise the counter for a failed attempt, so the counter keeps showing the holder's token.
             can.plain &= *proposal <= max_proposal(now_micros, Duration::ZERO)
                 && store.is_free(keys, now_micros);
         }
@@ -123,7 +126,7 @@ impl MemoryServer {
         Some(result)
     }
 
-    /// Ends a connection: nothing of it runs any more, and its channel is gone.
+    /// Closes a connection and removes its subscription.
     pub(super) fn disconnect(&self, client: &ClientId, connection: u64) {
         let mut inner = self.lock();
         if let Some(there) = inner.listeners.get_mut(client) {
@@ -139,7 +142,8 @@ impl MemoryServer {
             .saturating_add(elapsed_micros(&*self.clock))
     }
 
-    /// A panic of one client is not the others': every command leaves whole data behind.
+    /// Locks the server's state. Poisoning is ignored, so that one client's panic does not affect the others. Every
+    /// Redis command leaves the data consistent.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }

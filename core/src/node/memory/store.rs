@@ -1,5 +1,7 @@
-//! A server's data and what is said to it, in the words that a real server gets. No clock and no randomness: time
-//! is an argument.
+//! Runs encoded requests against the data of an embedded server.
+//!
+//! The store is deterministic: it has no randomness, and takes the time as an argument. The simulation uses it directly
+//! to run servers in virtual time.
 
 use crate::error::Fault;
 use crate::node::memory::commands::{Commands, Publish};
@@ -13,20 +15,19 @@ use crate::node::memory::keyspace::Data;
 #[cfg(any(test, feature = "testing"))]
 use crate::types::is_own_format;
 
-/// One server's data. Every line runs to its end before the next one begins, as on a server.
+/// The data of one server. Each frame (a Redis command or a script call) runs atomically, as on a real server.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStore {
     keys: Keyspace,
-    /// Safety rules of the scripts broken on purpose, in tests.
+    /// The bug that a test has injected into the server's scripts, if any.
     planted: InjectedBugs,
 }
 
 impl MemoryStore {
-    /// Runs a command in the words for a server that can do this. `now_micros` is what the server's clock shows, in
-    /// microseconds of Unix time.
+    /// Encodes `request` for the given capabilities, runs it, and parses the responses.
     ///
-    /// `publish` stands for a publish on a client's channel: it passes on the number of the waiter that is called,
-    /// and says whether anybody listens.
+    /// `now_micros` is the server's Unix time in microseconds. `publish` delivers a waiter's number to a client, and
+    /// returns true if the client is subscribed.
     pub fn run(
         &mut self,
         now_micros: u64,
@@ -42,13 +43,13 @@ impl MemoryStore {
         parse(request, can, said?)
     }
 
-    /// True where nobody has any of these keys.
+    /// Returns true if none of the lock keys exists.
     pub(super) fn is_free(&self, keys: &Keys, now_micros: u64) -> bool {
         let is_there = |part: &Keys| self.keys.get(part.lock().as_bytes(), now_micros / 1000);
         keys.parts().iter().all(|part| is_there(part).is_none())
     }
 
-    /// Runs one line of a command, which is a command of its own for a server.
+    /// Runs one frame of an encoded request and returns its response.
     pub fn run_frame(
         &mut self,
         now_micros: u64,
@@ -70,7 +71,7 @@ impl MemoryStore {
                 .run(&words)
                 .map_or_else(|error| *error, Value::into_resp);
         };
-        // As the protocol has it: the number of keys, the keys, and the arguments.
+        // The arguments of EVAL are the number of keys, the keys, and ARGV.
         let keys = words
             .first()
             .and_then(|count| std::str::from_utf8(count).ok());
@@ -83,22 +84,22 @@ impl MemoryStore {
     }
 }
 
-/// One live lock, as an oracle of a test sees it.
+/// An unexpired lock, as reported to a test's safety checks.
 #[cfg(any(test, feature = "testing"))]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveLock {
     /// The key.
     pub key: String,
-    /// The owner in it.
+    /// The owner token.
     pub value: Vec<u8>,
-    /// How long it still lives, rounded up; `None` for ever.
+    /// The remaining TTL in milliseconds, rounded up, or `None` if the key never expires.
     pub ttl_ms: Option<u64>,
 }
 
-/// What others do to a server behind the engine's back, and what they see there.
+/// Direct access to the data, for tests.
 #[cfg(any(test, feature = "testing"))]
 impl MemoryStore {
-    /// A server without data whose scripts break a rule.
+    /// Creates an empty store with an injected bug.
     pub fn planted(planted: InjectedBugs) -> Self {
         MemoryStore {
             planted,
@@ -106,13 +107,13 @@ impl MemoryStore {
         }
     }
 
-    /// Writes a key as a foreign library would, or any other key; without ttl it lives for ever,
-    /// with a ttl of 0 it is gone at once.
+    /// Sets a string key, as another program would. With `None` the key never expires, and with 0 it expires
+    /// immediately.
     pub fn set_foreign(&mut self, now_micros: u64, key: &str, value: &[u8], ttl_ms: Option<u64>) {
         self.write(now_micros, key, Data::Text(value.into()), ttl_ms);
     }
 
-    /// Writes a key of another type, as another library's lock format.
+    /// Sets a key of an unsupported type, like the lock format of another library.
     pub fn set_other_type(&mut self, now_micros: u64, key: &str, ttl_ms: Option<u64>) {
         self.write(now_micros, key, Data::Other, ttl_ms);
     }
@@ -123,12 +124,12 @@ impl MemoryStore {
         self.keys.set(key.as_bytes(), value, expires_ms, now_ms);
     }
 
-    /// Loses all data.
+    /// Deletes all data.
     pub fn wipe(&mut self) {
         self.keys = Keyspace::default();
     }
 
-    /// Everything that stands here as text, by key: of a sorted set each member with its score.
+    /// Returns all keys with their values as strings. A sorted set is formatted as `member=score` pairs.
     pub fn contents(&self, now_micros: u64) -> std::collections::BTreeMap<String, String> {
         let text = String::from_utf8_lossy;
         let shown = |value: &Data| match value {
@@ -145,8 +146,8 @@ impl MemoryStore {
             .collect()
     }
 
-    /// Whoever has a lock, and every place in a read/write lock, in the order of the keys. They are told by their
-    /// owners, whose format nothing else has.
+    /// Returns all lock holders in key order, including each holder of a read/write lock. Holders are recognized by the
+    /// format of their owner tokens.
     pub fn dump(&self, now_micros: u64) -> Vec<LiveLock> {
         let now_ms = now_micros / 1000;
         let mut live = Vec::new();
@@ -162,13 +163,14 @@ impl MemoryStore {
             };
             match value {
                 Data::Text(text) => {
-                    // Whoever sits in a read/write lock stands behind its mode and its operation.
+                    // The exclusive holder of a read/write lock is stored as "<mode>:<operation>:<owner>".
                     let sitter = text.splitn(3, |byte| *byte == b':').nth(2);
                     let sitter =
                         sitter.filter(|_| text.starts_with(b"u:") || text.starts_with(b"w:"));
                     add(sitter.unwrap_or(text), expires_ms.map(|at| at - now_ms));
                 }
-                // Readers have their places until a time of their own; another set has their operations.
+                // A reader's score is its expiry time. In the set of operation numbers, scores are too small to pass as
+                // one.
                 Data::Sorted(scores) => {
                     for (owner, until_micros) in scores {
                         let left_micros = until_micros - now_micros as f64;

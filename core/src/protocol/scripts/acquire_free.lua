@@ -1,5 +1,5 @@
--- The common case of acquire.lua, ahead of the functions that it does not need: all keys are free, nobody waits, and
--- every counter is below the proposal. Anything else goes on to acquire.lua, whose keys and arguments these are.
+-- Fast path of acquire.lua, with the same KEYS and ARGV: all keys are free, there are no waiters, and every fencing
+-- counter is below the proposal. It runs before lib.lua defines its functions. Other cases fall through.
 local n, q = tonumber(ARGV[6]), tonumber(ARGV[7])
 local looked_at = 2 + n
 if ARGV[4] ~= '' then looked_at = looked_at + q end
@@ -13,7 +13,7 @@ if ARGV[8] == '1' and ARGV[3] ~= '0' and redis.call('EXISTS', unpack(KEYS, 2, lo
       for counter = 9, #ARGV do
         scores[#scores + 1], scores[#scores + 2] = ARGV[3], ARGV[counter]
       end
-      -- A counter that is raised in vain skips numbers, no more. Redis 6.0 rejects GT and continues in acquire.lua.
+      -- Raising only some counters just skips numbers. Redis 6.0 rejects GT and falls through.
       counted = redis.pcall('ZADD', KEYS[1], 'GT', 'CH', unpack(scores)) == #ARGV - 8
     end
   end

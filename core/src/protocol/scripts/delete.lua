@@ -1,7 +1,7 @@
--- Gives locks back where that is all there is to do, on servers without a command for it.
--- KEYS locks; several are those of different owners, whose releases travel together
--- ARGV per lock: token
--- -> 1 deleted | 0 no key, or held by another; of several a list
+-- Compare-and-delete, for servers without such a command. One call can release the locks of several owners.
+-- KEYS locks
+-- ARGV per lock: owner token
+-- -> 1 deleted | 0 missing or another owner's; a list if there are several locks
 if not ARGV[2] then
   if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
   return 0
@@ -14,6 +14,6 @@ for index = 1, #KEYS do
     said[index] = 0
   end
 end
--- The only write: after an error, nothing was deleted.
+-- This is the only write, so an error means that nothing was deleted.
 if own[1] then redis.call('DEL', unpack(own)) end
 return said

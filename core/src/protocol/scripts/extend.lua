@@ -1,11 +1,10 @@
--- Renews many leases; one that is gone or another's stays as it is.
--- KEYS 1 fence  locks  sequence keys;
---      to set a missing key again, last: spent mark of the ticket to be, tombstone of the first owner
--- ARGV per lock: token  ttl_ms  fencing token or '0'  counter  sequence number or '0'
--- -> per lock: 1 renewed | 0 no key | 2 held by another | 3 set again | 4 renewed, and its counter could not be raised
+-- Renews a batch of leases. Never changes another owner's key.
+-- KEYS 1 fencing counters  locks  sequence keys; to restore missing keys also: ticket mark  first owner's tombstone
+-- ARGV per lock: owner token  ttl_ms  fencing token or '0'  counter index  sequence number or '0'
+-- -> per lock: 1 renewed | 0 missing | 2 another owner | 3 restored | 4 renewed, but counter not raised
 --    | 5 already expires later | 6 superseded
--- Only a lease still valid may ask for a missing key. It is not set again where the ticket was seen
--- already, or the owner gave it back: then this came late, and another may have had the lock since.
+-- Only a valid lease may restore keys. If the ticket mark or the tombstone exists, this call was delayed and another
+-- client may have held the lock since, so nothing is restored.
 local said, leases, fills_in = {}, #ARGV / 5, false
 local sequences, last = sequence_keys(5, 1 + leases)
 if #KEYS > last then
@@ -35,7 +34,7 @@ for lease = 1, leases do
   else
     said[lease] = 0
   end
-  -- A counter that cannot go up, as where memory is full, is no reason to lose a lease.
+  -- Keep the lease even if the counter cannot be raised, for example because memory is full.
   if fencing ~= '0' and not pcall(raise, KEYS[1], counter, tonumber(fencing)) and said[lease] == 1 then
     said[lease] = 4
   end

@@ -1,7 +1,7 @@
--- Shows locks and changes nothing. What this user may not ask is left out.
--- KEYS 1 fence  2 queue  from 3: locks
--- ARGV 1 counter
--- -> {waiters, counter or '', then per lock that is taken: which, type, value, remaining ms}
+-- Reads the state of a mutex or of a semaphore's slots. Omits values that the ACL denies.
+-- KEYS 1 fencing counters  2 queue  from 3: locks
+-- ARGV 1 counter index
+-- -> {waiters, counter or '', then per held lock: index, type, value, remaining ms}
 local function ask(...)
   local reply = redis.pcall(...)
   if type(reply) == 'table' then return false end

@@ -1,11 +1,12 @@
--- Shared by every script: numbers as text, fencing counters, the queue of waiters.
+-- Helpers for fencing counters and waiter queues, prepended to most scripts. A queue is a sorted set scored by arrival
+-- time. `beats` is a sorted set of the same waiters, scored by when their heartbeat expires. Times are in microseconds.
 
--- Fencing counters are the scores of one sorted set, so that plain commands can raise them, many at once.
+-- Returns a fencing counter. Counters are scores in the sorted set `fence`, so that one ZADD can raise several.
 local function counter_at(fence, counter)
   return tonumber(redis.call('ZSCORE', fence, counter) or '0')
 end
 
--- Lua has doubles only and would print 1.79e15 in short.
+-- Formats an integer with all digits. Lua would write 1.79e15.
 local function text(number)
   return string.format('%.0f', number)
 end
@@ -23,18 +24,18 @@ local function raise(fence, counter, to)
   return to
 end
 
--- The next token of all locks whose counters stand in `counters` from `first` on, and '' without a proposal. It is
--- past every one of these counters, and at the proposal where that is larger, so that nodes whose counters differ
--- agree. A proposal too far in the future is cut. `passed` is a time that is over here, if one is known.
+-- Raises the counters listed in `counters` from index `first` on, and returns the new fencing token ('' = no fencing).
+-- The token exceeds all these counters. It equals the proposal if possible, so that different nodes agree. Proposals
+-- are capped at one second ahead of the server's clock. `passed` is an optional past time that can save a TIME call.
 local function next_token(fence, counters, first, proposed, passed)
   if proposed == '' then return '' end
   local token, proposal, latest = 0, tonumber(proposed), (passed or 0) + 1000000
   if proposal > latest then latest = micros() + 1000000 end
   if proposal > 0 and proposal <= latest then
-    -- Most often it is past every counter, which one command for each can tell.
+    -- Usually the proposal exceeds every counter, which takes one command per counter.
     local raised = 0
     for at = first, #counters do
-      -- Redis 6.0 rejects GT. The commands below work there, and raise any other error again.
+      -- Redis 6.0 rejects GT. The fallback below works there, and raises any other error again.
       if redis.pcall('ZADD', fence, 'GT', 'CH', proposed, counters[at]) ~= 1 then break end
       raised = raised + 1
     end
@@ -47,7 +48,8 @@ local function next_token(fence, counters, first, proposed, passed)
   return text(token)
 end
 
--- Tells who holds a key: {0, 'held' | 'newer' | 'foreign', remaining ms, place, score, which lock}.
+-- Returns the refusal for a held key: {0, 'held' | 'newer' | 'foreign', remaining ms, waiters ahead, score, lock
+-- index}.
 local function refusal(lock, value, place, score, at)
   local kind = 'held'
   if string.sub(value, 1, 3) ~= 'q1.' then kind = string.match(value, '^q%d+%.') and 'newer' or 'foreign' end
@@ -56,11 +58,11 @@ local function refusal(lock, value, place, score, at)
   return {0, kind, left, place or -1, score, at}
 end
 
--- The first eight of a queue with their scores. Where there are fewer, that is all of it.
+-- Returns the first eight waiters with their scores.
 local function front_of(queue) return redis.call('ZRANGE', queue, 0, 7, 'WITHSCORES') end
 
--- Enters a queue, with an old score if there is one, or renews the place there. Gives the score and the place, from 0.
--- `front` is what `front_of` tells, where the caller has asked: each command in a script costs more than a short loop.
+-- Joins a queue, at the score `old` unless that is '', or refreshes the heartbeat. Returns the score and the 0-based
+-- position. `front` is an optional result of front_of: scanning it is cheaper than another command.
 local function enter(queue, beats, waiter, beat_ms, old, now, front)
   front = front or front_of(queue)
   local at = 1
@@ -75,7 +77,7 @@ local function enter(queue, beats, waiter, beat_ms, old, now, front)
     redis.call('ZADD', queue, text(tonumber(score)), waiter)
   end
   redis.call('ZADD', beats, text(now + beat_ms * 1000), waiter)
-  -- Both are kept for a second longer than the beat. Not every poll has to write that.
+  -- Both keys outlive the heartbeat by up to a second, so not every poll has to extend them.
   if not last or redis.call('PTTL', queue) < beat_ms + 500 then
     redis.call('PEXPIRE', queue, beat_ms + 1000)
     redis.call('PEXPIRE', beats, beat_ms + 1000)
@@ -83,14 +85,14 @@ local function enter(queue, beats, waiter, beat_ms, old, now, front)
   return text(tonumber(score)), place or redis.call('ZRANK', queue, waiter)
 end
 
--- Leaves a queue. Gives 1 if the waiter was there, else 0.
+-- Removes a waiter. Returns 1 if it was queued, otherwise 0.
 local function leave(queue, beats, waiter)
   redis.call('ZREM', beats, waiter)
   return redis.call('ZREM', queue, waiter)
 end
 
--- Removes waiters that stopped polling. Gives the first that lives, and until when it counts as alive. `head` is the
--- first of all, if that is known.
+-- Removes expired waiters from the front of a queue. Returns the first live waiter and its heartbeat expiry. `head` is
+-- the current first waiter, if known.
 local function live_head(queue, beats, now, head)
   while true do
     head = head or redis.call('ZRANGE', queue, 0, 0)[1]
@@ -108,10 +110,9 @@ local function has_waiter_before(queue, beats, score)
   return head and (not score or tonumber(redis.call('ZSCORE', queue, head)) < tonumber(score))
 end
 
--- Calls a waiter, '<client>:<number>:<s|p>': s listens on its client's channel, p polls only. Gives false where
--- nobody is on the channel: the client is gone. A caller that may not publish (`channels` is '' then) cannot know,
--- and those who listen poll now and then, too. Whoever stands there in another form is of a newer version, and keeps
--- its place for as long as it polls.
+-- Notifies a waiter, '<client>:<number>:<s|p>' (s = subscribed, p = polling). Returns false if a subscribed waiter's
+-- client has disconnected. `channels` is '' if PUBLISH is denied; subscribed waiters also poll, so they still proceed.
+-- A waiter in another format belongs to a newer version, and stays queued while it polls.
 local function call(waiter, channels)
   local ear = string.sub(waiter, -2)
   if channels == '' or ear == ':p' then return true end
@@ -119,7 +120,7 @@ local function call(waiter, channels)
   return ear ~= ':s' or type(heard) == 'table' or heard > 0
 end
 
--- Tells the first waiter that the lock is free.
+-- Notifies the first waiter, after removing those whose clients have disconnected.
 local function wake(queue, beats, channels)
   while true do
     local head = redis.call('ZRANGE', queue, 0, 0)[1]

@@ -1,24 +1,26 @@
--- Keeps the marker by which a server that lost data is told from one that kept it.
+-- Reads and updates the restart marker, which keeps a server that lost data from voting until its locks have expired. A
+-- run is the ID of one server process. See "The marker" in docs/wire-format.md.
 -- KEYS 1 marker
--- ARGV 1 'look' | 'open' | 'guard' | 'admit'  2 run of the server, '?run' if it may be another by now, or ''  3 '1' it keeps all data, '0' it does not, ''
---      4 longest ttl in ms that anybody is known to use  5 id for a server seen without its data  6 id meant  7 ids
---      opened together, or '1' = others remember that the cluster was in use  8 longest ttl in ms that the client uses
---      9 format up to which it reads
--- -> {state, id, ms until it votes, longest ttl in ms, ids opened together, run or '-', 1 = a run that was replaced is
---     back, and the node does not vote, ttl in ms up to which votes count} | {'newer', format that it needs, or 0}
--- States: n new  b blank  l lost  g guarded  o open. The text is 'state id run ttl seen keeps ids[ was:runs]
--- told:since,ttl[ needs:format]': the runs that were replaced, latest first, by comma; the longest ttl told since then;
--- and what clients must be able to read. What a later version may write behind it stays as it is.
+-- ARGV 1 'look' | 'open' | 'guard' | 'admit'  2 run, '?run' if a proxy may have switched servers, or ''
+--      3 durable: '1', '0' or '' = unknown  4 longest TTL of any client, in ms  5 new node ID if data was lost
+--      6 expected node ID  7 'open': IDs opened together, 'guard': '1' = other nodes show earlier use
+--      8 longest TTL of this client, in ms  9 newest format that the client reads
+-- -> {state, ID, ms until it votes, longest TTL, IDs opened together, run or '-', 1 = two runs alternate,
+--     longest TTL for which votes count} | {'newer', required format or 0}
+-- States: n new  b blank  l lost  g guarded  o open (votes)
+-- Value: 'state id run ttl seen keeps ids[ was:runs] told:since,ttl[ needs:format]'. `seen` is when data loss was
+-- detected, `keeps` is durability, `was` lists replaced runs (latest first), and `told` is the longest TTL recorded in
+-- the current period. Unknown trailing fields are preserved.
 local function is_start(run)
   return string.match(run, '^start:(%d+)$')
 end
 local function is_same(one, other)
-  -- Servers tell for how many seconds they run, so two readings of one start may be two apart.
+  -- Uptime has a resolution of one second, so two readings of a start time can differ by two.
   local start, start_now = is_start(one), is_start(other)
   if start and start_now then return math.abs(start - start_now) <= 2 end
   return one == other
 end
--- `seen` of an open server. Clients of the first release put the time there when they look.
+-- The value of `seen` on an open node. Older clients overwrite it with the current time, which reveals them.
 local FAR = 9999999999999
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -28,21 +30,21 @@ local text = redis.call('GET', KEYS[1])
 local state, id, run, ttl, seen, keeps, with, more =
   string.match(text or '', '^([nblgo]) (%S+) (%S+) (%d+) (%d+) ([01]) (%S+)(.*)$')
 local needs = tonumber(string.match(text or '', ' needs:(%d+)') or 0)
--- Every version begins with a letter and a blank.
+-- The marker of every version starts with a letter and a space.
 if needs > tonumber(ARGV[9]) or not state and string.match(text or '', '^%a ') then return {'newer', needs} end
 if not state then
-  -- A text that is not one of ours: somebody was here.
+  -- A value that Quorlock did not write counts as lost data.
   state, id, run, ttl, seen, keeps, with = text and 'l' or 'n', fresh, '-', 0, now, '0', '-'
 end
 local voted = state == 'o'
 local was, later = string.match(more or '', '^ was:(%S+)(.*)$')
 was, later = was or '', later or more or ''
 local since, told, behind = string.match(later, '^ told:(%d+),(%d+)(.*)$')
--- A clock that was set back must not keep the node from voting, nor a ttl in mind, for as long.
+-- Clamp stored times, so that a clock that was set back does not extend the waiting period or the TTL's retention.
 since, later = math.min(tonumber(since or now), now), behind or later
 ttl, seen = tonumber(ttl), tonumber(seen)
 if not voted then seen = math.min(seen, now) end
--- What an older client told is in `ttl` alone.
+-- Older clients record their TTL only in `ttl`.
 told = (voted and seen < FAR) and ttl or tonumber(told or ttl)
 local ttl_known, told_known = ttl, told
 local function was_replaced(one)
@@ -52,12 +54,11 @@ local function was_replaced(one)
   return false
 end
 local is_another = run_now ~= '' and not is_same(run, run_now)
--- A marker without a run takes any: the wrong one only makes the server look restarted. A start that is back is not the
--- server's but that of one of several proxies, and tells nothing.
+-- A marker without a run accepts any run: an incorrect one only looks like a restart later. A start time that returns
+-- belongs to one of several proxies, not to the server, and is ignored.
 if run ~= '-' and (doubt ~= '' or was_replaced(run_now) and is_start(run_now)) then is_another = false end
 if is_another and run ~= '-' then
-  -- The server was restarted, or another one took its place. What it acknowledged is all there only where it
-  -- was kept so then and is now.
+  -- The server restarted or was replaced. Its data is complete only if it was durable before and is durable now.
   if not (keeps == '1' and keeps_now == '1') then
     state = (state == 'n' or state == 'b') and 'n' or 'l'
     id, seen, with, since, told = fresh, now, '-', now, 0
@@ -87,13 +88,13 @@ end
 if state == 'o' then
   if not voted then seen = FAR end
   ttl, told = math.max(ttl, ttl_now), math.max(told, ttl_now)
-  -- `ttl` is the longest of two generations. What the first of them told has lived out when the second is so old.
+  -- `ttl` covers this period and the previous one. A period ends when all leases of the previous one have expired.
   local ends = since + ttl * 1.02 + 1000
   if seen < FAR then
-    -- Older clients are here. To see whether they still are costs each of them a write, which a full server refuses.
+    -- Older clients are connected. Each new period costs them a write, which a full server rejects, so wait longer.
     ends = ends + 3600000
   elseif ttl_now < told then
-    -- Left to a client that uses the longest, while there is one: so that is written down at any time.
+    -- Let a client with the longest TTL start the next period, so that its TTL is always recorded.
     ends = ends + told / 2
   end
   if now >= ends then ttl, told, since, seen = told, ttl_now, now, FAR end
@@ -107,7 +108,7 @@ if text_now ~= text then
     local whose, how = string.match(text or '', stance)
     local whose_now, how_now = string.match(text_now, stance)
     if state ~= 'o' or whose ~= whose_now or how ~= how_now then return set end
-    -- A full server cannot learn of a ttl. Claims with one that is not written down do not count here; all else does.
+    -- A full server cannot record a new TTL. Report the stored TTLs, so that only longer claims lose their vote.
     ttl, told = ttl_known, told_known
   end
 end

@@ -1,13 +1,14 @@
--- Waits in the queue of one lock, and acquires all locks on this node if the caller is first and they are free. The
--- caller holds nothing while it waits, so two waiters cannot block each other. It stays in the queue after a grant,
--- because it may still fail to get a majority.
--- KEYS 1 fence  2 queue  3 beats  4 tombstone  n locks; optional: n queues and n beats, whose earlier waiters go first
--- ARGV 1 token  2 ttl_ms  3 proposed token, '' = no fencing  4 waiter  5 beat_ms  6 old score or ''  7 channels
---      8 the lock whose queue it is, from 1  9 n
---      from 10: counters, each once
--- -> {1, token, score} granted | {2, token, score} already mine | {0, kind, remaining ms, place, score, which lock}
+-- Joins or stays in the queue of one lock, and acquires all n locks if the caller is first and they are free. A waiter
+-- holds no keys, so waiters cannot deadlock. It stays queued after a grant, because it may still miss a majority.
+-- KEYS 1 fencing counters  2 queue  3 heartbeats  4 tombstone  n locks;
+--      optional: n queues and n heartbeats, whose earlier waiters have priority
+-- ARGV 1 owner token  2 ttl_ms  3 proposed fencing token, '' = no fencing  4 waiter  5 heartbeat ms
+--      6 previous score or ''  7 channel prefix  8 1-based index of the queue's lock  9 n
+--      from 10: distinct counter indexes
+-- -> {1, fencing token, score} granted | {2, fencing token, score} already owned
+--    | {0, reason, remaining ms, waiters ahead, score, lock index}
 local queue, beats, waiter, n, mine = KEYS[2], KEYS[3], ARGV[4], tonumber(ARGV[9]), 0
--- The release of this attempt arrived first, on another connection.
+-- A tombstone means that this attempt was already rolled back.
 if redis.call('GET', KEYS[4]) then return {0, 'buried', -1, -1, ''} end
 local front, now, at, taken, owner = front_of(queue), micros(), tonumber(ARGV[8]), nil, nil
 local score, place = enter(queue, beats, waiter, ARGV[5], ARGV[6], now, front)
@@ -33,15 +34,15 @@ if taken and (head == waiter or taken == at) then
   return refusal(KEYS[4 + taken], owner, place, score, taken - 1)
 end
 if mine < n and head ~= waiter then
-  -- A first waiter that polled within the last tenth of a beat was notified, or will poll again soon.
+  -- Skip the notification if the first waiter polled within the last tenth of its heartbeat.
   if alive - now < 900 * ARGV[5] then
     wake(queue, beats, ARGV[7])
-    -- That removes waiters without a subscriber, which may include the caller.
+    -- wake removes waiters without a subscriber, which may include the caller.
     place = redis.call('ZRANK', queue, waiter) or -1
   end
   return {0, 'queued', -1, place, score, at - 1}
 end
--- The token comes first: a script that fails on a counter must not leave keys behind.
+-- Raise the counters first, so that an error leaves no keys behind.
 local token = next_token(KEYS[1], ARGV, 10, ARGV[3], tonumber(score))
 if mine < n then
   for lock = 5, 4 + n do redis.call('SET', KEYS[lock], ARGV[1], 'PX', ARGV[2]) end

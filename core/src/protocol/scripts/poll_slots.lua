@@ -1,11 +1,11 @@
--- Enters the queue of a semaphore, or renews the place there, and takes slots on this node when it is its turn. First
--- in, first out: a waiter may take slots where enough are left for all before it. One that wants more than there are
--- may be passed, but only so often.
--- KEYS 1 fence  2 queue  3 beats  4 tombstone  5 passes  from 6: every slot
--- ARGV 1 token  2 ttl_ms  3 proposed token, '' = no fencing  4 waiter  5 beat_ms  6 old score or ''  7 channels
---      8 slots wanted  9 the slot looked at first  10 the first slot's counter  11 how many counters there are
--- -> {1, token, score, slot ...} granted | {2, token, score, slot ...} already mine
---    | {0, 'held' | 'queued' | 'buried', -1, place, score}
+-- Joins or stays in a semaphore's queue, and acquires slots if enough remain after serving the waiters ahead. A waiter
+-- that needs more slots than are free can be bypassed, at most PASSES_MAX times.
+-- KEYS 1 fencing counters  2 queue  3 heartbeats  4 tombstone  5 bypass counts  from 6: all slots
+-- ARGV 1 owner token  2 ttl_ms  3 proposed fencing token, '' = no fencing  4 waiter  5 heartbeat ms
+--      6 previous score or ''  7 channel prefix  8 slots requested  9 slot to try first
+--      10 counter index of slot 0  11 number of counters
+-- -> {1, fencing token, score, slot ...} granted | {2, fencing token, score, slot ...} already owned
+--    | {0, 'held' | 'queued' | 'buried', -1, waiters ahead, score}
 local PASSES_MAX, LOOKED_AT, BEFORE_SLOTS = 16, 64, 5
 if redis.call('GET', KEYS[4]) then return {0, 'buried', -1, -1, ''} end
 local queue, beats, passes, waiter = KEYS[2], KEYS[3], KEYS[5], ARGV[4]
@@ -14,7 +14,7 @@ local function key_of(slot) return KEYS[BEFORE_SLOTS + 1 + slot] end
 local now = micros()
 local score = enter(queue, beats, waiter, ARGV[5], ARGV[6], now)
 live_head(queue, beats, now)
--- How often it was passed is remembered for as long as it waits, however long the holders take.
+-- Keep the bypass count for as long as the waiter polls.
 if redis.call('ZSCORE', passes, waiter) then redis.call('PEXPIRE', passes, ARGV[5] + 1000) end
 
 local free, mine = {}, {}
@@ -36,26 +36,26 @@ end
 local function take(kind, slots)
   local counters = {}
   for index, slot in ipairs(slots) do counters[index] = text((ARGV[10] + slot) % ARGV[11]) end
-  -- The token comes first: a script that fails on a counter must not leave keys behind.
+  -- Raise the counters first, so that an error leaves no keys behind.
   local granted = {kind, next_token(KEYS[1], counters, 1, ARGV[3]), score}
   for _, slot in ipairs(slots) do
     if kind == 1 then redis.call('SET', key_of(slot), ARGV[1], 'PX', ARGV[2]) end
     granted[#granted + 1] = slot
   end
-  -- The waiter needs no further slots, but may still fail to get a majority. A negative beat records that until it leaves.
+  -- The waiter is served here, but may still miss a majority. A negative heartbeat records that until it leaves.
   redis.call('ZREM', queue, waiter)
   redis.call('ZADD', beats, text(0 - now - ARGV[5] * 1000), waiter)
   redis.call('ZREM', passes, waiter)
   return granted
 end
 
--- Who is served with what is free, in the order of the queue.
+-- Assign the free slots to waiters in queue order.
 if #mine >= wanted then return take(2, mine) end
 local left, serve, passed, called = #free, false, {}, {}
 if left > 0 then
   for _, other in ipairs(redis.call('ZRANGE', queue, 0, LOOKED_AT - 1)) do
     local alive = redis.call('ZSCORE', beats, other)
-    -- Whoever stands there in another form is of a newer version, and finds out by itself whether there is enough.
+    -- A waiter in another format belongs to a newer version. Assume one slot; it checks its real need itself.
     local wants = tonumber(string.match(other, '^[^:]*:[^:]*:(%d+):') or 1)
     if not alive or tonumber(alive) < now then
       leave(queue, beats, other)
@@ -66,7 +66,7 @@ if left > 0 then
     else
       local times = redis.call('ZSCORE', passes, other)
       if times and tonumber(times) >= PASSES_MAX then break end
-      -- Who stands before the caller is passed by it; who stands behind, by those that are called.
+      -- The caller bypasses only waiters ahead of it. Notified waiters count their bypasses when they poll.
       if not serve then passed[#passed + 1] = other end
     end
     if left == 0 then break end
@@ -78,7 +78,7 @@ local function call_the_served()
   end
 end
 if serve then
-  -- Who gave up waiting, or died, left its passes here; they would stay for as long as others are passed.
+  -- Remove the counts of waiters that have left. Otherwise they would stay while others are bypassed.
   if #passed > 0 and redis.call('ZCARD', passes) > redis.call('ZCARD', queue) then
     for _, other in ipairs(redis.call('ZRANGE', passes, 0, -1)) do
       if not redis.call('ZSCORE', queue, other) then redis.call('ZREM', passes, other) end
@@ -94,7 +94,7 @@ if serve then
 end
 call_the_served()
 local place = redis.call('ZRANK', queue, waiter) or -1
--- A waiter that has its slots here and has not left yet is still ahead of the first in the queue.
+-- A waiter that was served here and has not left yet still counts as ahead of the queue.
 while place == 0 do
   local served = redis.call('ZRANGE', beats, 0, 0, 'WITHSCORES')
   if tonumber(served[2]) >= 0 then break end

@@ -1,12 +1,12 @@
--- Asks what this user may do here; touches nothing and carries no secret.
+-- Detects which commands the ACL allows. Changes no data and sends no secret.
 -- KEYS 1 a key that does not exist
--- ARGV 1 the client's own wake-up channel
--- -> {TIME, fencing counters, a queue, what every lock needs, PUBLISH}: 1 allowed | 0 not
+-- ARGV 1 the client's wake-up channel
+-- -> {TIME, fencing counters, queues, basic locking, PUBLISH}: 1 allowed | 0 denied
 local function may(...)
   local reply = redis.pcall(...)
   if type(reply) ~= 'table' or not reply.err then return true end
   local why = string.lower(reply.err)
-  -- Another error is the state of the server (full, a replica) and passes; rights do not.
+  -- Other errors, such as OOM or READONLY, are temporary states and do not mean that the command is denied.
   return not (string.find(why, 'perm', 1, true) or string.find(why, 'executing the script', 1, true)
     or string.find(why, 'acl', 1, true) or string.find(why, 'unknown', 1, true)
     or string.find(why, 'not support', 1, true) or string.find(why, 'not allowed from', 1, true))

@@ -1,8 +1,7 @@
--- Writes a fencing token back where the caller still owns all locks.
--- KEYS 1 fence  from 2: locks
--- ARGV 1 token  2 fencing token  3 '1' = past the counters, for keys that were not counted yet
---      from 4: counters, each once
--- -> what every counter is now | '' where a key is not the caller's
+-- Raises the fencing counters to at least a given token, if the caller still owns all locks.
+-- KEYS 1 fencing counters  from 2: locks
+-- ARGV 1 owner token  2 fencing token  3 '1' = the counters must increase  from 4: distinct counter indexes
+-- -> the new value of the counters | '' if the caller does not own a lock
 for lock = 2, #KEYS do
   if redis.call('GET', KEYS[lock]) ~= ARGV[1] then return '' end
 end

@@ -1,13 +1,12 @@
--- Gives n locks back: deletes the keys that are still the caller's, and tells the first waiters.
--- KEYS 1 fence  2 tombstone  3 spent mark  n locks  q queues  q beats; with a ticket: adopter; of a semaphore also its
---      worker lock (see ticket.lua)
--- ARGV 1 token  2 fencing token or '0'  3 tombstone ms or '0'  4 '1' = wake waiters where the lock is free,
---      '2' = in any case: a holder gives it back, who need not have had it here
---      5 spent mark ms or '0'  6 the caller as a waiter or ''  7 its score  8 its beat_ms, '0' = it leaves
---      9 channels
---      10 token of the owner before, whose ticket is spent, or ''  11 n  12 q  13 the queue that it left, from 1
---      from 14: counters, each once
--- -> 1 all deleted | 0 some or all are not there | 2 some held by another
+-- Releases n locks: deletes the keys that the caller still owns, and notifies the first waiters.
+-- KEYS 1 fencing counters  2 tombstone  3 ticket mark  n locks  q queues  q heartbeats;
+--      with a ticket: adopter, and for a semaphore the worker lock (see ticket.lua)
+-- ARGV 1 owner token  2 fencing token or '0'  3 tombstone ms or '0'
+--      4 notify: '0' = no, '1' = if the lock is free, '2' = always  5 ms to mark the ticket as spent, or '0'
+--      6 the caller's waiter or ''  7 its score  8 its heartbeat ms, '0' = leave the queue  9 channel prefix
+--      10 owner that created the ticket, or ''  11 n  12 q  13 1-based index of the waiter's queue
+--      from 14: distinct counter indexes
+-- -> 1 all deleted | 0 some are missing | 2 some have another owner
 local n, q = tonumber(ARGV[11]), tonumber(ARGV[12])
 local gone, taken, found = {}, {}, 1
 for lock = 1, n do
@@ -18,14 +17,14 @@ for lock = 1, n do
   elseif value and (ARGV[10] == '' or value ~= ARGV[10]) then
     taken[lock], found = true, 2
   else
-    -- Another adopter took its try back here; the ticket's work is done now, and so is its owner's.
+    -- A rolled-back adoption restored the ticket's creator. The ticket is now spent, so delete that key too.
     if value then gone[#gone + 1] = key end
     if found == 1 then found = 0 end
   end
 end
 if #gone > 0 then redis.call('DEL', unpack(gone)) end
--- An acquire was never answered and may still arrive, on a connection that lost this race. That is so also where the
--- key is there, because it was asked for again on the next connection.
+-- An unanswered acquire may still arrive on an old connection. Set the tombstone even if the key existed, because a
+-- retry on a new connection may have set it.
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[2], '1', 'PX', ARGV[3]) end
 for counter = 14, ARGV[2] ~= '0' and #ARGV or 0 do raise(KEYS[1], ARGV[counter], tonumber(ARGV[2])) end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[3], 'spent', 'PX', ARGV[5]) end

@@ -1,7 +1,7 @@
--- The common case of extend.lua, where plain commands are not to be had: no counter to raise, no key to set again.
+-- A cheaper extend.lua that only sets expiries, for servers without PEXPIRE GT.
 -- KEYS locks
--- ARGV per lock: token  ttl_ms
--- -> per lock: 1 renewed | 0 no key | 2 held by another | 5 already expires later
+-- ARGV per lock: owner token  ttl_ms
+-- -> per lock: 1 renewed | 0 missing | 2 another owner | 5 already expires later
 local said = redis.call('MGET', unpack(KEYS))
 for index = 1, #KEYS do
   local value, token = said[index], ARGV[2 * index - 1]

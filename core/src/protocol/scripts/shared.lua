@@ -1,23 +1,22 @@
--- Shared by the scripts of the read/write lock.
--- KEYS 1 exclusive holder: '<w|u>:<operation>:<owner>', of the one writer or upgradeable; what stands there in another
---        form is of a newer version, and as good as a writer
---      2 readers: owner -> until when, in microseconds of this server
---      3 operations: reader -> its last operation here; 'writing': a writer has had the lock;
---        'turn': readers that came until then go before the next writer
---      4 fence  5 waiting readers  6 waiting writers  7 until when each of both counts as alive
--- A waiter is '<client>:<number>:<kind>:<s|p>', its kind r, u, w, or x for an upgrade.
--- The last of ARGV is the lock's counter in the fence, where a script raises it.
+-- Helpers for the read/write lock scripts (shared_*.lua). Scripts for a single lock start with these keys:
+-- KEYS 1 exclusive holder: '<w|u>:<operation>:<owner>'. Another format is a newer version's, and counts as a writer.
+--      2 readers: owner -> expiry in server microseconds
+--      3 operations: reader -> latest operation number; 'writing' -> present if a writer was granted;
+--        'turn' -> readers queued up to this score go before the next writer
+--      4 fencing counters  5 reader queue  6 writer queue  7 heartbeats of both queues
+-- Modes: r read, u upgradeable, w write. A waiter is '<client>:<number>:<mode, or x = upgrade>:<s|p>'.
+-- Scripts that raise the fencing counter take its index as the last ARGV.
 local exclusive, readers, operations, fence = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local reader_queue, writer_queue, beats = KEYS[5], KEYS[6], KEYS[7]
 local now = micros()
 local strength = {r = 1, u = 2, w = 3}
 
--- Lets a key live for at least so long.
+-- Extends a key's TTL to at least `ms`.
 local function keep(key, ms)
   if redis.call('PTTL', key) < tonumber(ms) then redis.call('PEXPIRE', key, ms) end
 end
 
--- Removes readers whose time is over: every reader has a time of its own.
+-- Removes expired readers. Each reader has a separate expiry.
 local function expire_readers()
   for _, owner in ipairs(redis.call('ZRANGEBYSCORE', readers, '-inf', text(now))) do
     redis.call('ZREM', readers, owner)
@@ -25,7 +24,7 @@ local function expire_readers()
   end
 end
 
--- Tells who writes or is upgradeable: mode, operation, owner.
+-- Returns the mode, operation number and owner of the writer or upgradeable holder.
 local function exclusive_holder()
   local value = redis.call('GET', exclusive)
   if not value then return nil end
@@ -34,7 +33,7 @@ local function exclusive_holder()
   return mode, tonumber(op), owner
 end
 
--- Tells in which mode an owner holds the lock here, and by which operation.
+-- Returns an owner's mode and operation number, or nil if it does not hold the lock.
 local function held_mode(owner)
   local mode, op, holder = exclusive_holder()
   if mode and holder == owner then return mode, op end
@@ -44,7 +43,7 @@ local function held_mode(owner)
   return nil
 end
 
--- Takes the lock from an owner; tells in which mode it was held.
+-- Removes an owner. Returns the mode that it held.
 local function drop(owner)
   local mode = held_mode(owner)
   if mode == 'r' then
@@ -56,14 +55,14 @@ local function drop(owner)
   return mode
 end
 
--- Gives the lock to an owner in this mode, whatever it had before.
+-- Stores an owner in `mode`, replacing its previous mode.
 local function grant(owner, mode, op, ttl_ms)
   drop(owner)
   ttl_ms = math.max(1, tonumber(ttl_ms))
   if mode == 'r' then
     redis.call('ZADD', readers, text(now + ttl_ms * 1000), owner)
     redis.call('ZADD', operations, text(op), owner)
-    -- For as long as their operations, so that whose time is over is found and removed in both.
+    -- Both sets outlive the reader, so that expire_readers finds it and removes it from both.
     keep(readers, ttl_ms + 1000)
     keep(operations, ttl_ms + 1000)
   else
@@ -75,13 +74,13 @@ local function grant(owner, mode, op, ttl_ms)
   end
 end
 
--- Tells how much time an owner in this mode has left, in whole milliseconds, rounded up.
+-- Returns an owner's remaining TTL in milliseconds, rounded up.
 local function left_ms(owner, mode)
   if mode == 'r' then return math.ceil((tonumber(redis.call('ZSCORE', readers, owner)) - now) / 1000) end
   return redis.call('PTTL', exclusive)
 end
 
--- Lets readers that came until now go before the next writer.
+-- Gives the readers that are waiting now priority over the next writer.
 local function begin_turn()
   local last = redis.call('ZRANGE', reader_queue, -1, -1, 'WITHSCORES')[2]
   if last then
@@ -90,8 +89,8 @@ local function begin_turn()
   end
 end
 
--- Once a writer is gone, however that came, readers that were refused go before the next one. `missed`:
--- one is gone that was never known here. Tells whether it is their turn now.
+-- Starts the readers' turn if a writer has released, downgraded or expired, and returns whether it did. `missed` is
+-- true if a writer has finished that this node never granted.
 local function turn_over(missed)
   local wrote = exclusive_holder() ~= 'w' and redis.call('ZREM', operations, 'writing') == 1
   if wrote or missed then begin_turn() end
@@ -111,7 +110,7 @@ local function is_alive(waiter)
   return beat and tonumber(beat) >= now
 end
 
--- Tells whether somebody waits to write, which keeps new readers out.
+-- Returns true if a live writer is waiting, which blocks new readers.
 local function writer_waits()
   for _, waiter in ipairs(redis.call('ZRANGE', writer_queue, 0, -1)) do
     if kind_of(waiter) ~= 'u' and is_alive(waiter) then return true end
@@ -119,21 +118,21 @@ local function writer_waits()
   return false
 end
 
--- Tells whether readers wait whose turn it is before the next writer.
+-- Returns true if a waiting reader has priority over the next writer.
 local function reader_first()
   local head = live_head(reader_queue, beats, now)
   return head and tonumber(redis.call('ZSCORE', reader_queue, head)) <= turn()
 end
 
--- Tells a waiter that it may ask. Gives false where its client is gone, and with it its place.
+-- Notifies a waiter. If its client has disconnected, removes it and returns false.
 local function tell(queue, waiter, channels)
   if call(waiter, channels) then return true end
   leave(queue, beats, waiter)
   return false
 end
 
--- Tells whoever may have the lock now. `ended`: a writer has just gone. `undone`: an upgrade was taken back,
--- which tries again by itself and would else call itself for ever.
+-- Notifies the waiters that can acquire the lock now. `ended` is true if a writer has just finished. `undone` is true
+-- after the rollback of an upgrade, which retries automatically and would otherwise notify itself in a loop.
 local function call_next(ended, channels, undone)
   local taken = exclusive_holder()
   if taken == 'w' then return end
@@ -142,7 +141,7 @@ local function call_next(ended, channels, undone)
   for index = 1, #waiters, 2 do
     local waiter, first = waiters[index], tonumber(waiters[index + 1]) <= until_turn
     if (first or not blocked) and is_alive(waiter) then
-      -- Those whose turn it is were told when it began.
+      -- Readers with priority were already notified when their turn began.
       local told = first and not ended and blocked
       reading = told or tell(reader_queue, waiter, channels) or reading
     end

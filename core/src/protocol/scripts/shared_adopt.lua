@@ -1,15 +1,15 @@
--- Takes over what an owner holds: swaps the old owner for the new one, renews, and takes the next token. If the new
--- owner already holds the lock, only registers it as the ticket's worker.
--- KEYS 8 spent mark  9 tombstone of the new owner  10 adopter  11 worker lock
--- ARGV 1 new token  2 mode  3 operation  4 ttl_ms  5 proposed token, '' = no fencing  6 old token
---      7 ms to remember the ticket  8 '1' = also take a free lock
--- -> {1, token} swapped | {2, token} already mine
---    | {0, 'missing' | 'spent' | 'newer' | kind, remaining ms, 1 = adopted, owner}
+-- Transfers a read/write lock to a ticket's adopter, renews it, and issues the next fencing token. If the new owner
+-- already holds the lock, only registers it as the ticket's worker (see ticket.lua).
+-- KEYS 1-7 see shared.lua  8 ticket mark  9 new owner's tombstone  10 adopter  11 worker lock
+-- ARGV 1 new owner  2 mode  3 operation  4 ttl_ms  5 proposed fencing token, '' = no fencing  6 old owner
+--      7 ticket retention in ms  8 '1' = also acquire a free lock  9 counter index
+-- -> {1, fencing token} transferred | {2, fencing token} already owned
+--    | {0, reason, remaining ms, 1 = already adopted, holder}
 local token, mode, old = ARGV[1], ARGV[2], ARGV[6]
 local mark = redis.call('GET', KEYS[8])
 local refused = ticket_refusal(mark, KEYS[11], token)
 if refused then return refused end
--- From now on its publisher's last renewal comes late.
+-- The mark stops a delayed renewal from restoring the old owner.
 if not mark then redis.call('SET', KEYS[8], 'seen', 'PX', ARGV[7]) end
 expire_readers()
 if held_mode(token) == mode then
@@ -18,7 +18,7 @@ if held_mode(token) == mode then
   return {2, counted}
 end
 local had = held_mode(old)
--- A taken ticket's old owner is here again only because a message of its publisher was run late.
+-- If the ticket was already adopted, only a delayed command can have restored the old owner.
 if mark == 'taken' then had = nil end
 if not had or strength[had] < strength[mode] then
   local taken, _, holder = exclusive_holder()
@@ -27,8 +27,8 @@ if not had or strength[had] < strength[mode] then
     local kind = string.sub(holder, 1, 3) == 'q1.' and 'held' or 'newer'
     return {0, kind, redis.call('PTTL', exclusive), is_adopter(holder, mark, KEYS[10]) and 1 or -1, holder}
   end
-  -- An older client adopted the ticket without a worker lock, and any holder may be that client. The old token stands
-  -- for it, so that all nodes report the same owner.
+  -- An older client adopted the ticket without a worker lock, and any holder may be that client. Report the old owner
+  -- in its place, so that all nodes report the same holder.
   if mark == 'taken' and (taken or has_readers) and not redis.call('GET', KEYS[10]) then
     return {0, 'held', -1, 1, old}
   end
@@ -36,7 +36,7 @@ if not had or strength[had] < strength[mode] then
   if ARGV[8] ~= '1' or mark == 'taken' or not is_free then return {0, 'missing', -1, -1, ''} end
 end
 if redis.call('GET', KEYS[9]) then return {0, 'buried', -1, -1, ''} end
--- The token comes first: a script that fails on the counter must not have swapped the owner.
+-- Raise the counter first, so that an error leaves the owner unchanged.
 local granted = next_token(fence, ARGV, #ARGV, ARGV[5])
 drop(old)
 grant(token, mode, tonumber(ARGV[3]), ARGV[4])

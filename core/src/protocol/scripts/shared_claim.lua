@@ -1,18 +1,20 @@
--- Takes the lock in one of its modes: a reader beside readers, an upgradeable beside readers, a writer alone.
--- KEYS 8 tombstone
--- ARGV 1 token  2 mode  3 operation; behind the first it is an upgrade  4 ttl_ms
---      5 proposed token, '' = no fencing  6 '1' = whoever waits goes first
---      7 waiter that stands in the queue or ''  8 its beat_ms  9 its old score or ''  10 channels
--- -> {1, token, score} granted | {2, token, score} already mine | {0, kind, remaining ms, place, score}
+-- Acquires or upgrades a read/write lock. Readers can share it with one upgradeable holder. A writer excludes all
+-- others.
+-- KEYS 1-7 see shared.lua  8 tombstone
+-- ARGV 1 owner token  2 mode  3 operation, above 1 = upgrade  4 ttl_ms  5 proposed fencing token, '' = no fencing
+--      6 '1' = waiters have priority  7 waiter or ''  8 its heartbeat ms  9 its previous score or ''
+--      10 channel prefix  11 counter index
+-- -> {1, fencing token, score} granted | {2, fencing token, score} already owned
+--    | {0, reason, remaining ms, waiters ahead, score}
 local token, mode, op, waiter = ARGV[1], ARGV[2], tonumber(ARGV[3]), ARGV[7]
--- Its release came first, on another connection: neither a place nor the lock is wanted any more.
+-- A tombstone means that this attempt was already rolled back.
 if redis.call('GET', KEYS[8]) then return {0, 'buried', -1, -1, ''} end
 expire_readers()
 local ended = turn_over()
 local queue = writer_queue
 if mode == 'r' then queue = reader_queue end
 local mine, done = held_mode(token)
--- The owner has said something newer since.
+-- A later operation of this owner has already run.
 if mine and done > op then return {0, 'buried', -1, -1, ''} end
 if mine and done == op then
   return {2, next_token(fence, ARGV, #ARGV, ARGV[5]), ''}
@@ -27,7 +29,7 @@ local function newcomer_is_first()
   return (op > 1 or not live_head(writer_queue, beats, now)) and (mode == 'u' or not reader_first())
 end
 
--- Who is inside.
+-- Check for conflicting holders.
 local taken, _, holder = exclusive_holder()
 local held, left = nil, -1
 if taken and holder ~= token and (mode ~= 'r' or taken == 'w') then
@@ -42,7 +44,7 @@ end
 if held then
   local before = -1
   if waiter ~= '' then
-    -- Readers come in together. Only the first writer checks for a stale holder, so dead waiters must not count.
+    -- Readers are admitted together. Only the first writer checks for a stale holder, so skip expired waiters.
     before = 0
     if mode ~= 'r' and live_head(queue, beats, now) ~= waiter then before = redis.call('ZRANK', queue, waiter) end
   elseif not newcomer_is_first() then
@@ -51,7 +53,7 @@ if held then
   return {0, string.sub(held, 1, 3) == 'q1.' and 'held' or 'newer', left, before, score}
 end
 
--- Who goes first.
+-- Check for waiters with priority.
 local first = true
 if waiter ~= '' then
   if mode == 'r' then
@@ -69,9 +71,9 @@ if not first then
   return {0, 'queued', -1, before, score}
 end
 
--- The token comes first: a script that fails on the counter must not leave an owner behind.
+-- Raise the counter first, so that an error leaves no holder behind.
 local granted = next_token(fence, ARGV, #ARGV, ARGV[5])
 grant(token, mode, op, ARGV[4])
--- A waiter stays in the queue, because it may still fail to get a majority.
+-- A waiter stays queued, because it may still miss a majority.
 if ended then call_next(true, ARGV[10]) end
 return {1, granted, score}

@@ -1,8 +1,8 @@
--- Renews what many owners hold. What is gone, or another's, stays as it is.
--- KEYS 1 fence; per lease: exclusive holder  readers  operations; then sequence keys;
---      to set a missing owner again, last: spent mark, tombstone of the first owner
--- ARGV per lease: token  mode  operation  ttl_ms  fencing token or '0'  counter  sequence number or '0'
--- -> per lease: 1 renewed | 0 not held, or in a weaker mode | 2 another's, or heard of newer | 3 set again
+-- Renews a batch of read/write lock leases. Restores missing holders under the same rules as extend.lua.
+-- KEYS 1 fencing counters; per lease: exclusive holder  readers  operations; then sequence keys;
+--      to restore missing holders also: ticket mark  first owner's tombstone
+-- ARGV per lease: owner token  mode  operation  ttl_ms  fencing token or '0'  counter index  sequence number or '0'
+-- -> per lease: 1 renewed | 0 missing or in a weaker mode | 2 another owner, or a later operation ran | 3 restored
 --    | 5 already expires later | 6 superseded
 local said, leases, fills_in = {}, #ARGV / 7, false
 local sequences, last = sequence_keys(7, 1 + 3 * leases)
@@ -24,11 +24,11 @@ for lease = 1, leases do
   elseif mine and done > op then
     said[lease] = 2
   elseif mine and strength[mine] < strength[mode] then
-    -- It missed the upgrade: what it has stays, and is no vote for more.
+    -- This node missed an upgrade. Renew the weaker mode, but do not vote for the stronger one.
     grant(token, mine, done, ttl_ms)
     said[lease] = 0
   elseif mine then
-    -- It may have missed that the owner became weaker.
+    -- This also applies a downgrade that this node missed.
     grant(token, mode, op, ttl_ms)
     store_sequence(sequences[lease], sequence, ttl_ms)
     said[lease] = is_longer and 5 or 1
@@ -45,7 +45,7 @@ for lease = 1, leases do
       said[lease] = 3
     end
   end
-  -- A counter that cannot go up, as where memory is full, is no reason to lose a lease.
+  -- Keep the lease even if the counter cannot be raised, for example because memory is full.
   if ARGV[word + 5] ~= '0' then pcall(raise, KEYS[1], ARGV[word + 6], tonumber(ARGV[word + 5])) end
 end
 return said

@@ -1,4 +1,5 @@
--- Shows a read/write lock and changes nothing. Of readers, the thousand whose time ends first.
+-- Lists the holders of a read/write lock. Of the readers, lists the 1,000 that expire first.
+-- KEYS 1-7 see shared.lua
 -- -> {waiters, then per holder: mode, owner, remaining ms}
 local said = {redis.call('ZCARD', reader_queue) + redis.call('ZCARD', writer_queue)}
 local function add(mode, owner, left)

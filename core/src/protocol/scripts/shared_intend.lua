@@ -1,6 +1,7 @@
--- Stands among the waiting writers and asks for nothing, so that no new reader comes in.
--- ARGV 1 waiter  2 beat_ms, 0 = does not intend to any more
--- -> 1 stood there before | 0 did not
+-- Registers a waiting writer without requesting the lock, which blocks new readers. An upgrade goes to the front.
+-- KEYS 1-7 see shared.lua
+-- ARGV 1 waiter  2 heartbeat ms, '0' = remove the waiter
+-- -> 1 was already queued | 0 was not
 if ARGV[2] == '0' then return leave(writer_queue, beats, ARGV[1]) end
 local before = redis.call('ZSCORE', writer_queue, ARGV[1])
 local first = ''

@@ -1,6 +1,7 @@
--- Stops waiting, and tells whoever stood behind.
--- ARGV 1 waiter  2 channels
--- -> 1 was there | 0 was not
+-- Removes a waiter of a read/write lock, and notifies the waiters that can now proceed.
+-- KEYS 1-7 see shared.lua
+-- ARGV 1 waiter  2 channel prefix
+-- -> 1 removed | 0 was not queued
 expire_readers()
 local queue = writer_queue
 if kind_of(ARGV[1]) == 'r' then queue = reader_queue end

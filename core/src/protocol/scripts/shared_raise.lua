@@ -1,6 +1,7 @@
--- Writes a fencing token back where the owner still holds the lock as it says.
--- ARGV 1 token  2 mode  3 operation  4 fencing token  5 '1' = past the counter
--- -> the counter | '' where it does not
+-- Raises the fencing counter if the owner still holds the read/write lock with this mode and operation number.
+-- KEYS 1-7 see shared.lua
+-- ARGV 1 owner token  2 mode  3 operation  4 fencing token  5 '1' = the counter must increase  6 counter index
+-- -> the new value of the counter | '' if the owner does not match
 expire_readers()
 local mine, done = held_mode(ARGV[1])
 if mine ~= ARGV[2] or done ~= tonumber(ARGV[3]) then return '' end

@@ -1,16 +1,16 @@
--- Gives the lock back for one owner, and tells whoever is next.
--- KEYS 8 tombstone  9 spent mark; with a ticket: 10 adopter  11 worker lock (see ticket.lua)
--- ARGV 1 token  2 mode  3 operation  4 fencing token or '0'  5 tombstone ms or '0'  6 '1' = tell waiters,
---      '2' = and a writer is done, known here or not
---      7 waiter to put back or ''  8 its beat_ms  9 its score  10 spent mark ms or '0'
---      11 token of the owner before, whose ticket is spent, or ''  12 channels
--- -> 1 given back | 0 there was none
+-- Releases one holder of a read/write lock, and notifies the waiters that can now proceed.
+-- KEYS 1-7 see shared.lua  8 tombstone  9 ticket mark; with a ticket: 10 adopter  11 worker lock (see ticket.lua)
+-- ARGV 1 owner token  2 mode  3 operation  4 fencing token or '0'  5 tombstone ms or '0'
+--      6 notify: '0' = no, '1' = yes, '2' = yes, and a writer has finished even if this node never granted it
+--      7 waiter to requeue or ''  8 its heartbeat ms  9 its score  10 ms to mark the ticket as spent, or '0'
+--      11 owner that created the ticket, or ''  12 channel prefix  13 counter index
+-- -> 1 released | 0 was not held
 expire_readers()
 local found, had = 0, drop(ARGV[1])
 if had then
   found = 1
 elseif ARGV[11] ~= '' then
-  -- Another adopter took its try back here; the ticket's work is done now, and so is its owner's.
+  -- A rolled-back adoption may have restored the ticket's creator. The ticket is now spent, so remove it too.
   drop(ARGV[11])
 end
 if ARGV[5] ~= '0' then redis.call('SET', KEYS[8], '1', 'PX', ARGV[5]) end
@@ -24,13 +24,13 @@ elseif KEYS[11] then
   found = 0
 end
 if ARGV[7] ~= '' and ARGV[6] ~= '0' then
-  -- It had the home and not the others: that was no writer's turn.
+  -- The waiter missed a majority and never wrote, so this does not start the readers' turn.
   if found == 1 then redis.call('ZREM', operations, 'writing') end
   local queue = writer_queue
   if ARGV[2] == 'r' then queue = reader_queue end
   leave(queue, beats, ARGV[7])
   enter(queue, beats, ARGV[7], ARGV[8], ARGV[9], now)
-  -- Whose turn began meanwhile was not told.
+  -- Readers whose turn began in the meantime have not been notified yet.
   if reader_first() then call_next(true, ARGV[12]) end
 else
   local ended = turn_over(ARGV[6] == '2' and had ~= 'w')

@@ -1,9 +1,9 @@
--- Takes back an adoption that found no majority: the old owner stands again, its time unchanged.
--- Where the ticket's work is done meanwhile, or a newer version has marked it in its own way, nobody does.
--- KEYS 8 spent mark  9 tombstone of the new owner  10 adopter  11 worker lock
--- ARGV 1 old token  2 new token  3 tombstone ms or '0'
--- -> 1 swapped back or dropped | 0 no place
--- An adopt may still arrive late, also where another copy of it was run.
+-- Rolls back the adoption of a read/write lock that missed a majority. Restores the old owner with the remaining TTL.
+-- If the ticket is spent or has a newer version's mark, only removes the new owner.
+-- KEYS 1-7 see shared.lua  8 ticket mark  9 new owner's tombstone  10 adopter  11 worker lock
+-- ARGV 1 old owner  2 new owner  3 tombstone ms or '0'
+-- -> 1 restored or removed | 0 not held
+-- The tombstone is set in either case, because a copy of the adopt command may still arrive.
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[9], '1', 'PX', ARGV[3]) end
 if redis.call('GET', KEYS[11]) == ARGV[2] then redis.call('DEL', KEYS[11]) end
 expire_readers()

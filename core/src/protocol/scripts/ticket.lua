@@ -1,7 +1,7 @@
--- Shared by the two adopt scripts. Three keys describe a ticket on a node:
---   mark         'seen', 'taken' or 'spent'
---   adopter      the id of the owner that last adopted or relocked the ticket. Older clients do not write it.
---   worker lock  the owner that runs the ticket's work now. Only semaphores and read/write locks use it, because they
+-- Helpers for the two adopt scripts. A ticket transfers a lock to a worker. Three keys describe it on a node:
+--   mark         'seen' (adoption attempted), 'taken' (adopted) or 'spent' (job done)
+--   adopter      the ID of the owner that last adopted or relocked the ticket. Older clients do not write it.
+--   worker lock  the owner that runs the ticket's job now. Only semaphores and read/write locks use it, because they
 --                admit several holders. It is renewed and released with the lease.
 
 local function owner_id(owner) return string.sub(owner, 4, 43) end
@@ -14,7 +14,7 @@ local function ticket_refusal(mark, worker_lock, owner)
   return nil
 end
 
--- Returns true if `holder` has the lock through this ticket. If an older client took the ticket, any holder may be it.
+-- Returns true if `holder` has the lock through this ticket. If an older client took the ticket, assumes that it does.
 local function is_adopter(holder, mark, adopter_key)
   local adopter = redis.call('GET', adopter_key)
   if adopter then return adopter == owner_id(holder) end

@@ -1,10 +1,10 @@
--- Takes back an adoption that found no majority: the old owner has its locks again, their time unchanged. Where the
--- ticket's work is done meanwhile, or a newer version has marked it in its own way, nobody has them.
--- KEYS 1 spent mark  2 tombstone of the new owner  3 adopter  4 worker lock  from 5: locks
--- ARGV 1 old token  2 new token  3 tombstone ms or '0'
--- -> 1 all swapped back or deleted | 0 some or all are not there | 2 some held by another
+-- Rolls back an adoption that missed a majority. Restores the old owner and keeps the TTL. If the ticket is spent or
+-- has a newer version's mark, deletes the locks instead.
+-- KEYS 1 ticket mark  2 new owner's tombstone  3 adopter  4 worker lock  from 5: locks
+-- ARGV 1 old owner  2 new owner  3 tombstone ms or '0'
+-- -> 1 all restored or deleted | 0 some are missing | 2 some have another owner
 local done, other = 0, false
--- An adopt may still arrive late, also where another copy of it was run.
+-- A copy of the adopt command may still arrive, even if one has already run.
 if ARGV[3] ~= '0' then redis.call('SET', KEYS[2], '1', 'PX', ARGV[3]) end
 local mark = redis.call('GET', KEYS[1])
 local spent = mark and mark ~= 'seen' and mark ~= 'taken'

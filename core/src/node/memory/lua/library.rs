@@ -5,11 +5,11 @@ use super::pattern::{find, find_all};
 use super::syntax::Library;
 use super::value::{LuaResult, Value, runtime_error};
 
-/// How many words of a command need no memory of their own.
+/// The number of command arguments that fit in a stack buffer. Longer commands allocate.
 const INLINE_ARGS: usize = 12;
 
 impl<'a> Interpreter<'a, '_, '_> {
-    /// Calls `function` with what is on the stack from `from` on.
+    /// Calls a built-in function. Its arguments are on the stack from index `from` on.
     pub(super) fn library(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let number = |index| self.number_at(from + index);
         Ok(match function {
@@ -21,7 +21,7 @@ impl<'a> Interpreter<'a, '_, '_> {
                 let Value::Function(function) = *self.at(from) else {
                     return runtime_error("pcall of what is no function");
                 };
-                // What goes wrong in it is told and stops nobody.
+                // `pcall` returns an error as a value instead of ending the script.
                 let (went_well, value) = match self.call_function(function, from + 1) {
                     Ok(value) => (true, value),
                     Err(error) => (false, Value::from_error(&error)),
@@ -101,11 +101,11 @@ impl<'a> Interpreter<'a, '_, '_> {
         )
     }
 
-    /// Runs a command of the server.
+    /// Implements `redis.call`.
     fn command(&mut self, from: usize) -> LuaResult<Value<'a>> {
         for word in &mut self.stack[from..] {
             if let Value::Number(number) = word {
-                // Other than Lua itself a server keeps all digits.
+                // Redis converts numbers with 17 digits, unlike Lua's 14.
                 *word = Value::format_number(*number, 17);
             } else if word.bytes().is_none() {
                 return runtime_error(
@@ -128,6 +128,7 @@ impl<'a> Interpreter<'a, '_, '_> {
         self.commands.run(words)
     }
 
+    /// Implements `string.format` for `%s` and `%.0f`.
     fn format(&self, from: usize) -> LuaResult<Value<'a>> {
         let (mut text, mut place) = (Vec::with_capacity(32), from);
         let mut parts = self.text(from)?.split(|byte| *byte == b'%');
@@ -156,7 +157,7 @@ impl<'a> Interpreter<'a, '_, '_> {
         Ok(Value::Text(text.into()))
     }
 
-    /// The functions that look for a pattern in a text.
+    /// Implements `string.find`, `string.match`, `string.gmatch` and `string.gsub`.
     fn search(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let (text, pattern) = (self.text(from)?, self.text(from + 1)?);
         let part = |(start, end): (usize, usize)| Value::Text(text[start..end].into());
@@ -165,7 +166,7 @@ impl<'a> Interpreter<'a, '_, '_> {
             Library::Matches | Library::Replace => {
                 let all = find_all(text, pattern);
                 if function == Library::Matches {
-                    // What is captured takes the place of all that was found.
+                    // If the pattern has a capture, `gmatch` yields it instead of the whole match.
                     let items = all.iter().map(|found| part(found[found.len().min(2) - 1]));
                     return Ok(Value::table(items.collect(), Vec::new()));
                 }
@@ -184,7 +185,7 @@ impl<'a> Interpreter<'a, '_, '_> {
                     Value::Number(all.len() as f64),
                 ]);
             }
-            // Without captures `match` gives all that was found, and `find` where it is.
+            // `match` returns the captures, or the whole match if there are none.
             Library::Match => {
                 let found = find(text, pattern, 0).unwrap_or_default();
                 given.extend(

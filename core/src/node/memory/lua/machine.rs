@@ -1,4 +1,7 @@
-//! Runs a script's tree.
+//! A tree-walking Lua interpreter, with the built-in functions that the scripts call.
+//!
+//! Variables, arguments and temporary values share one stack. A call returns its first result directly and leaves the
+//! others in `extra_results`, so the usual single result needs no allocation.
 
 use std::mem::{replace, take};
 
@@ -7,25 +10,26 @@ use super::value::{LuaResult, Value, runtime_error};
 use crate::node::memory::commands::Commands;
 use crate::protocol::RespValue;
 
-/// How a block ended.
+/// How control leaves a block.
 enum Flow<'a> {
     Normal,
     Break,
-    /// With the first value; the others are in `more`.
+    /// Contains the first result. The others are in `extra_results`.
     Return(Value<'a>),
 }
 
-/// A script at work on a server.
+/// The state of one script execution.
 pub(super) struct Interpreter<'a, 'b, 'c> {
     program: &'static Program,
     /// `KEYS` and `ARGV`.
     args: [&'b [&'a [u8]]; 2],
-    /// The script's variables, then for each function that runs its own, and values on their way.
+    /// The script's variables, followed by the local variables and temporary values of each active call.
     pub(super) stack: Vec<Value<'a>>,
-    /// Where the variables of the function that runs begin, and what `...` is there.
+    /// The stack index of the running function's first variable.
     base: usize,
+    /// The running function's `...` arguments.
     varargs: Vec<Value<'a>>,
-    /// What the last call gave behind its first value.
+    /// The results of the last call after the first.
     pub(super) extra_results: Vec<Value<'a>>,
     pub(super) commands: &'b mut Commands<'c>,
 }
@@ -36,7 +40,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         words: [&'b [&'a [u8]]; 2],
         commands: &'b mut Commands<'c>,
     ) -> Self {
-        // Room for a few calls within each other.
+        // Reserve space for a few nested calls.
         let mut stack = Vec::with_capacity(program.slots + 32);
         stack.resize(program.slots, Value::Nil);
         Interpreter {
@@ -50,7 +54,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         }
     }
 
-    /// Runs the script; gives what a server would answer.
+    /// Runs the script and returns its response.
     pub(super) fn run(mut self) -> RespValue {
         match self.block(&self.program.body) {
             Ok(Flow::Return(value)) => value.into_resp(),
@@ -83,7 +87,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         Ok(Flow::Normal)
     }
 
-    /// Runs the body of a loop once; tells how the loop ends, if it does.
+    /// Runs a loop body once. Returns `None` to continue, or the flow with which the loop exits.
     fn iterate(&mut self, body: &'static [Statement]) -> LuaResult<Option<Flow<'a>>> {
         Ok(match self.block(body)? {
             Flow::Normal => None,
@@ -152,7 +156,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
 
     fn return_values(&mut self, values: &'static [Expr]) -> LuaResult<Value<'a>> {
         if let [Expr::Call(callee, arguments)] = values {
-            // All that the call gives.
+            // `return f()` forwards all results of the call.
             return self.call(callee, arguments);
         }
         let from = self.push(values)?;
@@ -160,7 +164,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         Ok(self.take_all(from))
     }
 
-    /// Takes values off the stack: the first, and the others into `more`.
+    /// Pops the values from index `from` on. Returns the first, and moves the others to `extra_results`.
     pub(super) fn take_all(&mut self, from: usize) -> Value<'a> {
         let mut values = self.stack.drain(from.min(self.stack.len())..);
         let first = values.next().unwrap_or_default();
@@ -168,7 +172,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         first
     }
 
-    /// All targets are settled, then all values, and only then is anything assigned.
+    /// Runs a multiple assignment. As in Lua, all targets and values are evaluated before anything is assigned.
     fn assign(&mut self, targets: &'static [Target], values: &'static [Expr]) -> LuaResult<()> {
         let start = self.stack.len();
         for target in targets {
@@ -197,7 +201,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         Ok(())
     }
 
-    /// Puts values on the stack, all that the last one gives; tells where they begin.
+    /// Evaluates `exprs` onto the stack, expanding a final call or `...`. Returns the stack index of the first value.
     fn push(&mut self, exprs: &'static [Expr]) -> LuaResult<usize> {
         let from = self.stack.len();
         for (index, expr) in exprs.iter().enumerate() {
@@ -238,7 +242,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         self.call_function(function, from)
     }
 
-    /// Calls a function of the script with what is on the stack from `from` on.
+    /// Calls a function that the script defines. Its arguments are on the stack from index `from` on.
     pub(super) fn call_function(&mut self, function: usize, from: usize) -> LuaResult<Value<'a>> {
         let program = self.program;
         let function = &program.functions[function];
@@ -270,7 +274,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
         }
     }
 
-    /// What an expression gives; of several values, the first. Most are at hand and cost no call.
+    /// Evaluates an expression to its first value. The simplest and most frequent cases are inlined.
     #[inline(always)]
     fn value(&mut self, expr: &'static Expr) -> LuaResult<Value<'a>> {
         Ok(match expr {
@@ -342,7 +346,7 @@ impl<'a, 'b, 'c> Interpreter<'a, 'b, 'c> {
                 let (left, right) = (self.value(&both.0)?, self.value(&both.1)?);
                 let order = match (&left, &right) {
                     (Value::Number(left), Value::Number(right)) => left.partial_cmp(right),
-                    // A text that looks like a number is none here.
+                    // Unlike arithmetic, comparison does not convert strings to numbers.
                     _ => match (left.bytes(), right.bytes()) {
                         (Some(left), Some(right)) => Some(left.cmp(right)),
                         _ => {

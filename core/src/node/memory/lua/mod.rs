@@ -1,5 +1,8 @@
-//! Runs the shipped scripts: as much of Lua 5.1 as they use, as a server runs it. Nothing in it depends on
-//! anything but the script, its words and the server's data and clock.
+//! An interpreter for the subset of Lua 5.1 that Quorlock's scripts use.
+//!
+//! It lets the embedded server and the simulation run the same scripts as Redis, on every target including WebAssembly.
+//! It runs only the scripts compiled into this crate, never user input. It is deterministic, and reaches the server
+//! only through the [`Server`] trait.
 
 mod library;
 mod machine;
@@ -21,13 +24,13 @@ use crate::types::{InjectedBug, InjectedBugs};
 
 pub(super) use value::{LuaResult, Value};
 
-/// Scripts that were read, by their text and the bug in it. They are read once in a process and then kept.
+/// Parsed scripts, keyed by the address of their source and the injected bug. They live until the process exits.
 type Programs = BTreeMap<(usize, Option<InjectedBug>), &'static syntax::Program>;
 
-/// No lock: a process that forks while another thread had it would leave it locked for ever in its child.
+/// The cache is lock-free, because a lock that another thread holds during a `fork` stays locked in the child.
 static PROGRAM_CACHE: ArcSwapOption<Programs> = ArcSwapOption::const_empty();
 
-/// Runs a script as `EVALSHA` does; gives what the server would answer.
+/// Runs `script` with `args`, which are `KEYS` and `ARGV`. Returns the response that `EVALSHA` would return.
 pub(super) fn run(
     script: &Script,
     planted: &InjectedBugs,
@@ -37,6 +40,7 @@ pub(super) fn run(
     machine::Interpreter::new(program(script, planted), words, commands).run()
 }
 
+/// Returns the syntax tree of `script`, parsing it on first use.
 fn program(script: &Script, planted: &InjectedBugs) -> &'static syntax::Program {
     let key = (script.body().as_ptr().addr(), planted.bug());
     let known = PROGRAM_CACHE.load();
@@ -46,7 +50,7 @@ fn program(script: &Script, planted: &InjectedBugs) -> &'static syntax::Program 
     let program = parser::parse(text(script, planted));
     let program = program.unwrap_or_else(|why| panic!("{}: {why}", script.name()));
     let program: &'static syntax::Program = Box::leak(Box::new(program));
-    // Another thread may have read it, too: both do.
+    // Another thread may have parsed the same script concurrently. Either result is valid.
     PROGRAM_CACHE.rcu(|known| {
         let mut known = known.as_deref().cloned().unwrap_or_default();
         known.insert(key, program);
@@ -55,7 +59,7 @@ fn program(script: &Script, planted: &InjectedBugs) -> &'static syntax::Program 
     program
 }
 
-/// The text that servers get, with the planted bug in it.
+/// Returns the script's source, with the injected bug's edits applied.
 fn text(script: &Script, planted: &InjectedBugs) -> &'static str {
     #[cfg(feature = "testing")]
     if let Some(edits) = planted.bug().map(InjectedBug::edits) {

@@ -1,5 +1,7 @@
-//! Reads a script: as much of Lua 5.1 as the scripts use. All else is an error, and never taken for something
-//! similar.
+//! A recursive-descent parser for the subset of Lua 5.1 that Quorlock's scripts use.
+//!
+//! Unsupported syntax is an error, so a script cannot silently behave differently than on a real server. This includes
+//! nested functions, global variables, string escapes and block comments.
 
 use std::cmp::Ordering;
 
@@ -10,7 +12,7 @@ type ParseResult<T> = Result<T, String>;
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Token {
     Name(&'static str),
-    /// A word of the language or a sign.
+    /// A keyword, an operator or punctuation.
     Symbol(&'static str),
     Number(f64),
     Text(&'static str),
@@ -20,7 +22,7 @@ enum Token {
 const KEYWORDS: &str = "and break do else elseif end false for function if in local nil not or repeat return then true \
                      until while";
 
-/// Longer ones first.
+/// Operators and punctuation. Longer ones come first, because the lexer takes the first match.
 const OPERATORS: &str = "... .. == ~= <= >= + - * / % # < > = ( ) { } [ ] ; , .";
 
 fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
@@ -63,27 +65,28 @@ fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
     }
 }
 
-/// What a name stands for.
+/// What an identifier refers to.
 #[derive(Debug, Clone, Copy)]
 enum Name {
     ArgList(usize),
     Variable(Slot),
-    /// A `local function`: nothing else is ever assigned to it, so that calls need not look.
+    /// A `local function`. It cannot be reassigned, so calls are resolved at parse time.
     Function(usize),
 }
 
 struct Parser {
     tokens: Vec<Token>,
     at: usize,
-    /// What can be seen from here, the latest last.
+    /// The identifiers in scope, innermost last.
     names: Vec<(&'static str, Name)>,
     functions: Vec<Function>,
-    /// How many variables the script has, and the function that is read.
+    /// The number of top-level variables.
     script_slots: usize,
+    /// The number of variables of the function being parsed, or `None` at the top level.
     local_slots: Option<usize>,
 }
 
-/// Reads a script's text.
+/// Parses a script. The error describes the problem and the tokens around it.
 pub(super) fn parse(text: &'static str) -> ParseResult<Program> {
     let mut parser = Parser {
         tokens: tokens(text)?,
@@ -118,7 +121,7 @@ impl Parser {
         self.tokens.get(self.at).copied().unwrap_or(Token::End)
     }
 
-    /// Goes on behind a word of the language or a sign, if it comes next.
+    /// Consumes the next token if it is `symbol`. Returns whether it did.
     fn eat(&mut self, mark: &str) -> bool {
         let is_next = matches!(self.peek(), Token::Symbol(next) if next == mark);
         self.at += usize::from(is_next);
@@ -140,7 +143,7 @@ impl Parser {
         Ok(name)
     }
 
-    /// One or more with commas between them.
+    /// Parses a comma-separated list with at least one element.
     fn list<T>(&mut self, mut one: impl FnMut(&mut Self) -> ParseResult<T>) -> ParseResult<Vec<T>> {
         let mut list = vec![one(self)?];
         while self.eat(",") {
@@ -149,7 +152,7 @@ impl Parser {
         Ok(list)
     }
 
-    /// Makes room for a variable. No two share theirs, so that a function finds what it saw when it was made.
+    /// Declares a variable. Slots are never reused, so a function always sees the variables in scope at its definition.
     fn declare(&mut self, name: &'static str) -> Slot {
         let (slots, slot): (_, fn(usize) -> Slot) = match &mut self.local_slots {
             Some(own) => (own, Slot::Local),
@@ -168,7 +171,7 @@ impl Parser {
         )
     }
 
-    /// A block up to the word that ends it.
+    /// Parses statements up to the keyword that ends the block, and does not consume that keyword.
     fn block(&mut self) -> ParseResult<Block> {
         let (seen, mut block) = (self.names.len(), Vec::new());
         while !self.is_at_end() {
@@ -186,19 +189,19 @@ impl Parser {
         Ok(body)
     }
 
-    /// A statement; nothing where there is nothing to run.
+    /// Parses a statement. Returns `None` for a function declaration, which needs no execution.
     fn statement(&mut self) -> ParseResult<Option<Statement>> {
         let seen = self.names.len();
         Ok(Some(if self.eat("local") {
             if self.eat("function") {
-                // It sees itself.
+                // Declare the name first, so that the function can call itself.
                 let name = (self.name()?, Name::Function(self.functions.len()));
                 self.names.push(name);
                 self.function()?;
                 return Ok(None);
             }
             let names = self.list(Self::name)?;
-            // The values do not see the new names yet.
+            // The new variables are not in scope in their initializers.
             let values = match self.eat("=") {
                 true => self.list(Self::expr)?,
                 false => vec![Expr::Nil],
@@ -287,7 +290,7 @@ impl Parser {
     }
 
     fn function(&mut self) -> ParseResult<usize> {
-        // Its variables would have to outlive the call that made it.
+        // A nested function would need closures.
         if self.local_slots.replace(0).is_some() {
             return Err("a function within a function".to_owned());
         }
@@ -318,7 +321,7 @@ impl Parser {
         self.operation(0)
     }
 
-    /// An expression of operators that bind more tightly than `least`.
+    /// Parses an expression whose operators have a precedence above `min_precedence`.
     fn operation(&mut self, least: u8) -> ParseResult<Expr> {
         const UNARY: u8 = 7;
         let mut left = if self.eat("not") {
@@ -338,7 +341,7 @@ impl Parser {
                 break;
             };
             self.at += 1;
-            // Joining begins at the right, which only costs less.
+            // Lua's `..` is right-associative. Treating it as left-associative produces the same string.
             left = make(Box::new((left, self.operation(binds)?)));
         }
         Ok(left)
@@ -376,7 +379,7 @@ impl Parser {
         Ok(Expr::Table(items, fields))
     }
 
-    /// A variable or something in parentheses, with all fields and calls behind it.
+    /// Parses an identifier or a parenthesized expression, followed by any indexing and calls.
     fn suffixed(&mut self) -> ParseResult<Expr> {
         let mut expr = if self.eat("(") {
             let inner = self.expr()?;
@@ -418,7 +421,8 @@ impl Parser {
         }
     }
 
-    /// There are no global variables: what no script brings along is of the library.
+    /// Parses a call of a built-in function. There are no global variables, so every undeclared name must be a
+    /// built-in.
     fn library(&mut self, name: &str) -> ParseResult<Expr> {
         let full = match self.eat(".") {
             true => format!("{name}.{}", self.name()?),
@@ -450,10 +454,10 @@ fn minus(both: Box<(Expr, Expr)>) -> Expr {
     Expr::Arithmetic(|one, other| one - other, both)
 }
 
-/// What an operator makes of both sides.
+/// A constructor of the expression for a binary operator.
 type MakeExpr = fn(Box<(Expr, Expr)>) -> Expr;
 
-/// An operator, behind how tightly it binds.
+/// Returns the precedence and the constructor of a binary operator.
 fn operator(sign: &str) -> Option<(u8, MakeExpr)> {
     Some(match sign {
         "or" => (1, Expr::Or),
@@ -469,7 +473,7 @@ fn operator(sign: &str) -> Option<(u8, MakeExpr)> {
         "-" => (5, minus),
         "*" => (6, |both| Expr::Arithmetic(|one, other| one * other, both)),
         "/" => (6, |both| Expr::Arithmetic(|one, other| one / other, both)),
-        // It has the sign of the divisor.
+        // In Lua, the result has the sign of the divisor.
         "%" => (6, |both| {
             Expr::Arithmetic(|one, other| one - (one / other).floor() * other, both)
         }),

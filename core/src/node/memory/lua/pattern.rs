@@ -1,12 +1,15 @@
-//! Lua's patterns: classes, sets, captures, anchors, and how often something may come.
+//! A backtracking matcher for Lua patterns, used by `string.match`, `string.gmatch` and `string.gsub`.
+//!
+//! It supports anchors, captures, sets, the quantifiers `* + - ?`, and the classes `%a %d %s %w` with their
+//! complements.
 
-/// What was found: all of it, then each capture, as places in the text.
+/// The byte ranges of a match: the whole match first, then each capture.
 pub(super) type Captures = Vec<(usize, usize)>;
 
-/// The end of a capture that has only begun.
+/// The placeholder for the end of a capture that is not closed yet.
 const OPEN: usize = usize::MAX;
 
-/// Looks for the pattern from `from` on. What is not well formed is found nowhere.
+/// Returns the first match at or after the offset `from`. A malformed pattern never matches.
 pub(super) fn find(text: &[u8], pattern: &[u8], from: usize) -> Option<Captures> {
     let anchored = pattern.strip_prefix(b"^");
     let last = if anchored.is_some() { from } else { text.len() };
@@ -17,7 +20,7 @@ pub(super) fn find(text: &[u8], pattern: &[u8], from: usize) -> Option<Captures>
     })
 }
 
-/// Every place where the pattern is, one behind the other.
+/// Returns all non-overlapping matches in order.
 pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Captures> {
     let (mut all, mut from) = (Vec::new(), 0);
     while let Some(found) = find(text, pattern, from) {
@@ -31,7 +34,7 @@ pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Captures> {
     all
 }
 
-/// Matches the rest of the pattern at `at`; gives where it ended.
+/// Matches `pattern` at exactly the offset `at`. Returns the offset at which the match ends.
 fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Option<usize> {
     match pattern {
         [] => return Some(at),
@@ -57,7 +60,7 @@ fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Opt
     }
     let length = match pattern {
         [b'%', ..] => 2,
-        // A bracket that comes first is one of the set.
+        // A "]" at the start of a set is a member of the set, not its end.
         [b'[', b'^', _, set @ ..] => 4 + set.iter().position(|byte| *byte == b']')?,
         [b'[', _, set @ ..] => 3 + set.iter().position(|byte| *byte == b']')?,
         _ => 1,
@@ -78,6 +81,7 @@ fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Opt
     }
 }
 
+/// Returns true if `byte` matches a single-character pattern: a literal, `.`, a class or a set.
 fn fits(byte: u8, class: &[u8]) -> bool {
     match class {
         [b'.'] => true,

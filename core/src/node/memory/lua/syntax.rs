@@ -1,12 +1,15 @@
-//! A script as a tree, its variables found already.
+//! The syntax tree of a Lua script.
+//!
+//! The parser resolves variables to stack slots and library calls to enum variants, so the interpreter never looks up a
+//! name.
 
 use std::cmp::Ordering;
 
-/// A script that was read.
+/// A parsed script.
 #[derive(Debug)]
 pub(super) struct Program {
     pub(super) body: Block,
-    /// How many variables the script itself has.
+    /// The number of variables declared outside functions.
     pub(super) slots: usize,
     pub(super) functions: Vec<Function>,
 }
@@ -15,14 +18,14 @@ pub(super) struct Program {
 pub(super) struct Function {
     pub(super) parameters: usize,
     pub(super) is_variadic: bool,
-    /// How many variables it has, its parameters first.
+    /// The number of local variables. Parameters occupy the first slots.
     pub(super) slots: usize,
     pub(super) body: Block,
 }
 
 pub(super) type Block = Vec<Statement>;
 
-/// Where a variable stands: in the script, or in the function that runs.
+/// The location of a variable: in the script's top-level frame, or in the frame of the running function.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Slot {
     Script(usize),
@@ -31,19 +34,21 @@ pub(super) enum Slot {
 
 #[derive(Debug)]
 pub(super) enum Statement {
-    /// The most frequent assignment: one value to one variable.
+    /// The assignment of one value to one variable, which is the most frequent case.
     Set(Slot, Expr),
     Assign(Vec<Target>, Vec<Expr>),
     Call(Expr),
     If(Vec<(Expr, Block)>, Block),
     While(Expr, Block),
+    /// `for variable = start, end, step`.
     NumericFor(Slot, Box<[Expr; 3]>, Block),
-    /// Goes through a list: where the place goes, where the item goes, and the list.
+    /// A loop over `ipairs` or `string.gmatch`: the index variable, the value variable, the list and the body.
     GenericFor(Option<Slot>, Slot, Expr, Block),
     Return(Vec<Expr>),
     Break,
 }
 
+/// The left side of an assignment.
 #[derive(Debug)]
 pub(super) enum Target {
     Slot(Slot),
@@ -59,14 +64,16 @@ pub(super) enum Expr {
     Number(f64),
     Text(&'static [u8]),
     Slot(Slot),
-    /// `KEYS` (0) or `ARGV` (1). Nearly always one word is read, by a number that stands there.
+    /// The whole table `KEYS` (0) or `ARGV` (1).
     ArgList(usize),
+    /// An element of `KEYS` or `ARGV` at a constant index. This is the usual access, and needs no table.
     ArgConst(usize, usize),
+    /// An element of `KEYS` or `ARGV` at a computed index.
     ArgAt(usize, Box<Expr>),
     Function(usize),
     /// `...`
     Varargs,
-    /// In parentheses a call gives one value.
+    /// A call or `...` in parentheses, which yields only its first value.
     First(Box<Expr>),
     Index(Operands),
     Call(Callee, Vec<Expr>),
@@ -77,6 +84,7 @@ pub(super) enum Expr {
     Length(Box<Expr>),
     Arithmetic(fn(f64, f64) -> f64, Operands),
     Compare(fn(Ordering) -> bool, Operands),
+    /// `==` if the flag is true, and `~=` otherwise.
     Equal(bool, Operands),
     Concat(Operands),
 }
@@ -90,7 +98,7 @@ pub(super) enum Callee {
 
 macro_rules! library {
     ($($function:ident = $name:literal,)*) => {
-        /// What a script may call and does not bring along.
+        /// The built-in functions that a script can call.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Library { $($function,)* }
 

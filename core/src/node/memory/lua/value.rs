@@ -1,4 +1,7 @@
-//! What a script computes with, and how that becomes a server's words and back.
+//! Lua values and tables, and their conversion to strings and RESP responses.
+//!
+//! The conversions follow Lua 5.1 and Redis exactly, including their loss of precision. A script that would corrupt a
+//! 16-digit fencing token on a real server does so here too.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -6,16 +9,18 @@ use std::rc::Rc;
 use crate::node::memory::keyspace::Text;
 use crate::protocol::RespValue;
 
-/// Why a script stopped: the error reply that it ends with. In a box, because every step could give one.
+/// The result of an evaluation step. The error is the response that ends the script, boxed to keep the result small.
 pub(in crate::node::memory) type LuaResult<T> = Result<T, Box<RespValue>>;
 
-/// A mistake of the script itself.
+/// Returns a Lua runtime error.
 pub(super) fn runtime_error<T>(what: impl Into<String>) -> LuaResult<T> {
     Err(Box::new(RespValue::Error("ERR".to_owned(), what.into())))
 }
 
-/// A value of Lua. Texts that were there before the script ran are borrowed. `True` and `False` are no `bool`, because
-/// one byte beside the variant would make every copy of a value wait for two halves.
+/// A Lua value. Literals, `KEYS` and `ARGV` are borrowed instead of copied.
+///
+/// `True` and `False` are separate variants for speed: a one-byte payload next to the tag would split every copy of a
+/// value into two dependent moves.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node::memory) enum Value<'a> {
     #[default]
@@ -27,18 +32,18 @@ pub(in crate::node::memory) enum Value<'a> {
     Text(Text),
     Function(usize),
     Table(Rc<RefCell<Table<'a>>>),
-    /// A table as well: the one that `OK` comes as.
+    /// The table `{ok = "OK"}`, which represents the response `+OK`.
     Okay,
 }
 
-/// A table: a list, and fields by name. The scripts have few fields, so they stand in a row.
+/// A Lua table with an array part and string-keyed fields. Scripts use few fields, so lookup is a linear search.
 #[derive(Debug, Default)]
 pub(in crate::node::memory) struct Table<'a> {
     pub(super) items: Vec<Value<'a>>,
     fields: Vec<(Value<'a>, Value<'a>)>,
 }
 
-/// No list of a script is longer: a mistaken index does not take all memory.
+/// The maximum array length, so that an invalid index cannot exhaust memory.
 const ITEMS_MAX: usize = 1 << 20;
 
 impl<'a> Value<'a> {
@@ -65,7 +70,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As `tonumber` has it: a text counts where all of it is a number.
+    /// Converts the value like `tonumber`. A string converts only if all of it is a number.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
             Value::Number(number) => Some(*number),
@@ -77,7 +82,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As `..` has it: a number loses all digits behind the fourteenth.
+    /// Converts the value to a string like the `..` operator, which keeps only 14 significant digits of a number.
     pub(super) fn into_text(self) -> LuaResult<Self> {
         match self {
             Value::Number(number) => Ok(Value::format_number(number, 14)),
@@ -86,13 +91,13 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A number as C's `%.{digits}g` writes it: 14 digits in Lua, 17 where a server writes it.
+    /// Formats a number like C's `%.{digits}g`. Lua uses 14 digits, and Redis uses 17.
     pub(in crate::node::memory) fn format_number(number: f64, digits: usize) -> Self {
         let whole = number as i64;
         if whole as f64 != number || number.abs() >= 10_f64.powi(digits as i32) {
             return Value::Text(format_general(number, digits).into_bytes().into());
         }
-        // Nearly all of them, and without memory that is given back at once.
+        // Nearly all numbers are integers, which are formatted without a temporary allocation.
         let (mut room, mut first, mut rest) = ([0; 20], 20, whole.unsigned_abs());
         while rest > 0 || first == 20 {
             first -= 1;
@@ -114,7 +119,7 @@ impl<'a> Value<'a> {
         Value::Table(Rc::new(RefCell::new(Table { items, fields })))
     }
 
-    /// An error as a script sees it that goes on.
+    /// Converts an error to the table `{err = …}` that `redis.pcall` returns.
     pub(super) fn from_error(error: &RespValue) -> Self {
         let text = match error {
             RespValue::Error(code, text) => format!("{code} {text}"),
@@ -127,8 +132,7 @@ impl<'a> Value<'a> {
         Value::table(Vec::new(), vec![field])
     }
 
-    /// What a script gives back as a server tells it: numbers lose their fraction, and a list ends before the
-    /// first nil.
+    /// Converts a script's result as Redis does: numbers are truncated to integers, and an array ends at the first nil.
     pub(in crate::node::memory) fn into_resp(self) -> RespValue {
         match self {
             Value::Nil | Value::False | Value::Function(_) => RespValue::Nil,
@@ -200,20 +204,20 @@ impl<'a> Table<'a> {
     }
 }
 
-/// What is nil at the end of a list is not there.
+/// Removes trailing nils, which do not count toward a table's length.
 fn trim(items: &mut Vec<Value<'_>>) {
     while let Some(Value::Nil) = items.last() {
         items.pop();
     }
 }
 
-/// Where the item with this number is; what is no whole number from 1 on is nowhere in a list.
+/// Converts a 1-based Lua index to a 0-based one. Returns `None` unless it is an integer from 1 to [`ITEMS_MAX`].
 fn array_index(at: f64) -> Option<usize> {
     let place = at as usize;
     (place as f64 == at && (1..=ITEMS_MAX).contains(&place)).then(|| place - 1)
 }
 
-/// A number as C's `%.{digits}g` writes it: 14 digits in Lua, 17 where a server writes it.
+/// Formats any number like C's `%.{digits}g`.
 fn format_general(number: f64, digits: usize) -> String {
     let size = number.abs();
     if number.fract() == 0.0 && size < 10_f64.powi(digits as i32) {
@@ -233,7 +237,7 @@ fn format_general(number: f64, digits: usize) -> String {
             };
             format!("{}e{sign}{exponent:0>2}", trimmed(mantissa))
         }
-        // Infinite, or no number.
+        // Infinity or NaN.
         None => text.to_lowercase(),
     }
 }
