@@ -7,15 +7,20 @@
 //! same choice between scripts and plain commands, because their responses differ.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
 use crate::error::{Fault, FaultClass};
+use crate::protocol::capabilities::{
+    Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
+};
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, Renewal, WaiterId, Wake};
+use crate::protocol::info::SETTINGS;
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
-use crate::protocol::shown::SETTINGS;
-use crate::protocol::speech::Encoded;
-use crate::protocol::wire::Capabilities;
-use crate::protocol::{plain, script, shared, trial};
-use crate::types::{FencingToken, Keys, TicketId};
+use crate::protocol::resp::Encoded;
+use crate::protocol::{plain, rwlock, script, trial};
+use crate::types::{Keys, TicketId};
 
 /// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
 pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {
@@ -25,7 +30,7 @@ pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {
 }
 
 /// Appends the frames of `command`. Returns a fault if the server cannot run it.
-pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(), Fault> {
+fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(), Fault> {
     check_supported(command, can)?;
     match command {
         Command::Acquire(claim) if claim.is_plain(can) => plain::claim(to, claim, can),
@@ -188,14 +193,18 @@ pub(super) fn append(to: &mut Encoded, command: &Command, can: &Capabilities) ->
         } => {
             to.command(&["SET", key, "trial", "XX", "PX", "1000"]);
         }
-        Command::Trial { key, fencing, .. } => trial::encode(to, key, *fencing, can)?,
+        Command::Trial { key, fencing, .. } => {
+            for (step, can) in trial::commands(key, *fencing, can)? {
+                append(to, &step, &can)?;
+            }
+        }
         Command::Ping { key } => to.command(&["GET", key]),
         Command::Marker(mark) => marker_script(to, mark),
         Command::RwLock(..)
         | Command::Extend { .. }
         | Command::WriteIntent { .. }
         | Command::Downgrade { .. }
-        | Command::InspectRwLock { .. } => shared::encode(to, command, can)?,
+        | Command::InspectRwLock { .. } => rwlock::encode(to, command, can)?,
     }
     if let Command::Acquire(claim) = command.inner()
         && claim.reads_flag(can)
@@ -440,28 +449,6 @@ fn waiter_arg(speech: &mut Encoded, keys: &Keys, id: &WaiterId, can: &Capabiliti
     speech.arg(waiter_member(keys, id, can.wake).as_bytes());
 }
 
-/// Appends the proposed fencing token. It is empty without fencing, and 0 if the script cannot check it against the
-/// server's clock.
-pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
-    match claim.proposal.filter(|_| can.fencing) {
-        Some(micros) => speech.number(if can.time { micros } else { 0 }),
-        None => speech.arg(b""),
-    }
-}
-
-/// Appends the prefix of the wake-up channels, or an empty string if the ACL denies `PUBLISH`.
-pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
-    match can.publish {
-        true => speech.arg(keys.wake_channel_prefix().as_bytes()),
-        false => speech.arg(b""),
-    }
-}
-
-/// Appends the index of the fencing counter of `keys`.
-pub(super) fn counter_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
-    speech.number(keys.counter(can.counter_count()));
-}
-
 /// Appends the indexes of all fencing counters of `keys`, without duplicates. Scripts expect them last.
 fn counter_args(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     for counter in can.counters_of(keys) {
@@ -469,7 +456,79 @@ fn counter_args(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
     }
 }
 
-/// Returns the value to raise a fencing counter to, or 0 to leave the counter unchanged.
-pub(super) fn fence_target(fence: Option<FencingToken>, can: &Capabilities) -> u64 {
-    fence.filter(|_| can.fencing).map_or(0, FencingToken::get)
+/// A command that is shared by all nodes that it is sent to.
+///
+/// The encoding for the first node is cached and reused for every node with the same capabilities.
+pub struct Request {
+    command: Command,
+    /// True if the command follows a cluster's `ASK` redirection and must be preceded by `ASKING`.
+    is_asking: bool,
+    encoded: OnceLock<(Capabilities, Result<Encoded, Fault>)>,
+}
+
+impl Request {
+    /// Encodes the command for a server with the given capabilities, and passes the result to `consume`. Returns a
+    /// fault if the server cannot run the command.
+    pub fn encode<T>(
+        &self,
+        can: &Capabilities,
+        say: impl FnOnce(&Encoded) -> T,
+    ) -> Result<T, Fault> {
+        let spell = || {
+            let speech = encode(&self.command, can);
+            match self.is_asking {
+                true => speech.map(Encoded::with_asking),
+                false => speech,
+            }
+        };
+        let (abilities, speech) = self.encoded.get_or_init(|| (*can, spell()));
+        if abilities == can {
+            speech.as_ref().map(say).map_err(Clone::clone)
+        } else {
+            spell().as_ref().map(say).map_err(Clone::clone)
+        }
+    }
+
+    /// Returns a copy to send to another server of a cluster. `is_ask` is true for `ASK` and false for `MOVED`.
+    pub fn redirected(&self, once: bool) -> Self {
+        Request {
+            is_asking: once,
+            ..Request::from(self.command.clone())
+        }
+    }
+
+    /// Returns true if the first response belongs to `ASKING`, not to the command.
+    pub fn is_asking(&self) -> bool {
+        self.is_asking
+    }
+}
+
+impl From<Command> for Request {
+    fn from(command: Command) -> Self {
+        Request {
+            command,
+            is_asking: false,
+            encoded: OnceLock::new(),
+        }
+    }
+}
+
+impl From<Command> for Arc<Request> {
+    fn from(command: Command) -> Self {
+        Arc::new(Request::from(command))
+    }
+}
+
+impl fmt::Debug for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.command.fmt(f)
+    }
+}
+
+impl Deref for Request {
+    type Target = Command;
+
+    fn deref(&self) -> &Command {
+        &self.command
+    }
 }

@@ -9,9 +9,6 @@
 
 use std::sync::Arc;
 
-use crate::error::{Fault, FaultClass};
-use crate::protocol::parse::unexpected_reply;
-use crate::protocol::{Reply, RespValue};
 use crate::types::Ttl;
 
 /// The newest version of the stored format that this client can read. A marker can require a newer one.
@@ -99,55 +96,6 @@ pub struct Marker {
     pub runs_alternate: bool,
 }
 
-impl Marker {
-    /// Parses the result of `marker.lua`.
-    pub(super) fn parse(list: &[RespValue]) -> Result<Reply, Fault> {
-        if let [RespValue::Bytes(word), RespValue::Int(format)] = list
-            && word == b"newer"
-        {
-            return Err(too_new(*format));
-        }
-        let [
-            RespValue::Bytes(state),
-            RespValue::Bytes(id),
-            RespValue::Int(left),
-            RespValue::Int(ttl_max),
-            RespValue::Bytes(with),
-            RespValue::Bytes(run),
-            RespValue::Int(takes_turns),
-            RespValue::Int(told),
-        ] = list
-        else {
-            return Err(unexpected_reply());
-        };
-        let text =
-            |bytes: &[u8]| String::from_utf8(bytes.to_owned()).map_err(|_| unexpected_reply());
-        let number = |number: i64| u64::try_from(number).map_err(|_| unexpected_reply());
-        Ok(Reply::Marker(Box::new(Marker {
-            state: MarkerState::from_letter(state).ok_or_else(unexpected_reply)?,
-            id: text(id)?,
-            left_ms: number(*left)?,
-            ttl_max_ms: number(*ttl_max)?,
-            recorded_ttl_ms: number(*told)?,
-            opened_with: MarkerUpdate::split_ids(&text(with)?),
-            run: Some(text(run)?).filter(|run| run != "-"),
-            runs_alternate: *takes_turns == 1,
-        })))
-    }
-}
-
-/// Returns the fault for a server that requires a newer client. `format` is 0 if the marker itself is unreadable.
-fn too_new(format: i64) -> Fault {
-    let why = if format > 0 {
-        format!(
-            "the server needs a client that reads format {format}, and this one reads up to {FORMAT}: upgrade it"
-        )
-    } else {
-        "a newer version of Quorlock keeps the server's marker: upgrade this client".to_owned()
-    };
-    Fault::refused(FaultClass::Unsupported, why)
-}
-
 /// The prefix of a run that is identified by the server's start time, in Unix seconds.
 pub(crate) const START_TIME_PREFIX: &str = "start:";
 
@@ -206,29 +154,5 @@ impl MarkerUpdate {
     pub fn split_ids(word: &str) -> Vec<String> {
         let ids = word.split(',').filter(|id| !id.is_empty() && *id != "-");
         ids.map(str::to_owned).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_newer_version_keeps_is_refused_for_good() {
-        let newer =
-            |format| Marker::parse(&[RespValue::Bytes(b"newer".to_vec()), RespValue::Int(format)]);
-        for (format, words) in [
-            (
-                3,
-                "needs a client that reads format 3, and this one reads up to 1",
-            ),
-            (0, "a newer version of Quorlock keeps the server's marker"),
-        ] {
-            let fault = newer(format).expect_err("not ours to read");
-            assert!(fault.class.is_permanent() && !fault.may_have_run);
-            assert!(fault.detail.contains(words), "{fault}");
-        }
-        let other = Marker::parse(&[RespValue::Bytes(b"older".to_vec()), RespValue::Int(1)]);
-        assert_eq!(other, Err(unexpected_reply()));
     }
 }

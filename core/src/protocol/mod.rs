@@ -4,43 +4,39 @@
 //! calls, depending on the server's [`Capabilities`]. The `node` module sends them, and [`parse()`] turns the responses
 //! into a [`Reply`]. `docs/wire-format.md` specifies the keys and commands.
 
-mod class;
+mod capabilities;
 mod command;
 mod encode;
-pub(crate) mod joint;
+mod error_reply;
+mod info;
 mod marker;
 mod parse;
 mod plain;
-mod redirect;
+pub(crate) mod release_batch;
 mod reply;
-mod request;
+mod resp;
+mod rwlock;
 mod script;
-mod sequence;
-mod shared;
-mod shown;
-mod speech;
 mod trial;
-mod wire;
 
-pub use class::classify;
+pub use capabilities::{Capabilities, CompareDelete, max_proposal};
 pub use command::{
     Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
 };
+pub use encode::Request;
 #[cfg(feature = "testing")]
 pub use encode::encode;
+pub use error_reply::{Redirect, classify};
+pub(crate) use info::config_value;
 pub(crate) use marker::START_TIME_PREFIX;
 pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
 pub use parse::{parse, waiter_number};
-pub use redirect::Redirect;
 pub use reply::{
     FenceStatus, Grant, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
     RwLockHolder, RwLockView, ServerInfo,
 };
-pub use request::Request;
+pub use resp::{Encoded, Frame, RespValue};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use script::SCRIPTS;
 pub use script::Script;
 pub(crate) use script::{DELETE, PROBE, ROUTING, init_digests};
-pub(crate) use shown::config_value;
-pub use speech::{Encoded, Frame};
-pub use wire::{Capabilities, CompareDelete, RespValue, max_proposal};

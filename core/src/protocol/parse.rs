@@ -5,14 +5,17 @@
 //! leaves open whether the command ran, so the caller still cleans up after it.
 
 use crate::error::{Fault, FaultClass};
-use crate::protocol::command::{Command, Renewal};
-use crate::protocol::marker::Marker;
+use crate::protocol::capabilities::Capabilities;
+use crate::protocol::command::Command;
+use crate::protocol::error_reply::{classify, to_fault, unexpected_reply};
+use crate::protocol::info::{parse_info, parse_refresh};
+use crate::protocol::marker::{FORMAT, Marker, MarkerState, MarkerUpdate};
 use crate::protocol::reply::{
-    FenceStatus, Grant, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
+    FenceStatus, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply, SlotView,
+    granted, per_lease,
 };
-use crate::protocol::shown::{parse_info, parse_refresh, parse_slot, parse_view};
-use crate::protocol::wire::{Capabilities, RespValue};
-use crate::protocol::{classify, plain, shared, trial};
+use crate::protocol::resp::RespValue;
+use crate::protocol::{plain, rwlock, trial};
 use crate::types::{FencingToken, Keys, OwnerToken};
 
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
@@ -110,8 +113,8 @@ fn parse_main(
             Command::MarkDone { .. } | Command::SetWaitingFlag { .. },
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
-        (Command::Marker(_), RespValue::List(list)) => Marker::parse(&list),
-        (Command::InspectRwLock { .. }, RespValue::List(list)) => shared::parse_holders(&list)
+        (Command::Marker(_), RespValue::List(list)) => parse_marker(&list),
+        (Command::InspectRwLock { .. }, RespValue::List(list)) => rwlock::parse_holders(&list)
             .map(Reply::RwLockHolders)
             .ok_or_else(unexpected_reply),
         (Command::Ping { .. }, _) => Ok(Reply::Ok),
@@ -142,48 +145,6 @@ fn parse_check_done(
             .map(|ms| Reply::DoneFor(Some(ms)))
             .map_err(|_| unexpected_reply()),
         word => Err(to_fault(word)),
-    }
-}
-
-/// Combines one status per key into one status per lease. A lease is renewed only if all its keys are.
-pub(super) fn per_lease(
-    leases: &[Renewal],
-    words: impl Iterator<Item = Result<RenewStatus, Fault>>,
-) -> Result<Reply, Fault> {
-    let mut words = words.collect::<Result<Vec<_>, _>>()?.into_iter();
-    let mut said = Vec::with_capacity(leases.len());
-    for lease in leases {
-        let mut of_keys = words.by_ref().take(lease.keys.parts().len());
-        let first = of_keys.next().ok_or_else(unexpected_reply)?;
-        said.push(of_keys.fold(first, RenewStatus::worst));
-    }
-    match words.next() {
-        Some(_) => Err(unexpected_reply()),
-        None => Ok(Reply::Extended(said)),
-    }
-}
-
-/// Builds the reply for a successful claim.
-pub(super) fn granted(
-    counted: FenceStatus,
-    again: bool,
-    score: Option<u64>,
-    slots: Vec<u32>,
-) -> Result<Reply, Fault> {
-    Ok(Reply::Granted(Grant {
-        fence: counted,
-        already_owned: again,
-        score,
-        slots,
-        waiting_flag: false,
-    }))
-}
-
-/// Returns the fault for a response that is an error, is missing, or has an unexpected type.
-pub(super) fn to_fault(word: Option<RespValue>) -> Fault {
-    match word {
-        Some(RespValue::Error(code, text)) => classify(&code, &text),
-        _ => unexpected_reply(),
     }
 }
 
@@ -258,7 +219,7 @@ fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {
 }
 
 /// Parses a fencing token. An empty string means that there is none.
-pub(super) fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
+fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -271,11 +232,6 @@ pub(super) fn parse_fence(bytes: &[u8]) -> Result<Option<FencingToken>, Fault> {
         .ok_or_else(unexpected_reply)
 }
 
-/// Returns the fault for a response that does not match its command. The command may or may not have run.
-pub(super) fn unexpected_reply() -> Fault {
-    Fault::unresolved(FaultClass::Protocol, "the reply does not fit the command")
-}
-
 /// Extracts the waiter's number from a wake-up message, which starts with `<client>:<number>`.
 pub fn waiter_number(message: &[u8]) -> Option<u64> {
     std::str::from_utf8(message)
@@ -284,4 +240,127 @@ pub fn waiter_number(message: &[u8]) -> Option<u64> {
         .nth(1)?
         .parse()
         .ok()
+}
+
+/// Parses the result of `inspect.lua`.
+fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
+    let [
+        RespValue::Int(waiters),
+        RespValue::Bytes(counter),
+        taken @ ..,
+    ] = list
+    else {
+        return Err(unexpected_reply());
+    };
+    let mut view = LockView {
+        counter: parse_fence(counter)?,
+        waiters: u64::try_from(*waiters).ok(),
+        ..LockView::default()
+    };
+    for lock in taken.chunks(4) {
+        let [
+            which,
+            RespValue::Bytes(kind),
+            RespValue::Bytes(value),
+            RespValue::Int(left),
+        ] = lock
+        else {
+            return Err(unexpected_reply());
+        };
+        let (is_text, ttl_ms) = (kind == b"string", u64::try_from(*left).ok());
+        match keys.is_semaphore() {
+            true if !is_text => return Err(classify("WRONGTYPE", "")),
+            true => view.slots.push(SlotView {
+                slot: parse_slot(which)?,
+                value: value.clone(),
+                ttl_ms,
+            }),
+            false => {
+                view.value = is_text.then(|| value.clone());
+                (view.other_type, view.ttl_ms) = (!is_text, ttl_ms);
+            }
+        }
+    }
+    if keys.is_semaphore() {
+        // Each slot has a separate counter, so no single value describes the semaphore.
+        view.counter = None;
+    }
+    Ok(Reply::Inspected(view))
+}
+
+fn parse_slot(word: &RespValue) -> Result<u32, Fault> {
+    match word {
+        RespValue::Int(number) => u32::try_from(*number).map_err(|_| unexpected_reply()),
+        _ => Err(unexpected_reply()),
+    }
+}
+
+/// Parses the result of `marker.lua`.
+fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
+    if let [RespValue::Bytes(word), RespValue::Int(format)] = list
+        && word == b"newer"
+    {
+        return Err(too_new(*format));
+    }
+    let [
+        RespValue::Bytes(state),
+        RespValue::Bytes(id),
+        RespValue::Int(left),
+        RespValue::Int(ttl_max),
+        RespValue::Bytes(with),
+        RespValue::Bytes(run),
+        RespValue::Int(takes_turns),
+        RespValue::Int(told),
+    ] = list
+    else {
+        return Err(unexpected_reply());
+    };
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_owned()).map_err(|_| unexpected_reply());
+    let number = |number: i64| u64::try_from(number).map_err(|_| unexpected_reply());
+    Ok(Reply::Marker(Box::new(Marker {
+        state: MarkerState::from_letter(state).ok_or_else(unexpected_reply)?,
+        id: text(id)?,
+        left_ms: number(*left)?,
+        ttl_max_ms: number(*ttl_max)?,
+        recorded_ttl_ms: number(*told)?,
+        opened_with: MarkerUpdate::split_ids(&text(with)?),
+        run: Some(text(run)?).filter(|run| run != "-"),
+        runs_alternate: *takes_turns == 1,
+    })))
+}
+
+/// Returns the fault for a server that requires a newer client. `format` is 0 if the marker itself is unreadable.
+fn too_new(format: i64) -> Fault {
+    let why = if format > 0 {
+        format!(
+            "the server needs a client that reads format {format}, and this one reads up to {FORMAT}: upgrade it"
+        )
+    } else {
+        "a newer version of Quorlock keeps the server's marker: upgrade this client".to_owned()
+    };
+    Fault::refused(FaultClass::Unsupported, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_newer_version_keeps_is_refused_for_good() {
+        let newer =
+            |format| parse_marker(&[RespValue::Bytes(b"newer".to_vec()), RespValue::Int(format)]);
+        for (format, words) in [
+            (
+                3,
+                "needs a client that reads format 3, and this one reads up to 1",
+            ),
+            (0, "a newer version of Quorlock keeps the server's marker"),
+        ] {
+            let fault = newer(format).expect_err("not ours to read");
+            assert!(fault.class.is_permanent() && !fault.may_have_run);
+            assert!(fault.detail.contains(words), "{fault}");
+        }
+        let other = parse_marker(&[RespValue::Bytes(b"older".to_vec()), RespValue::Int(1)]);
+        assert_eq!(other, Err(unexpected_reply()));
+    }
 }

@@ -8,14 +8,15 @@
 //! while the caller owns the lock.
 
 use crate::error::Fault;
+use crate::protocol::capabilities::{Capabilities, CompareDelete};
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
-use crate::protocol::parse::{granted, per_lease, to_fault, unexpected_reply};
+use crate::protocol::error_reply::{to_fault, unexpected_reply};
 use crate::protocol::reply::{
-    FenceStatus, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
+    FenceStatus, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply, granted,
+    per_lease,
 };
+use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script;
-use crate::protocol::speech::Encoded;
-use crate::protocol::wire::{Capabilities, CompareDelete, RespValue};
 use crate::types::{FencingToken, Keys, TicketId, is_newer_format, is_own_format};
 
 impl Claim {

@@ -2,8 +2,10 @@
 //!
 //! A reply is one node's view. The `quorum` module combines the replies of all nodes into a decision.
 
+use crate::error::Fault;
+use crate::protocol::command::Renewal;
+use crate::protocol::error_reply::{Redirect, unexpected_reply};
 use crate::protocol::marker::Marker;
-use crate::protocol::redirect::Redirect;
 use crate::types::{FencingToken, Mode};
 
 /// A node's reply to a [`Command`](crate::protocol::Command).
@@ -249,4 +251,38 @@ pub struct ServerInfo {
     pub memory_max: Option<u64>,
     /// The number of connected replicas.
     pub replicas: Option<u64>,
+}
+
+/// Builds the reply for a successful claim.
+pub(super) fn granted(
+    counted: FenceStatus,
+    again: bool,
+    score: Option<u64>,
+    slots: Vec<u32>,
+) -> Result<Reply, Fault> {
+    Ok(Reply::Granted(Grant {
+        fence: counted,
+        already_owned: again,
+        score,
+        slots,
+        waiting_flag: false,
+    }))
+}
+
+/// Combines one status per key into one status per lease. A lease is renewed only if all its keys are.
+pub(super) fn per_lease(
+    leases: &[Renewal],
+    words: impl Iterator<Item = Result<RenewStatus, Fault>>,
+) -> Result<Reply, Fault> {
+    let mut words = words.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let mut said = Vec::with_capacity(leases.len());
+    for lease in leases {
+        let mut of_keys = words.by_ref().take(lease.keys.parts().len());
+        let first = of_keys.next().ok_or_else(unexpected_reply)?;
+        said.push(of_keys.fold(first, RenewStatus::worst));
+    }
+    match words.next() {
+        Some(_) => Err(unexpected_reply()),
+        None => Ok(Reply::Extended(said)),
+    }
 }

@@ -2,13 +2,11 @@
 //! mutex, so that the trial fails if locking would.
 
 use crate::error::{Fault, FaultClass};
-use crate::protocol::classify;
+use crate::protocol::capabilities::Capabilities;
 use crate::protocol::command::{Claim, Command, Release, Renewal, Wake};
-use crate::protocol::encode::append;
-use crate::protocol::parse::unexpected_reply;
+use crate::protocol::error_reply::{classify, unexpected_reply};
 use crate::protocol::reply::Reply;
-use crate::protocol::speech::Encoded;
-use crate::protocol::wire::{Capabilities, RespValue};
+use crate::protocol::resp::RespValue;
 use crate::types::{FencingToken, Keys, OwnerToken, Ttl};
 
 /// All clients use one owner token, so concurrent trials do not block each other.
@@ -19,12 +17,11 @@ const TTL_MS: u64 = 1000;
 
 /// Returns the commands of one trial on `key`, each with the capabilities to encode it for. Real locks use plain
 /// commands or scripts depending on contention, so the trial runs both forms if the server supports both.
-pub(super) fn encode(
-    speech: &mut Encoded,
+pub(super) fn commands(
     key: &str,
     fencing: bool,
     can: &Capabilities,
-) -> Result<(), Fault> {
+) -> Result<Vec<(Command, Capabilities)>, Fault> {
     let valid = OwnerToken::parse(OWNER).zip(Ttl::from_millis(TTL_MS).ok());
     let (token, ttl) = valid.ok_or_else(unexpected_reply)?;
     let keys = Keys::trial(key);
@@ -64,23 +61,21 @@ pub(super) fn encode(
             requeue: None,
         })
     };
-    for command in [
-        &acquire,
-        &renew(true),
-        &renew(false),
-        &release(Wake::CheckQueue),
-    ] {
-        append(speech, command, can)?;
-    }
+    let mut steps = vec![
+        (acquire.clone(), *can),
+        (renew(true), *can),
+        (renew(false), *can),
+        (release(Wake::CheckQueue), *can),
+    ];
     if can.scripts {
         let scripts_only = Capabilities {
             plain: false,
             ..*can
         };
-        append(speech, &acquire, &scripts_only)?;
-        append(speech, &release(Wake::Always), &scripts_only)?;
+        steps.push((acquire, scripts_only));
+        steps.push((release(Wake::Always), scripts_only));
     }
-    Ok(())
+    Ok(steps)
 }
 
 /// Returns the first error among the replies to a trial. A key that another client's trial holds is not an error.

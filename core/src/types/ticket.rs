@@ -10,42 +10,12 @@ use std::time::Duration;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::error::{Error, Result, TicketState};
-use crate::types::token::random_hex;
-use crate::types::{Entropy, FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, Ttl};
+use crate::types::{FencingToken, Keys, Mode, OwnerToken, PERMITS_MAX, TicketId, Ttl};
 
 /// The format tag of a mutex ticket.
 const MUTEX_FORMAT: &str = "qlt1";
 /// The format tag of all other tickets. This format has a field for the lock type.
 const TYPED_FORMAT: &str = "qlt2";
-
-/// The ID that marks a run-once job as done. It cannot collide with a random ID, which has 24 hex digits.
-const ONCE: &str = "once";
-
-/// The unique ID of a ticket. Servers record under this ID whether the ticket was used. It is not a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TicketId(String);
-
-impl TicketId {
-    /// Generates a random ID.
-    pub fn random(entropy: &dyn Entropy) -> Self {
-        TicketId(random_hex(entropy)[..24].to_owned())
-    }
-
-    /// Returns the fixed ID under which all clients record that a run-once job is done.
-    pub fn once() -> Self {
-        TicketId(ONCE.to_owned())
-    }
-
-    /// Returns true if this is [`TicketId::once`].
-    pub fn is_once(&self) -> bool {
-        self.0 == ONCE
-    }
-
-    /// Returns the ID as a string.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
 
 /// A credential that transfers a held lock to another process.
 ///

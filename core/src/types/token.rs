@@ -1,4 +1,4 @@
-//! Owner tokens: the values stored in lock keys.
+//! Random identifiers: owner tokens, which are the values stored in lock keys, and ticket IDs.
 //!
 //! Servers compare the token before they renew or delete a key, so only the owner can do either. A token also carries a
 //! readable label, which lets `inspect` identify the holder without a second key.
@@ -141,6 +141,36 @@ fn push_random_hex(entropy: &dyn Entropy, text: &mut String) {
     for byte in bytes {
         text.push(char::from(DIGITS[usize::from(byte >> 4)]));
         text.push(char::from(DIGITS[usize::from(byte & 15)]));
+    }
+}
+
+/// The ID that marks a run-once job as done. It cannot collide with a random ID, which has 24 hex digits.
+const ONCE: &str = "once";
+
+/// The unique ID of a ticket, which transfers a lock to another process. Servers record under this ID whether the
+/// ticket was used. It is not a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TicketId(pub(super) String);
+
+impl TicketId {
+    /// Generates a random ID.
+    pub fn random(entropy: &dyn Entropy) -> Self {
+        TicketId(random_hex(entropy)[..24].to_owned())
+    }
+
+    /// Returns the fixed ID under which all clients record that a run-once job is done.
+    pub fn once() -> Self {
+        TicketId(ONCE.to_owned())
+    }
+
+    /// Returns true if this is [`TicketId::once`].
+    pub fn is_once(&self) -> bool {
+        self.0 == ONCE
+    }
+
+    /// Returns the ID as a string.
+    pub fn as_str(&self) -> &str {
+        &self.0
     }
 }
 

@@ -4,7 +4,7 @@
 //! a real server's. Results are Lua values, because most calls come from scripts.
 
 use crate::node::memory::keyspace::{Data, Keyspace, Scores, Text};
-use crate::node::memory::lua::{LuaResult, Value};
+use crate::node::memory::lua::{LuaResult, Server, Value};
 use crate::protocol::{ClientId, RespValue, waiter_number};
 
 /// The embedded server's `INFO`. It omits persistence, because the data and all its clients are in the same process.
@@ -26,9 +26,8 @@ pub(super) struct Commands<'a> {
     pub(super) publish: Publish<'a>,
 }
 
-impl Commands<'_> {
-    /// Runs one command. Returns its result as `redis.call` would.
-    pub(super) fn run<'v>(&mut self, words: &[&[u8]]) -> LuaResult<Value<'v>> {
+impl Server for Commands<'_> {
+    fn call<'v>(&mut self, words: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
         Ok(match *words {
             [b"GET", key] => bulk(self.text(key)?),
@@ -142,7 +141,9 @@ impl Commands<'_> {
             }
         })
     }
+}
 
+impl Commands<'_> {
     fn now_ms(&self) -> u64 {
         self.now_micros / 1000
     }

@@ -9,14 +9,13 @@
 mod commands;
 mod keyspace;
 mod lua;
-mod node;
 mod server;
 mod store;
 #[cfg(test)]
 mod tests;
 
 #[cfg(any(test, feature = "testing"))]
-pub use node::MemoryNode;
+pub use server::MemoryNode;
 pub use server::MemoryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use store::{LiveLock, MemoryStore};

@@ -6,7 +6,7 @@
 use crate::error::Fault;
 use crate::node::memory::commands::{Commands, Publish};
 use crate::node::memory::keyspace::Keyspace;
-use crate::node::memory::lua::{self, Value};
+use crate::node::memory::lua::{self, Server, Value};
 use crate::protocol::{Capabilities, Encoded, Frame, Reply, Request, RespValue, parse};
 use crate::types::{InjectedBug, InjectedBugs, Keys};
 
@@ -68,7 +68,7 @@ impl MemoryStore {
                 words.pop();
             }
             return commands
-                .run(&words)
+                .call(&words)
                 .map_or_else(|error| *error, Value::into_resp);
         };
         // The arguments of EVAL are the number of keys, the keys, and ARGV.

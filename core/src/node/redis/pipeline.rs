@@ -25,7 +25,7 @@ use crate::node::redis::settings::NodeConfig;
 use crate::node::redis::subscriber::Subscriber;
 use crate::node::submission::Completions;
 use crate::node::{CancelFlag, LastMarkerCheck, Listener, Responder, Response, Submission};
-use crate::protocol::{Capabilities, Command, Frame, RenewStatus, Reply, RespValue, joint};
+use crate::protocol::{Capabilities, Command, Frame, RenewStatus, Reply, RespValue, release_batch};
 use crate::types::{OwnerToken, Ttl};
 
 /// The write buffer size above which commands stay in the send queue, where they can still be cancelled.
@@ -214,7 +214,7 @@ impl InFlight {
     ) -> bool {
         let can = self.handshake.capabilities;
         let commands = queue.iter().take(most).map(|one| &**one.command);
-        let Some((call, count)) = joint::merge(commands, &can) else {
+        let Some((call, count)) = release_batch::merge(commands, &can) else {
             return false;
         };
         for line in call.frames() {
@@ -246,7 +246,8 @@ impl InFlight {
             return self.connection.next_reply();
         }
         if let Some(count @ 1..) = self.sent.front().map(|entry| entry.batch_size) {
-            self.batch_replies = joint::split(self.connection.next_reply()?, count).into_iter();
+            self.batch_replies =
+                release_batch::split(self.connection.next_reply()?, count).into_iter();
         }
         self.batch_replies
             .next()

@@ -4,8 +4,7 @@
 //! It runs only the scripts compiled into this crate, never user input. It is deterministic, and reaches the server
 //! only through the [`Server`] trait.
 
-mod library;
-mod machine;
+mod interpreter;
 mod parser;
 mod pattern;
 mod syntax;
@@ -18,10 +17,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
-use crate::node::memory::commands::Commands;
 use crate::protocol::{RespValue, Script};
 use crate::types::{InjectedBug, InjectedBugs};
 
+pub(super) use interpreter::Server;
 pub(super) use value::{LuaResult, Value};
 
 /// Parsed scripts, keyed by the address of their source and the injected bug. They live until the process exits.
@@ -35,9 +34,9 @@ pub(super) fn run(
     script: &Script,
     planted: &InjectedBugs,
     words: [&[&[u8]]; 2],
-    commands: &mut Commands<'_>,
+    server: &mut dyn Server,
 ) -> RespValue {
-    machine::Interpreter::new(program(script, planted), words, commands).run()
+    interpreter::Interpreter::new(program(script, planted), words, server).run()
 }
 
 /// Returns the syntax tree of `script`, parsing it on first use.

@@ -1,6 +1,7 @@
 //! The interpreter against what Lua 5.1 and servers do. Each case is what a script gives back.
 
 use super::*;
+use crate::node::memory::commands::Commands;
 use crate::node::memory::keyspace::Keyspace;
 
 const NOW_MICROS: u64 = 1_790_000_000_123_456;
@@ -13,7 +14,7 @@ fn run(text: &str) -> Result<RespValue, String> {
         publish: &mut |client, number| &*client.0 == "a" && number == 7,
     };
     let words: [&[&[u8]]; 2] = [&[b"k", b"l"], &[b"one", b"20", b""]];
-    Ok(machine::Interpreter::new(program, words, &mut commands).run())
+    Ok(interpreter::Interpreter::new(program, words, &mut commands).run())
 }
 
 /// A reply as one reads it.

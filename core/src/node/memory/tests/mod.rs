@@ -8,7 +8,7 @@ mod node;
 mod queue;
 
 use crate::error::{Fault, FaultClass};
-use crate::node::memory::node::CAPABILITIES;
+use crate::node::memory::server::CAPABILITIES;
 use crate::node::memory::store::MemoryStore;
 use crate::protocol::{
     Capabilities, Claim, ClientId, Command, FenceStatus, Grant, LockView, QueuePosition, Refusal,

@@ -4,11 +4,9 @@
 //! Managed services omit fields and deny `CONFIG`, so every field is optional.
 
 use crate::error::Fault;
-use crate::protocol::classify;
-use crate::protocol::parse::{parse_fence, unexpected_reply};
-use crate::protocol::reply::{LockView, Reply, ServerInfo, SlotView};
-use crate::protocol::wire::RespValue;
-use crate::types::Keys;
+use crate::protocol::error_reply::{classify, unexpected_reply};
+use crate::protocol::reply::{Reply, ServerInfo};
+use crate::protocol::resp::RespValue;
 
 /// Extracts the relevant fields of `INFO`. Values can end up in logs, so they are limited to 64 printable characters.
 pub(super) fn parse_info(bytes: &[u8]) -> ServerInfo {
@@ -76,57 +74,4 @@ pub fn config_value<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
         }
         _ => None,
     })
-}
-
-/// Parses the result of `inspect.lua`.
-pub(super) fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
-    let [
-        RespValue::Int(waiters),
-        RespValue::Bytes(counter),
-        taken @ ..,
-    ] = list
-    else {
-        return Err(unexpected_reply());
-    };
-    let mut view = LockView {
-        counter: parse_fence(counter)?,
-        waiters: u64::try_from(*waiters).ok(),
-        ..LockView::default()
-    };
-    for lock in taken.chunks(4) {
-        let [
-            which,
-            RespValue::Bytes(kind),
-            RespValue::Bytes(value),
-            RespValue::Int(left),
-        ] = lock
-        else {
-            return Err(unexpected_reply());
-        };
-        let (is_text, ttl_ms) = (kind == b"string", u64::try_from(*left).ok());
-        match keys.is_semaphore() {
-            true if !is_text => return Err(classify("WRONGTYPE", "")),
-            true => view.slots.push(SlotView {
-                slot: parse_slot(which)?,
-                value: value.clone(),
-                ttl_ms,
-            }),
-            false => {
-                view.value = is_text.then(|| value.clone());
-                (view.other_type, view.ttl_ms) = (!is_text, ttl_ms);
-            }
-        }
-    }
-    if keys.is_semaphore() {
-        // Each slot has a separate counter, so no single value describes the semaphore.
-        view.counter = None;
-    }
-    Ok(Reply::Inspected(view))
-}
-
-pub(super) fn parse_slot(word: &RespValue) -> Result<u32, Fault> {
-    match word {
-        RespValue::Int(number) => u32::try_from(*number).map_err(|_| unexpected_reply()),
-        _ => Err(unexpected_reply()),
-    }
 }

@@ -4,12 +4,13 @@
 //! results have the same format as for mutexes and are parsed in `parse.rs`, except for the list of holders.
 
 use crate::error::{Fault, FaultClass};
+use crate::protocol::capabilities::{
+    Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
+};
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, WaiterId, Wake};
-use crate::protocol::encode::{channel_prefix_arg, counter_arg, fence_target, proposal_arg};
 use crate::protocol::reply::{RwLockHolder, RwLockView};
+use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script::{self, Script};
-use crate::protocol::speech::Encoded;
-use crate::protocol::wire::{Capabilities, RespValue};
 use crate::types::{Keys, Mode, OwnerToken, RwState};
 
 /// The access that a waiter of a read/write lock requests.

@@ -8,6 +8,25 @@ use smallvec::SmallVec;
 
 use crate::protocol::script::Script;
 
+/// One RESP response, in a form that does not depend on the `redis` crate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RespValue {
+    /// A null.
+    Nil,
+    /// `+OK`.
+    Okay,
+    /// An integer.
+    Int(i64),
+    /// A string.
+    Bytes(Vec<u8>),
+    /// An array. A map is represented as alternating keys and values.
+    List(Vec<RespValue>),
+    /// An error: its code, such as `NOPERM`, and the rest of its message.
+    Error(String, String),
+    /// A type that no Quorlock command returns.
+    Other,
+}
+
 /// A sequence of encoded Redis commands.
 #[derive(Debug, Clone)]
 pub struct Encoded {

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::protocol::command::{Claim, Renewal};
+use crate::protocol::resp::Encoded;
 use crate::types::{FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FencingToken, Keys};
 
 /// The features that a server supports and that its ACL allows. They are probed at connect without sending a secret.
@@ -110,21 +112,52 @@ pub enum CompareDelete {
     DelEx,
 }
 
-/// One RESP response, in a form that does not depend on the `redis` crate.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RespValue {
-    /// A null.
-    Nil,
-    /// `+OK`.
-    Okay,
-    /// An integer.
-    Int(i64),
-    /// A string.
-    Bytes(Vec<u8>),
-    /// An array. A map is represented as alternating keys and values.
-    List(Vec<RespValue>),
-    /// An error: its code, such as `NOPERM`, and the rest of its message.
-    Error(String, String),
-    /// A type that no Quorlock command returns.
-    Other,
+impl Renewal {
+    /// Returns true if the renewal carries its sequence number, which stops a delayed renewal from shortening the lock
+    /// (see `scripts/sequence.lua`). Without the permissions for a queue, a script may not be allowed to compare
+    /// expiries with `PTTL`, so every renewal is numbered.
+    pub(super) fn is_numbered(&self, can: &Capabilities) -> bool {
+        self.is_exact || !can.queue
+    }
+
+    /// Returns the script argument for the sequence number: 0 if the renewal is not numbered.
+    pub(super) fn sequence_argument(&self, can: &Capabilities) -> u64 {
+        match self.is_numbered(can) {
+            true => self.sequence,
+            false => 0,
+        }
+    }
+
+    /// Returns the key that stores the sequence number, or `None` if the renewal is not numbered.
+    pub(super) fn sequence_key(&self, can: &Capabilities) -> Option<String> {
+        let key = || self.keys.renewal_sequence(&self.token);
+        self.is_numbered(can).then(key)
+    }
+}
+
+/// Appends the proposed fencing token. It is empty without fencing, and 0 if the script cannot check it against the
+/// server's clock.
+pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
+    match claim.proposal.filter(|_| can.fencing) {
+        Some(micros) => speech.number(if can.time { micros } else { 0 }),
+        None => speech.arg(b""),
+    }
+}
+
+/// Appends the prefix of the wake-up channels, or an empty string if the ACL denies `PUBLISH`.
+pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
+    match can.publish {
+        true => speech.arg(keys.wake_channel_prefix().as_bytes()),
+        false => speech.arg(b""),
+    }
+}
+
+/// Appends the index of the fencing counter of `keys`.
+pub(super) fn counter_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
+    speech.number(keys.counter(can.counter_count()));
+}
+
+/// Returns the value to raise a fencing counter to, or 0 to leave the counter unchanged.
+pub(super) fn fence_target(fence: Option<FencingToken>, can: &Capabilities) -> u64 {
+    fence.filter(|_| can.fencing).map_or(0, FencingToken::get)
 }

@@ -4,11 +4,11 @@
 //! replaces the first frame of each release. Its response is split into the responses that those frames would have
 //! received, so the layers above the connection do not notice the merge.
 
-use crate::protocol::classify;
+use crate::protocol::capabilities::Capabilities;
 use crate::protocol::command::{Command, Release};
+use crate::protocol::error_reply::classify;
+use crate::protocol::resp::{Encoded, RespValue};
 use crate::protocol::script;
-use crate::protocol::speech::Encoded;
-use crate::protocol::wire::{Capabilities, RespValue};
 
 /// The maximum number of releases per call. A larger batch would block the single-threaded server for too long.
 const RELEASES_MAX: usize = 64;
