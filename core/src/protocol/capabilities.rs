@@ -98,8 +98,8 @@ impl Capabilities {
 /// client, with an allowance for clock drift.
 pub fn max_proposal(micros: u64, since: std::time::Duration) -> u64 {
     let since = u64::try_from(since.as_micros()).unwrap_or(u64::MAX);
-    let apart = (since / 64).min(10_000_000);
-    let ahead = since.saturating_add(apart + 1_000_000);
+    let drift = (since / 64).min(10_000_000);
+    let ahead = since.saturating_add(drift + 1_000_000);
     micros.saturating_add(ahead).min(FencingToken::LIMIT - 1)
 }
 
@@ -116,48 +116,48 @@ impl Renewal {
     /// Returns true if the renewal carries its sequence number, which stops a delayed renewal from shortening the lock
     /// (see `scripts/sequence.lua`). Without the permissions for a queue, a script may not be allowed to compare
     /// expiries with `PTTL`, so every renewal is numbered.
-    pub(super) fn is_numbered(&self, can: &Capabilities) -> bool {
-        self.is_exact || !can.queue
+    pub(super) fn is_numbered(&self, caps: &Capabilities) -> bool {
+        self.is_exact || !caps.queue
     }
 
     /// Returns the script argument for the sequence number: 0 if the renewal is not numbered.
-    pub(super) fn sequence_argument(&self, can: &Capabilities) -> u64 {
-        match self.is_numbered(can) {
+    pub(super) fn sequence_argument(&self, caps: &Capabilities) -> u64 {
+        match self.is_numbered(caps) {
             true => self.sequence,
             false => 0,
         }
     }
 
     /// Returns the key that stores the sequence number, or `None` if the renewal is not numbered.
-    pub(super) fn sequence_key(&self, can: &Capabilities) -> Option<String> {
+    pub(super) fn sequence_key(&self, caps: &Capabilities) -> Option<String> {
         let key = || self.keys.renewal_sequence(&self.token);
-        self.is_numbered(can).then(key)
+        self.is_numbered(caps).then(key)
     }
 }
 
 /// Appends the proposed fencing token. It is empty without fencing, and 0 if the script cannot check it against the
 /// server's clock.
-pub(super) fn proposal_arg(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
-    match claim.proposal.filter(|_| can.fencing) {
-        Some(micros) => speech.number(if can.time { micros } else { 0 }),
-        None => speech.arg(b""),
+pub(super) fn proposal_arg(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {
+    match claim.proposal.filter(|_| caps.fencing) {
+        Some(micros) => out.number(if caps.time { micros } else { 0 }),
+        None => out.arg(b""),
     }
 }
 
 /// Appends the prefix of the wake-up channels, or an empty string if the ACL denies `PUBLISH`.
-pub(super) fn channel_prefix_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
-    match can.publish {
-        true => speech.arg(keys.wake_channel_prefix().as_bytes()),
-        false => speech.arg(b""),
+pub(super) fn channel_prefix_arg(out: &mut Encoded, keys: &Keys, caps: &Capabilities) {
+    match caps.publish {
+        true => out.arg(keys.wake_channel_prefix().as_bytes()),
+        false => out.arg(b""),
     }
 }
 
 /// Appends the index of the fencing counter of `keys`.
-pub(super) fn counter_arg(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
-    speech.number(keys.counter(can.counter_count()));
+pub(super) fn counter_arg(out: &mut Encoded, keys: &Keys, caps: &Capabilities) {
+    out.number(keys.counter(caps.counter_count()));
 }
 
 /// Returns the value to raise a fencing counter to, or 0 to leave the counter unchanged.
-pub(super) fn fence_target(fence: Option<FencingToken>, can: &Capabilities) -> u64 {
-    fence.filter(|_| can.fencing).map_or(0, FencingToken::get)
+pub(super) fn fence_target(fence: Option<FencingToken>, caps: &Capabilities) -> u64 {
+    fence.filter(|_| caps.fencing).map_or(0, FencingToken::get)
 }

@@ -338,7 +338,7 @@ struct Properties<'a> {
 
 impl Command {
     fn properties(&self) -> Properties<'_> {
-        let of = |keys| Properties {
+        let defaults = |keys| Properties {
             keys,
             ttl_max: None,
             leaves_state: false,
@@ -363,34 +363,34 @@ impl Command {
             Command::MarkDone { keys, .. } => Properties {
                 leaves_state: true,
                 votes: true,
-                ..of(Some(keys))
+                ..defaults(Some(keys))
             },
             Command::RaiseFence { keys, .. } | Command::CheckDone { keys, .. } => Properties {
                 votes: true,
-                ..of(Some(keys))
+                ..defaults(Some(keys))
             },
             Command::WriteIntent { keys, beat_ms, .. } => Properties {
                 leaves_state: *beat_ms > 0,
-                ..of(Some(keys))
+                ..defaults(Some(keys))
             },
             Command::SetWaitingFlag { keys, .. } => Properties {
                 leaves_state: true,
-                ..of(Some(keys))
+                ..defaults(Some(keys))
             },
-            Command::Release(release) => of(Some(&release.keys)),
+            Command::Release(release) => defaults(Some(&release.keys)),
             Command::Leave { keys, .. }
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
             | Command::Unadopt { keys, .. }
             | Command::Downgrade { keys, .. }
             | Command::InspectRwLock { keys }
-            | Command::Inspect { keys } => of(Some(keys)),
+            | Command::Inspect { keys } => defaults(Some(keys)),
             Command::Info
             | Command::RefreshInfo
             | Command::MemoryInfo
             | Command::Trial { .. }
             | Command::Ping { .. }
-            | Command::Marker(_) => of(None),
+            | Command::Marker(_) => defaults(None),
         }
     }
 
@@ -454,12 +454,12 @@ impl Command {
 
     /// Returns a copy without the work that one node does not need. Only the queue node handles waiters, and a node
     /// whose fencing counter is already raised does not need the token.
-    pub fn for_node(&self, is_home: bool, raised: bool) -> Command {
+    pub fn for_node(&self, is_queue_node: bool, raised: bool) -> Command {
         let mut command = self.clone();
         match command.inner_mut() {
-            Command::Downgrade { wake, .. } if !is_home => *wake = Wake::Skip,
+            Command::Downgrade { wake, .. } if !is_queue_node => *wake = Wake::Skip,
             Command::Release(release) => {
-                if !is_home {
+                if !is_queue_node {
                     if !release.keys.has_multiple_queues() {
                         release.wake = Wake::Skip;
                     }
@@ -491,7 +491,7 @@ impl Command {
         match command.inner_mut() {
             Command::Release(release) => {
                 release.tombstone_ms = ms;
-                release.requeue.take_if(|place| !place.is_leaving());
+                release.requeue.take_if(|position| !position.is_leaving());
             }
             Command::Unadopt { tomb_ms, .. } => *tomb_ms = ms,
             _ => {}

@@ -23,88 +23,88 @@ use crate::protocol::{plain, rwlock, script, trial};
 use crate::types::{Keys, TicketId};
 
 /// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
-pub fn encode(command: &Command, can: &Capabilities) -> Result<Encoded, Fault> {
-    let mut speech = Encoded::new();
-    append(&mut speech, command, can)?;
-    Ok(speech)
+pub fn encode(command: &Command, caps: &Capabilities) -> Result<Encoded, Fault> {
+    let mut out = Encoded::new();
+    append(&mut out, command, caps)?;
+    Ok(out)
 }
 
 /// Appends the frames of `command`. Returns a fault if the server cannot run it.
-fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(), Fault> {
-    check_supported(command, can)?;
+fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(), Fault> {
+    check_supported(command, caps)?;
     match command {
-        Command::Acquire(claim) if claim.is_plain(can) => plain::claim(to, claim, can),
-        Command::Acquire(claim) => acquire(to, claim, can),
-        Command::Poll(claim, place) if claim.keys.is_semaphore() => {
-            poll_slots(to, claim, place, can);
+        Command::Acquire(claim) if claim.is_plain(caps) => plain::claim(out, claim, caps),
+        Command::Acquire(claim) => acquire(out, claim, caps),
+        Command::Poll(claim, position) if claim.keys.is_semaphore() => {
+            poll_slots(out, claim, position, caps);
         }
-        Command::Poll(claim, place) => poll(to, claim, place, can),
+        Command::Poll(claim, position) => poll(out, claim, position, caps),
         Command::Leave { keys, waiter: id } => {
-            begin_leave(to, keys);
-            waiter_arg(to, keys, id, can);
-            channel_prefix_arg(to, keys, can);
+            begin_leave(out, keys);
+            waiter_arg(out, keys, id, caps);
+            channel_prefix_arg(out, keys, caps);
         }
         Command::NotifyNext {
             keys,
             even_if_locked: in_any_case,
         } => {
             for keys in keys.queue_keys() {
-                begin_leave(to, keys);
+                begin_leave(out, keys);
                 // An empty waiter makes the script notify the next waiter without removing one.
-                to.arg(b"");
-                channel_prefix_arg(to, keys, can);
+                out.arg(b"");
+                channel_prefix_arg(out, keys, caps);
                 if *in_any_case {
-                    to.arg(b"1");
+                    out.arg(b"1");
                 }
             }
         }
         Command::SetWaitingFlag { keys, ms } => {
-            to.command(&["SET", &keys.waiting_flag().concat(), "1", "PX"]);
-            to.number(*ms);
+            out.command(&["SET", &keys.waiting_flag().concat(), "1", "PX"]);
+            out.number(*ms);
         }
         Command::CheckQueue { keys } if keys.is_rwlock() => {
-            to.command(&["EXISTS", &keys.rwlock_heartbeats()])
+            out.command(&["EXISTS", &keys.rwlock_heartbeats()])
         }
-        Command::CheckQueue { keys } => to.command(&["EXISTS", &keys.queue()]),
-        Command::Release(release) if release.is_plain(can) => plain::release(to, release, can),
-        Command::Release(release) => release_script(to, release, can),
+        Command::CheckQueue { keys } => out.command(&["EXISTS", &keys.queue()]),
+        Command::Release(release) if release.is_plain(caps) => plain::release(out, release, caps),
+        Command::Release(release) => release_script(out, release, caps),
         Command::Extend {
             leases,
             restore_for: fill_in,
         } if !command.is_rwlock() => {
-            if !can.scripts {
-                plain::extend(to, leases);
+            if !caps.scripts {
+                plain::extend(out, leases);
                 return Ok(());
             }
-            if plain::can_use_pexpire(leases, fill_in.as_ref(), can) {
-                plain::renew_with_pexpire(to, leases);
+            if plain::can_use_pexpire(leases, fill_in.as_ref(), caps) {
+                plain::renew_with_pexpire(out, leases);
                 return Ok(());
             }
-            if can.mget_in_scripts && plain::is_simple_renewal(leases, fill_in.as_ref(), can) {
-                renew(to, leases);
+            if caps.mget_in_scripts && plain::is_simple_renewal(leases, fill_in.as_ref(), caps) {
+                renew(out, leases);
                 return Ok(());
             }
-            let mut names = Vec::with_capacity(3 + leases.len());
-            names.extend(leases.first().map(|lease| can.fence_key(&lease.keys)));
-            names.extend(leases.iter().flat_map(|lease| lock_keys(&lease.keys)));
+            let mut key_names = Vec::with_capacity(3 + leases.len());
+            key_names.extend(leases.first().map(|lease| caps.fence_key(&lease.keys)));
+            key_names.extend(leases.iter().flat_map(|lease| lock_keys(&lease.keys)));
             for lease in leases {
                 let parts = lease.keys.parts().iter();
-                names.extend(parts.filter_map(|_| lease.sequence_key(can)));
+                key_names.extend(parts.filter_map(|_| lease.sequence_key(caps)));
             }
             let ticket = fill_in.iter().zip(leases.first());
-            names.extend(
+            key_names.extend(
                 ticket.flat_map(|(ticket, lease)| {
                     lease.keys.late_command_markers(ticket, &lease.token)
                 }),
             );
-            to.call_script(&script::EXTEND, names.iter());
+            out.call_script(&script::EXTEND, key_names.iter());
             for lease in leases {
                 for part in lease.keys.parts() {
-                    to.arg(lease.token.as_bytes());
-                    to.number(lease.ttl.as_millis());
-                    to.number(fence_target(lease.fence, can));
-                    counter_arg(to, part, can);
-                    to.number(lease.sequence_argument(can));
+                    out.arg(lease.token.as_bytes());
+                    out.number(lease.ttl.as_millis());
+                    out.number(fence_target(lease.fence, caps));
+                    counter_arg(out, part, caps);
+                    out.number(lease.sequence_argument(caps));
                 }
             }
         }
@@ -114,13 +114,13 @@ fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(),
             to: fence,
             must_increase: past,
         } => {
-            let mut names = vec![can.fence_key(keys)];
-            names.extend(lock_keys(keys));
-            to.call_script(&script::RAISE, names.iter());
-            to.arg(token.as_bytes());
-            to.number(*fence);
-            to.flag(*past);
-            counter_args(to, keys, can);
+            let mut key_names = vec![caps.fence_key(keys)];
+            key_names.extend(lock_keys(keys));
+            out.call_script(&script::RAISE, key_names.iter());
+            out.arg(token.as_bytes());
+            out.number(*fence);
+            out.flag(*past);
+            counter_args(out, keys, caps);
         }
         Command::Adopt {
             claim,
@@ -130,17 +130,17 @@ fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(),
             takes_free,
         } => {
             let keys = &claim.keys;
-            let mut names = vec![can.fence_key(keys)];
-            names.extend(keys.late_command_markers(ticket, &claim.token));
-            names.extend(keys.worker_keys(ticket));
-            names.extend(lock_keys(keys));
-            to.call_script(&script::ADOPT, names.iter());
-            to.arg(from.as_bytes());
-            claim_args(to, claim, can);
-            to.number(*seen_ms);
-            to.flag(keys.needs_worker_lock());
-            to.flag(*takes_free);
-            counter_args(to, keys, can);
+            let mut key_names = vec![caps.fence_key(keys)];
+            key_names.extend(keys.late_command_markers(ticket, &claim.token));
+            key_names.extend(keys.worker_keys(ticket));
+            key_names.extend(lock_keys(keys));
+            out.call_script(&script::ADOPT, key_names.iter());
+            out.arg(from.as_bytes());
+            claim_args(out, claim, caps);
+            out.number(*seen_ms);
+            out.flag(keys.needs_worker_lock());
+            out.flag(*takes_free);
+            counter_args(out, keys, caps);
         }
         Command::Unadopt {
             keys,
@@ -149,83 +149,83 @@ fn append(to: &mut Encoded, command: &Command, can: &Capabilities) -> Result<(),
             ticket,
             tomb_ms,
         } => {
-            let mut names = keys.late_command_markers(ticket, adopter).to_vec();
-            names.extend(keys.worker_keys(ticket));
-            names.extend(lock_keys(keys));
-            to.call_script(&script::UNADOPT, names.iter());
-            to.arg(from.as_bytes());
-            to.arg(adopter.as_bytes());
-            to.number(*tomb_ms);
+            let mut key_names = keys.late_command_markers(ticket, adopter).to_vec();
+            key_names.extend(keys.worker_keys(ticket));
+            key_names.extend(lock_keys(keys));
+            out.call_script(&script::UNADOPT, key_names.iter());
+            out.arg(from.as_bytes());
+            out.arg(adopter.as_bytes());
+            out.number(*tomb_ms);
         }
-        Command::Inspect { keys } if !can.scripts => plain::inspect(to, keys),
+        Command::Inspect { keys } if !caps.scripts => plain::inspect(out, keys),
         Command::Inspect { keys } => {
-            let mut names = vec![can.fence_key(keys), keys.queue()];
+            let mut key_names = vec![caps.fence_key(keys), keys.queue()];
             match keys.is_semaphore() {
-                true => names.extend(lock_keys(&all_slots(keys))),
-                false => names.push(keys.lock().to_owned()),
+                true => key_names.extend(lock_keys(&all_slots(keys))),
+                false => key_names.push(keys.lock().to_owned()),
             }
-            to.call_script(&script::INSPECT, names.iter());
-            counter_arg(to, keys, can);
+            out.call_script(&script::INSPECT, key_names.iter());
+            counter_arg(out, keys, caps);
         }
         Command::CheckDone { keys, owner } => {
             // The lock is read first: a mark left by an earlier holder is then certain to be visible.
             if owner.is_some() {
-                to.command(&["GET", keys.lock()]);
+                out.command(&["GET", keys.lock()]);
             }
-            to.command(&["PTTL", &keys.ticket_mark(&TicketId::once())]);
+            out.command(&["PTTL", &keys.ticket_mark(&TicketId::once())]);
         }
         Command::MarkDone { keys, ms } => {
             let mark = keys.ticket_mark(&TicketId::once());
-            to.command(&["SET", &mark, "spent", "NX", "PX"]);
-            to.number(*ms);
+            out.command(&["SET", &mark, "spent", "NX", "PX"]);
+            out.number(*ms);
         }
-        Command::Info => to.command(&["INFO"]),
+        Command::Info => out.command(&["INFO"]),
         Command::RefreshInfo => {
-            to.command(&["INFO", "replication"]);
+            out.command(&["INFO", "replication"]);
             for setting in SETTINGS {
-                to.command(&["CONFIG", "GET", setting]);
+                out.command(&["CONFIG", "GET", setting]);
             }
         }
-        Command::MemoryInfo => to.command(&["INFO", "memory"]),
+        Command::MemoryInfo => out.command(&["INFO", "memory"]),
         // With XX on a missing key, nothing is persisted or replicated. A server that rejects writes still rejects it.
         Command::Trial {
             key, writes: false, ..
         } => {
-            to.command(&["SET", key, "trial", "XX", "PX", "1000"]);
+            out.command(&["SET", key, "trial", "XX", "PX", "1000"]);
         }
         Command::Trial { key, fencing, .. } => {
-            for (step, can) in trial::commands(key, *fencing, can)? {
-                append(to, &step, &can)?;
+            for (step, caps) in trial::commands(key, *fencing, caps)? {
+                append(out, &step, &caps)?;
             }
         }
-        Command::Ping { key } => to.command(&["GET", key]),
-        Command::Marker(mark) => marker_script(to, mark),
+        Command::Ping { key } => out.command(&["GET", key]),
+        Command::Marker(mark) => marker_script(out, mark),
         Command::RwLock(..)
         | Command::Extend { .. }
         | Command::WriteIntent { .. }
         | Command::Downgrade { .. }
-        | Command::InspectRwLock { .. } => rwlock::encode(to, command, can)?,
+        | Command::InspectRwLock { .. } => rwlock::encode(out, command, caps)?,
     }
     if let Command::Acquire(claim) = command.inner()
-        && claim.reads_flag(can)
+        && claim.reads_flag(caps)
     {
-        plain::check_flag(to, &claim.keys);
+        plain::check_flag(out, &claim.keys);
     }
     Ok(())
 }
 
 /// Returns a fault if the server or its ACL does not allow what `command` needs.
-fn check_supported(command: &Command, can: &Capabilities) -> Result<(), Fault> {
-    let (class, why) = match command {
-        _ if command.is_rwlock() && !(can.scripts && can.queue) => (
+fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> {
+    let (class, message) = match command {
+        _ if command.is_rwlock() && !(caps.scripts && caps.queue) => (
             FaultClass::Permission,
             "a read/write lock needs scripts with sorted sets, which the user may not run",
         ),
-        _ if !can.scripts && can.compare_delete.is_none() => (
+        _ if !caps.scripts && caps.compare_delete.is_none() => (
             FaultClass::Permission,
             "the user may run neither scripts with get, set, del and pexpire nor a compare-and-delete command",
         ),
-        _ if !can.scripts && !plain::works_without_scripts(command, can) => (
+        _ if !caps.scripts && !plain::works_without_scripts(command, caps) => (
             FaultClass::Unsupported,
             "needs scripts, which the user may not run",
         ),
@@ -234,81 +234,81 @@ fn check_supported(command: &Command, can: &Capabilities) -> Result<(), Fault> {
         | Command::NotifyNext { .. }
         | Command::CheckQueue { .. }
         | Command::SetWaitingFlag { .. }
-            if !can.queue =>
+            if !caps.queue =>
         {
-            let why = "the user's rights do not suffice for a queue";
-            (FaultClass::Unsupported, why)
+            let message = "the user's rights do not suffice for a queue";
+            (FaultClass::Unsupported, message)
         }
-        Command::Marker(_) if !can.time => (
+        Command::Marker(_) if !caps.time => (
             FaultClass::Unsupported,
             "the user may not read the server's clock",
         ),
         _ => return Ok(()),
     };
-    Err(Fault::refused(class, why))
+    Err(Fault::refused(class, message))
 }
 
-fn acquire(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
+fn acquire(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {
     let keys = &claim.keys;
-    let mut names = vec![can.fence_key(keys), keys.tombstone(&claim.token)];
-    let (n, q) = add_locks_and_queues(&mut names, keys);
-    speech.call_script(&script::ACQUIRE, names.iter());
-    claim_args(speech, claim, can);
-    match (claim.respects_queue && can.queue, claim.queued_since) {
-        (true, Some(score)) => speech.number(score),
-        (heeds, _) => speech.flag(heeds),
+    let mut key_names = vec![caps.fence_key(keys), keys.tombstone(&claim.token)];
+    let (n, q) = add_locks_and_queues(&mut key_names, keys);
+    out.call_script(&script::ACQUIRE, key_names.iter());
+    claim_args(out, claim, caps);
+    match (claim.respects_queue && caps.queue, claim.queued_since) {
+        (true, Some(score)) => out.number(score),
+        (respects_queue, _) => out.flag(respects_queue),
     }
-    channel_prefix_arg(speech, keys, can);
-    speech.number(n);
-    speech.number(q);
-    speech.flag(can.queue);
-    counter_args(speech, keys, can);
+    channel_prefix_arg(out, keys, caps);
+    out.number(n);
+    out.number(q);
+    out.flag(caps.queue);
+    counter_args(out, keys, caps);
 }
 
-fn poll(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
-    let (keys, at) = (&claim.keys, queue_index(&claim.keys, place));
-    let mut names = poll_keys(claim, &keys.queue_keys()[at], can);
-    names.extend(lock_keys(keys));
+fn poll(out: &mut Encoded, claim: &Claim, position: &QueuePosition, caps: &Capabilities) {
+    let (keys, at) = (&claim.keys, queue_index(&claim.keys, position));
+    let mut key_names = poll_keys(claim, &keys.queue_keys()[at], caps);
+    key_names.extend(lock_keys(keys));
     if claim.respects_queue {
-        names.extend(keys.queue_keys().iter().map(Keys::queue));
-        names.extend(keys.queue_keys().iter().map(Keys::heartbeats));
+        key_names.extend(keys.queue_keys().iter().map(Keys::queue));
+        key_names.extend(keys.queue_keys().iter().map(Keys::heartbeats));
     }
-    speech.call_script(&script::POLL, names.iter());
-    poll_args(speech, claim, place, can);
-    speech.number(at as u64 + 1);
-    speech.number(keys.parts().len() as u64);
-    counter_args(speech, keys, can);
+    out.call_script(&script::POLL, key_names.iter());
+    poll_args(out, claim, position, caps);
+    out.number(at as u64 + 1);
+    out.number(keys.parts().len() as u64);
+    counter_args(out, keys, caps);
 }
 
-fn poll_slots(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
+fn poll_slots(out: &mut Encoded, claim: &Claim, position: &QueuePosition, caps: &Capabilities) {
     let keys = &claim.keys;
-    let mut names = poll_keys(claim, keys, can);
-    names.push(keys.bypass_counts());
-    names.extend(lock_keys(&all_slots(keys)));
-    speech.call_script(&script::POLL_SLOTS, names.iter());
-    poll_args(speech, claim, place, can);
-    speech.number(keys.requested_permits().into());
-    speech.number(place.index as u64);
-    speech.number(keys.hash() % can.counter_count());
-    speech.number(can.counter_count());
+    let mut key_names = poll_keys(claim, keys, caps);
+    key_names.push(keys.bypass_counts());
+    key_names.extend(lock_keys(&all_slots(keys)));
+    out.call_script(&script::POLL_SLOTS, key_names.iter());
+    poll_args(out, claim, position, caps);
+    out.number(keys.requested_permits().into());
+    out.number(position.index as u64);
+    out.number(keys.hash() % caps.counter_count());
+    out.number(caps.counter_count());
 }
 
 /// Returns the index of the queue that a waiter uses. A semaphore has one queue, and uses `index` for a slot instead.
-fn queue_index(keys: &Keys, place: &QueuePosition) -> usize {
-    place.index.min(keys.queue_keys().len() - 1)
+fn queue_index(keys: &Keys, position: &QueuePosition) -> usize {
+    position.index.min(keys.queue_keys().len() - 1)
 }
 
 /// Returns the first four keys of both poll scripts.
-fn poll_keys(claim: &Claim, queued: &Keys, can: &Capabilities) -> Vec<String> {
+fn poll_keys(claim: &Claim, queued: &Keys, caps: &Capabilities) -> Vec<String> {
     vec![
-        can.fence_key(&claim.keys),
+        caps.fence_key(&claim.keys),
         queued.queue(),
         queued.heartbeats(),
         claim.keys.tombstone(&claim.token),
     ]
 }
 
-fn release_script(speech: &mut Encoded, release: &Release, can: &Capabilities) {
+fn release_script(out: &mut Encoded, release: &Release, caps: &Capabilities) {
     // If a semaphore claim got no reply, any slot may have been granted.
     let keys = match release.keys.is_slot_choice_pending() {
         true => Cow::Owned(all_slots(&release.keys)),
@@ -320,100 +320,101 @@ fn release_script(speech: &mut Encoded, release: &Release, can: &Capabilities) {
         || tombstone.clone(),
         |spent| keys.ticket_mark(&spent.ticket),
     );
-    let mut names = vec![can.fence_key(&keys), tombstone, mark];
-    let (n, q) = add_locks_and_queues(&mut names, &keys);
+    let mut key_names = vec![caps.fence_key(&keys), tombstone, mark];
+    let (n, q) = add_locks_and_queues(&mut key_names, &keys);
     if let Some(spent) = spent.filter(|spent| !spent.ticket.is_once()) {
         let used = 1 + usize::from(keys.needs_worker_lock());
-        names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
+        key_names.extend(keys.worker_keys(&spent.ticket).into_iter().take(used));
     }
     // A waiter without a score had no position. Requeueing it with score 0 would put it ahead of all others.
-    let place = release.requeue.as_ref();
-    let place = place.filter(|place| can.queue && (place.score.is_some() || place.is_leaving()));
-    speech.call_script(&script::RELEASE, names.iter());
-    speech.arg(release.token.as_bytes());
-    speech.number(fence_target(release.fence, can));
-    speech.number(release.tombstone_ms);
-    speech.number(match release.wake {
-        _ if !can.queue => 0,
-        Wake::Skip => u64::from(place.is_some()),
+    let position = release.requeue.as_ref();
+    let position = position
+        .filter(|position| caps.queue && (position.score.is_some() || position.is_leaving()));
+    out.call_script(&script::RELEASE, key_names.iter());
+    out.arg(release.token.as_bytes());
+    out.number(fence_target(release.fence, caps));
+    out.number(release.tombstone_ms);
+    out.number(match release.wake {
+        _ if !caps.queue => 0,
+        Wake::Skip => u64::from(position.is_some()),
         Wake::IfFree | Wake::ReadersTurn => 1,
         Wake::Always | Wake::CheckQueue => 2,
     });
-    speech.number(spent.map_or(0, |spent| spent.retention_ms));
-    match place {
-        Some(place) => waiter_arg(speech, &keys, &place.waiter, can),
-        None => speech.arg(b""),
+    out.number(spent.map_or(0, |spent| spent.retention_ms));
+    match position {
+        Some(position) => waiter_arg(out, &keys, &position.waiter, caps),
+        None => out.arg(b""),
     }
-    speech.number(place.and_then(|place| place.score).unwrap_or(0));
-    speech.number(place.map_or(0, |place| place.heartbeat_ms));
-    channel_prefix_arg(speech, &keys, can);
-    speech.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
-    speech.number(n);
-    speech.number(q);
-    speech.number(place.map_or(0, |place| queue_index(&keys, place) as u64 + 1));
-    counter_args(speech, &keys, can);
+    out.number(position.and_then(|position| position.score).unwrap_or(0));
+    out.number(position.map_or(0, |position| position.heartbeat_ms));
+    channel_prefix_arg(out, &keys, caps);
+    out.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
+    out.number(n);
+    out.number(q);
+    out.number(position.map_or(0, |position| queue_index(&keys, position) as u64 + 1));
+    counter_args(out, &keys, caps);
 }
 
-fn renew(speech: &mut Encoded, leases: &[Renewal]) {
+fn renew(out: &mut Encoded, leases: &[Renewal]) {
     let parts = leases.iter().flat_map(|lease| lease.keys.parts());
-    let names: Vec<&str> = parts.map(Keys::lock).collect();
-    speech.call_script(&script::RENEW, names.iter());
+    let key_names: Vec<&str> = parts.map(Keys::lock).collect();
+    out.call_script(&script::RENEW, key_names.iter());
     for lease in leases {
         for _ in lease.keys.parts() {
-            speech.arg(lease.token.as_bytes());
-            speech.number(lease.ttl.as_millis());
+            out.arg(lease.token.as_bytes());
+            out.number(lease.ttl.as_millis());
         }
     }
 }
 
-fn marker_script(speech: &mut Encoded, mark: &MarkerUpdate) {
-    let (word, id, rest) = match &mark.op {
+fn marker_script(out: &mut Encoded, update: &MarkerUpdate) {
+    let (op, id, detail) = match &update.op {
         MarkerOp::Refresh => ("look", "", String::new()),
         MarkerOp::Open { id, with } => ("open", id.as_str(), MarkerUpdate::join_ids(with)),
         MarkerOp::NotVoting { id, in_use } => ("guard", id.as_str(), u8::from(*in_use).to_string()),
         MarkerOp::Admit => ("admit", "", String::new()),
     };
-    speech.call_script(&script::MARKER, [&*mark.key].into_iter());
-    speech.arg(word.as_bytes());
-    let run = mark.run.as_deref().unwrap_or_default();
-    match mark.compares_run || run.is_empty() {
-        true => speech.arg(run.as_bytes()),
-        false => speech.arg(format!("?{run}").as_bytes()),
+    out.call_script(&script::MARKER, [&*update.key].into_iter());
+    out.arg(op.as_bytes());
+    let run = update.run.as_deref().unwrap_or_default();
+    match update.compares_run || run.is_empty() {
+        true => out.arg(run.as_bytes()),
+        false => out.arg(format!("?{run}").as_bytes()),
     }
-    match mark.is_durable {
-        Some(keeps) => speech.number(u64::from(keeps)),
-        None => speech.arg(b""),
+    match update.is_durable {
+        Some(is_durable) => out.number(u64::from(is_durable)),
+        None => out.arg(b""),
     }
-    speech.number(mark.ttl_max.as_millis());
-    speech.arg(mark.fresh_id.as_bytes());
-    speech.arg(id.as_bytes());
-    speech.arg(rest.as_bytes());
-    speech.number(mark.ttl.as_millis());
-    speech.number(FORMAT);
+    out.number(update.ttl_max.as_millis());
+    out.arg(update.fresh_id.as_bytes());
+    out.arg(id.as_bytes());
+    out.arg(detail.as_bytes());
+    out.number(update.ttl.as_millis());
+    out.number(FORMAT);
 }
 
-fn begin_leave(speech: &mut Encoded, keys: &Keys) {
-    let names = [keys.lock().to_owned(), keys.queue(), keys.heartbeats()];
-    speech.call_script(&script::LEAVE, names.iter());
+fn begin_leave(out: &mut Encoded, keys: &Keys) {
+    let key_names = [keys.lock().to_owned(), keys.queue(), keys.heartbeats()];
+    out.call_script(&script::LEAVE, key_names.iter());
 }
 
 /// Appends the first arguments of every claim: owner token, TTL and proposed fencing token.
-fn claim_args(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
-    speech.arg(claim.token.as_bytes());
-    speech.number(claim.ttl.as_millis());
-    proposal_arg(speech, claim, can);
+fn claim_args(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {
+    out.arg(claim.token.as_bytes());
+    out.number(claim.ttl.as_millis());
+    proposal_arg(out, claim, caps);
 }
 
 /// Appends the first arguments of both poll scripts.
-fn poll_args(speech: &mut Encoded, claim: &Claim, place: &QueuePosition, can: &Capabilities) {
-    claim_args(speech, claim, can);
-    waiter_arg(speech, &claim.keys, &place.waiter, can);
-    speech.number(place.heartbeat_ms);
-    match place.score {
-        Some(score) => speech.number(score),
-        None => speech.arg(b""),
+fn poll_args(out: &mut Encoded, claim: &Claim, position: &QueuePosition, caps: &Capabilities) {
+    claim_args(out, claim, caps);
+    waiter_arg(out, &claim.keys, &position.waiter, caps);
+    out.number(position.heartbeat_ms);
+    match position.score {
+        Some(score) => out.number(score),
+        None => out.arg(b""),
     }
-    channel_prefix_arg(speech, &claim.keys, can);
+    channel_prefix_arg(out, &claim.keys, caps);
 }
 
 /// Returns the semaphore with all its slots chosen. Some servers let a script access only the keys that it declares.
@@ -426,33 +427,33 @@ fn lock_keys(keys: &Keys) -> impl Iterator<Item = String> {
 }
 
 /// Appends the lock keys, queue keys and heartbeat keys. Returns the number of locks and the number of queues.
-fn add_locks_and_queues(names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
-    names.extend(lock_keys(keys));
+fn add_locks_and_queues(key_names: &mut Vec<String>, keys: &Keys) -> (u64, u64) {
+    key_names.extend(lock_keys(keys));
     let queues = keys.queue_keys();
-    names.extend(queues.iter().map(Keys::queue));
-    names.extend(queues.iter().map(Keys::heartbeats));
+    key_names.extend(queues.iter().map(Keys::queue));
+    key_names.extend(queues.iter().map(Keys::heartbeats));
     (keys.parts().len() as u64, queues.len() as u64)
 }
 
 /// Returns a waiter's queue member, `<client>:<number>[:<slots requested>]:<s|p>`. The suffix is `s` if the waiter is
 /// subscribed to notifications, and `p` if it polls.
-pub fn waiter_member(keys: &Keys, id: &WaiterId, listens: bool) -> String {
+pub fn waiter_member(keys: &Keys, id: &WaiterId, is_subscribed: bool) -> String {
     let (client, number) = (&id.client.0, id.number);
-    let ear = if listens { 's' } else { 'p' };
+    let delivery = if is_subscribed { 's' } else { 'p' };
     match keys.requested_permits() {
-        0 => format!("{client}:{number}:{ear}"),
-        wanted => format!("{client}:{number}:{wanted}:{ear}"),
+        0 => format!("{client}:{number}:{delivery}"),
+        wanted => format!("{client}:{number}:{wanted}:{delivery}"),
     }
 }
 
-fn waiter_arg(speech: &mut Encoded, keys: &Keys, id: &WaiterId, can: &Capabilities) {
-    speech.arg(waiter_member(keys, id, can.wake).as_bytes());
+fn waiter_arg(out: &mut Encoded, keys: &Keys, id: &WaiterId, caps: &Capabilities) {
+    out.arg(waiter_member(keys, id, caps.wake).as_bytes());
 }
 
 /// Appends the indexes of all fencing counters of `keys`, without duplicates. Scripts expect them last.
-fn counter_args(speech: &mut Encoded, keys: &Keys, can: &Capabilities) {
-    for counter in can.counters_of(keys) {
-        speech.number(counter);
+fn counter_args(out: &mut Encoded, keys: &Keys, caps: &Capabilities) {
+    for counter in caps.counters_of(keys) {
+        out.number(counter);
     }
 }
 
@@ -471,28 +472,28 @@ impl Request {
     /// fault if the server cannot run the command.
     pub fn encode<T>(
         &self,
-        can: &Capabilities,
-        say: impl FnOnce(&Encoded) -> T,
+        caps: &Capabilities,
+        consume: impl FnOnce(&Encoded) -> T,
     ) -> Result<T, Fault> {
-        let spell = || {
-            let speech = encode(&self.command, can);
+        let encode_now = || {
+            let result = encode(&self.command, caps);
             match self.is_asking {
-                true => speech.map(Encoded::with_asking),
-                false => speech,
+                true => result.map(Encoded::with_asking),
+                false => result,
             }
         };
-        let (abilities, speech) = self.encoded.get_or_init(|| (*can, spell()));
-        if abilities == can {
-            speech.as_ref().map(say).map_err(Clone::clone)
+        let (cached_caps, result) = self.encoded.get_or_init(|| (*caps, encode_now()));
+        if cached_caps == caps {
+            result.as_ref().map(consume).map_err(Clone::clone)
         } else {
-            spell().as_ref().map(say).map_err(Clone::clone)
+            encode_now().as_ref().map(consume).map_err(Clone::clone)
         }
     }
 
     /// Returns a copy to send to another server of a cluster. `is_ask` is true for `ASK` and false for `MOVED`.
-    pub fn redirected(&self, once: bool) -> Self {
+    pub fn redirected(&self, is_ask: bool) -> Self {
         Request {
-            is_asking: once,
+            is_asking: is_ask,
             ..Request::from(self.command.clone())
         }
     }

@@ -19,7 +19,7 @@ pub fn classify(code: &str, text: &str) -> Fault {
     use FaultClass::{
         ForeignFormat, Operator, Permission, Topology, Transient, Unknown, Unsupported,
     };
-    let known = |class, word: &'static str| Fault::refused(class, word);
+    let known = |class, message: &'static str| Fault::refused(class, message);
     match code {
         "LOADING" => known(Transient, "LOADING: the server is still reading its data"),
         "BUSY" => known(Transient, "BUSY: a script blocks the server"),
@@ -163,20 +163,20 @@ fn plan_limit_message(text: &str) -> Option<&'static str> {
 /// Returns true if `text` reports that a managed service blocks a command. Each provider words this differently.
 fn is_forbidden_by_service(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
-    let is_about_one = ["command", "script"].iter().any(|what| text.contains(what));
-    let forbids = [
+    let names_command = ["command", "script"].iter().any(|noun| text.contains(noun));
+    let denials = [
         "not support",
         "unsupported",
         "disallowed",
         "disabled",
         "is not allowed",
     ];
-    is_about_one && forbids.iter().any(|word| text.contains(word))
+    names_command && denials.iter().any(|phrase| text.contains(phrase))
 }
 
 /// Returns the fault for a response that is an error, is missing, or has an unexpected type.
-pub(super) fn to_fault(word: Option<RespValue>) -> Fault {
-    match word {
+pub(super) fn to_fault(response: Option<RespValue>) -> Fault {
+    match response {
         Some(RespValue::Error(code, text)) => classify(&code, &text),
         _ => unexpected_reply(),
     }
@@ -201,16 +201,16 @@ impl Redirect {
     ///
     /// `ASK` is not followed for a command with several frames, because the keys of some frames may not have migrated
     /// yet. The result is then a transient fault, and the caller can retry.
-    pub fn parse(command: &Command, words: &[RespValue]) -> Option<Result<Redirect, Fault>> {
+    pub fn parse(command: &Command, responses: &[RespValue]) -> Option<Result<Redirect, Fault>> {
         // A restart marker describes one server, so it must not follow its slot to another.
         if matches!(command, Command::Marker(_)) {
             return None;
         }
-        let (index, once, text) =
-            words
+        let (index, is_ask, text) =
+            responses
                 .iter()
                 .enumerate()
-                .find_map(|(index, word)| match word {
+                .find_map(|(index, response)| match response {
                     RespValue::Error(code, text) if code == "MOVED" => Some((index, false, text)),
                     RespValue::Error(code, text) if code == "ASK" => Some((index, true, text)),
                     _ => None,
@@ -219,13 +219,12 @@ impl Redirect {
         match endpoint(text) {
             // The first frame has already deleted the lock, so there is nothing to resend.
             _ if is_release && index > 0 => None,
-            Some(at) if !once || words.len() == 1 => Some(Ok(Redirect {
-                target: at,
-                is_ask: once,
-            })),
+            Some(target) if !is_ask || responses.len() == 1 => {
+                Some(Ok(Redirect { target, is_ask }))
+            }
             _ => {
-                let why = "the key's slot is on its way to another server of the cluster";
-                Some(Err(Fault::unresolved(FaultClass::Transient, why)))
+                let message = "the key's slot is on its way to another server of the cluster";
+                Some(Err(Fault::unresolved(FaultClass::Transient, message)))
             }
         }
     }
@@ -417,7 +416,7 @@ mod tests {
             keys,
             even_if_locked: false,
         };
-        let read = |words: &[RespValue]| Redirect::parse(&call, words);
+        let read = |responses: &[RespValue]| Redirect::parse(&call, responses);
         let moved = || error("MOVED", "3999 127.0.0.1:6381");
         let ask = || error("ASK", "3999 ::1:6381");
         let followed = read(&[moved(), moved()])
@@ -432,8 +431,8 @@ mod tests {
             (followed.target.to_string(), followed.is_ask),
             ("[::1]:6381".to_owned(), true)
         );
-        for words in [vec![ask(), RespValue::Int(1)], vec![error("MOVED", "1")]] {
-            let fault = read(&words).expect("a word").expect_err("not followed");
+        for responses in [vec![ask(), RespValue::Int(1)], vec![error("MOVED", "1")]] {
+            let fault = read(&responses).expect("a word").expect_err("not followed");
             assert_eq!(fault.class, FaultClass::Transient);
         }
         assert_eq!(read(&[RespValue::Int(1), error("CROSSSLOT", "")]), None);

@@ -44,19 +44,21 @@ pub(super) const SETTINGS: [&str; 2] = ["maxmemory-policy", "appendonly"];
 
 /// Parses the responses to `INFO replication` and to `CONFIG GET` for each of [`SETTINGS`]. A parameter is `None` if
 /// the server denies `CONFIG GET`.
-pub(super) fn parse_refresh(mut words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
-    let told = match words.next() {
+pub(super) fn parse_refresh(
+    mut responses: impl Iterator<Item = RespValue>,
+) -> Result<Reply, Fault> {
+    let info = match responses.next() {
         Some(RespValue::Bytes(bytes)) => parse_info(&bytes),
         Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
         _ => return Err(unexpected_reply()),
     };
     let [eviction, append_only] = SETTINGS.map(|name| {
-        let answer = words.next()?;
-        config_value(&answer, name).map(str::to_owned)
+        let response = responses.next()?;
+        config_value(&response, name).map(str::to_owned)
     });
     Ok(Reply::Info(Box::new(ServerInfo {
-        role: told.role,
-        replicas: told.replicas,
+        role: info.role,
+        replicas: info.replicas,
         eviction,
         append_only: append_only.map(|value| value == "yes"),
         ..ServerInfo::default()
@@ -64,8 +66,8 @@ pub(super) fn parse_refresh(mut words: impl Iterator<Item = RespValue>) -> Resul
 }
 
 /// Returns the value of the parameter `name` in a `CONFIG GET` response.
-pub fn config_value<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
-    let RespValue::List(list) = answer else {
+pub fn config_value<'a>(response: &'a RespValue, name: &str) -> Option<&'a str> {
+    let RespValue::List(list) = response else {
         return None;
     };
     list.chunks_exact(2).find_map(|pair| match pair {

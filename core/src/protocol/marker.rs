@@ -151,8 +151,8 @@ impl MarkerUpdate {
     }
 
     /// Splits the result of [`MarkerUpdate::join_ids`].
-    pub fn split_ids(word: &str) -> Vec<String> {
-        let ids = word.split(',').filter(|id| !id.is_empty() && *id != "-");
+    pub fn split_ids(field: &str) -> Vec<String> {
+        let ids = field.split(',').filter(|id| !id.is_empty() && *id != "-");
         ids.map(str::to_owned).collect()
     }
 }

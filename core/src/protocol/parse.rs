@@ -21,15 +21,15 @@ use crate::types::{FencingToken, Keys, OwnerToken};
 /// Parses the responses to `command`. There is one response for each frame that was encoded with the same capabilities.
 pub fn parse(
     command: &Command,
-    can: &Capabilities,
-    words: impl IntoIterator<Item = RespValue>,
+    caps: &Capabilities,
+    responses: impl IntoIterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
-    let mut words = words.into_iter();
-    let mut reply = parse_main(command, can, &mut words)?;
+    let mut responses = responses.into_iter();
+    let mut reply = parse_main(command, caps, &mut responses)?;
     if let (Command::Acquire(claim), Reply::Granted(grant)) = (command.inner(), &mut reply) {
         // If the check failed, assume that the flag is set.
         grant.waiting_flag =
-            claim.reads_flag(can) && !matches!(words.next(), Some(RespValue::Int(0)));
+            claim.reads_flag(caps) && !matches!(responses.next(), Some(RespValue::Int(0)));
     }
     Ok(reply)
 }
@@ -37,38 +37,38 @@ pub fn parse(
 /// Parses all responses except the check of the waiting flag, which comes last.
 fn parse_main(
     command: &Command,
-    can: &Capabilities,
-    mut words: impl Iterator<Item = RespValue>,
+    caps: &Capabilities,
+    mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     match command {
-        Command::Acquire(claim) if claim.is_plain(can) => {
-            return plain::parse_claim(claim, can, words);
+        Command::Acquire(claim) if claim.is_plain(caps) => {
+            return plain::parse_claim(claim, caps, responses);
         }
-        Command::Release(release) if release.is_plain(can) => {
-            return plain::parse_release(release, can, words);
+        Command::Release(release) if release.is_plain(caps) => {
+            return plain::parse_release(release, caps, responses);
         }
-        Command::Extend { leases, .. } if !can.scripts => {
-            return plain::parse_extend(leases, words);
+        Command::Extend { leases, .. } if !caps.scripts => {
+            return plain::parse_extend(leases, responses);
         }
         Command::Extend {
             leases,
             restore_for: fill_in,
-        } if plain::can_use_pexpire(leases, fill_in.as_ref(), can) => {
-            return plain::parse_pexpire_renewal(leases, words);
+        } if plain::can_use_pexpire(leases, fill_in.as_ref(), caps) => {
+            return plain::parse_pexpire_renewal(leases, responses);
         }
-        Command::Inspect { .. } if !can.scripts => return plain::parse_view(words),
-        Command::Trial { .. } => return trial::parse(words),
-        Command::CheckDone { owner, .. } => return parse_check_done(owner.as_ref(), words),
-        Command::RefreshInfo => return parse_refresh(words),
+        Command::Inspect { .. } if !caps.scripts => return plain::parse_view(responses),
+        Command::Trial { .. } => return trial::parse(responses),
+        Command::CheckDone { owner, .. } => return parse_check_done(owner.as_ref(), responses),
+        Command::RefreshInfo => return parse_refresh(responses),
         _ => {}
     }
     // All other commands are decided by their first response. Read/write locks use the same formats as mutexes.
-    let word = match words.next() {
+    let response = match responses.next() {
         Some(RespValue::Error(code, text)) => return Err(classify(&code, &text)),
-        Some(word) => word,
+        Some(response) => response,
         None => return Err(unexpected_reply()),
     };
-    match (command.inner(), word) {
+    match (command.inner(), response) {
         (Command::Acquire(claim) | Command::Poll(claim, _), RespValue::List(list)) => {
             parse_claim(list, &claim.keys, false)
         }
@@ -89,11 +89,11 @@ fn parse_main(
         },
         (
             Command::Leave { .. } | Command::NotifyNext { .. } | Command::WriteIntent { .. },
-            RespValue::Int(gone),
-        ) => Ok(Reply::Left(gone == 1)),
+            RespValue::Int(removed),
+        ) => Ok(Reply::Left(removed == 1)),
         (Command::CheckQueue { .. }, RespValue::Int(found)) => Ok(Reply::HasWaiters(found == 1)),
         (Command::Extend { leases, .. }, RespValue::List(list)) => {
-            let words = list.into_iter().map(|word| match word {
+            let responses = list.into_iter().map(|response| match response {
                 RespValue::Int(1) => Ok(RenewStatus::Renewed),
                 RespValue::Int(0) => Ok(RenewStatus::Missing),
                 RespValue::Int(2) => Ok(RenewStatus::OtherOwner),
@@ -103,7 +103,7 @@ fn parse_main(
                 RespValue::Int(6) => Ok(RenewStatus::Unconfirmed),
                 _ => Err(unexpected_reply()),
             });
-            per_lease(leases, words)
+            per_lease(leases, responses)
         }
         (Command::RaiseFence { .. }, RespValue::Bytes(bytes)) => {
             parse_fence(&bytes).map(Reply::Raised)
@@ -128,15 +128,15 @@ fn parse_main(
 /// Parses the lock's value, if there is an `owner` to compare it with, and the remaining TTL of the job's "done" mark.
 fn parse_check_done(
     owner: Option<&OwnerToken>,
-    mut words: impl Iterator<Item = RespValue>,
+    mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
-    let is_owner = match owner.map(|owner| (owner, words.next())) {
+    let is_owner = match owner.map(|owner| (owner, responses.next())) {
         None => true,
         Some((owner, Some(RespValue::Bytes(value)))) => value == owner.as_bytes(),
         Some((_, Some(RespValue::Nil))) => false,
-        Some((_, word)) => return Err(to_fault(word)),
+        Some((_, response)) => return Err(to_fault(response)),
     };
-    match words.next() {
+    match responses.next() {
         Some(RespValue::Int(-2)) if is_owner => Ok(Reply::DoneFor(None)),
         Some(RespValue::Int(-2)) => Ok(Reply::Refused(Refusal::new(RefusalKind::Missing))),
         // Another program wrote the mark without an expiry.
@@ -144,25 +144,25 @@ fn parse_check_done(
         Some(RespValue::Int(ms)) => u64::try_from(ms)
             .map(|ms| Reply::DoneFor(Some(ms)))
             .map_err(|_| unexpected_reply()),
-        word => Err(to_fault(word)),
+        response => Err(to_fault(response)),
     }
 }
 
 /// Parses the result of a claim script. In a refusal, the fifth element is the holder's token if `is_adopt` is true,
 /// and the waiter's score otherwise.
-fn parse_claim(list: Vec<RespValue>, keys: &Keys, names_owner: bool) -> Result<Reply, Fault> {
-    let text = |word: Option<&RespValue>| match word {
+fn parse_claim(list: Vec<RespValue>, keys: &Keys, is_adopt: bool) -> Result<Reply, Fault> {
+    let text = |response: Option<&RespValue>| match response {
         Some(RespValue::Bytes(bytes)) => Ok(bytes.clone()),
         _ => Err(unexpected_reply()),
     };
-    let score = |word: Option<&RespValue>| match word {
+    let score = |response: Option<&RespValue>| match response {
         Some(RespValue::Bytes(bytes)) => Ok(std::str::from_utf8(bytes)
             .ok()
             .and_then(|text| text.parse().ok())),
         None => Ok(None),
         _ => Err(unexpected_reply()),
     };
-    let span = |word: Option<&RespValue>| match word {
+    let count = |response: Option<&RespValue>| match response {
         Some(RespValue::Int(number)) => Ok(u64::try_from(*number).ok()),
         _ => Err(unexpected_reply()),
     };
@@ -177,7 +177,7 @@ fn parse_claim(list: Vec<RespValue>, keys: &Keys, names_owner: bool) -> Result<R
                 .collect::<Result<_, _>>()?,
         ),
         Some(RespValue::Int(0)) => {
-            let why = match &*text(list.get(1))? {
+            let reason = match &*text(list.get(1))? {
                 b"held" => RefusalKind::Held,
                 b"newer" => RefusalKind::Newer,
                 b"foreign" => RefusalKind::Foreign,
@@ -187,19 +187,15 @@ fn parse_claim(list: Vec<RespValue>, keys: &Keys, names_owner: bool) -> Result<R
                 b"spent" => RefusalKind::Spent,
                 _ => return Err(unexpected_reply()),
             };
-            let owner = names_owner
+            let owner = is_adopt
                 .then(|| text(list.get(4)))
                 .transpose()?
                 .filter(|owner| !owner.is_empty());
             Ok(Reply::Refused(Refusal {
-                kind: why,
-                ttl_ms: span(list.get(2))?,
-                waiters_ahead: span(list.get(3))?,
-                score: if names_owner {
-                    None
-                } else {
-                    score(list.get(4))?
-                },
+                kind: reason,
+                ttl_ms: count(list.get(2))?,
+                waiters_ahead: count(list.get(3))?,
+                score: if is_adopt { None } else { score(list.get(4))? },
                 owner,
                 key_index: match list.get(5).filter(|_| keys.is_multi()) {
                     Some(RespValue::Int(index)) => {
@@ -259,7 +255,7 @@ fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
     };
     for lock in taken.chunks(4) {
         let [
-            which,
+            slot,
             RespValue::Bytes(kind),
             RespValue::Bytes(value),
             RespValue::Int(left),
@@ -271,7 +267,7 @@ fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
         match keys.is_semaphore() {
             true if !is_text => return Err(classify("WRONGTYPE", "")),
             true => view.slots.push(SlotView {
-                slot: parse_slot(which)?,
+                slot: parse_slot(slot)?,
                 value: value.clone(),
                 ttl_ms,
             }),
@@ -288,8 +284,8 @@ fn parse_view(keys: &Keys, list: &[RespValue]) -> Result<Reply, Fault> {
     Ok(Reply::Inspected(view))
 }
 
-fn parse_slot(word: &RespValue) -> Result<u32, Fault> {
-    match word {
+fn parse_slot(response: &RespValue) -> Result<u32, Fault> {
+    match response {
         RespValue::Int(number) => u32::try_from(*number).map_err(|_| unexpected_reply()),
         _ => Err(unexpected_reply()),
     }
@@ -297,8 +293,8 @@ fn parse_slot(word: &RespValue) -> Result<u32, Fault> {
 
 /// Parses the result of `marker.lua`.
 fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
-    if let [RespValue::Bytes(word), RespValue::Int(format)] = list
-        && word == b"newer"
+    if let [RespValue::Bytes(tag), RespValue::Int(format)] = list
+        && tag == b"newer"
     {
         return Err(too_new(*format));
     }
@@ -307,10 +303,10 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
         RespValue::Bytes(id),
         RespValue::Int(left),
         RespValue::Int(ttl_max),
-        RespValue::Bytes(with),
+        RespValue::Bytes(opened_with),
         RespValue::Bytes(run),
-        RespValue::Int(takes_turns),
-        RespValue::Int(told),
+        RespValue::Int(runs_alternate),
+        RespValue::Int(recorded_ttl),
     ] = list
     else {
         return Err(unexpected_reply());
@@ -322,23 +318,23 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
         id: text(id)?,
         left_ms: number(*left)?,
         ttl_max_ms: number(*ttl_max)?,
-        recorded_ttl_ms: number(*told)?,
-        opened_with: MarkerUpdate::split_ids(&text(with)?),
+        recorded_ttl_ms: number(*recorded_ttl)?,
+        opened_with: MarkerUpdate::split_ids(&text(opened_with)?),
         run: Some(text(run)?).filter(|run| run != "-"),
-        runs_alternate: *takes_turns == 1,
+        runs_alternate: *runs_alternate == 1,
     })))
 }
 
 /// Returns the fault for a server that requires a newer client. `format` is 0 if the marker itself is unreadable.
 fn too_new(format: i64) -> Fault {
-    let why = if format > 0 {
+    let reason = if format > 0 {
         format!(
             "the server needs a client that reads format {format}, and this one reads up to {FORMAT}: upgrade it"
         )
     } else {
         "a newer version of Quorlock keeps the server's marker: upgrade this client".to_owned()
     };
-    Fault::refused(FaultClass::Unsupported, why)
+    Fault::refused(FaultClass::Unsupported, reason)
 }
 
 #[cfg(test)]
@@ -349,7 +345,7 @@ mod tests {
     fn what_a_newer_version_keeps_is_refused_for_good() {
         let newer =
             |format| parse_marker(&[RespValue::Bytes(b"newer".to_vec()), RespValue::Int(format)]);
-        for (format, words) in [
+        for (format, responses) in [
             (
                 3,
                 "needs a client that reads format 3, and this one reads up to 1",
@@ -358,7 +354,7 @@ mod tests {
         ] {
             let fault = newer(format).expect_err("not ours to read");
             assert!(fault.class.is_permanent() && !fault.may_have_run);
-            assert!(fault.detail.contains(words), "{fault}");
+            assert!(fault.detail.contains(responses), "{fault}");
         }
         let other = parse_marker(&[RespValue::Bytes(b"older".to_vec()), RespValue::Int(1)]);
         assert_eq!(other, Err(unexpected_reply()));

@@ -21,11 +21,11 @@ use crate::types::{FencingToken, Keys, TicketId, is_newer_format, is_own_format}
 
 impl Claim {
     /// Returns true if the claim is sent as plain commands. Choosing semaphore slots always needs a script.
-    pub fn is_plain(&self, can: &Capabilities) -> bool {
-        match can.scripts {
+    pub fn is_plain(&self, caps: &Capabilities) -> bool {
+        match caps.scripts {
             true => {
-                can.plain
-                    && is_atomic_without_script(&self.keys, can)
+                caps.plain
+                    && is_atomic_without_script(&self.keys, caps)
                     && self.queued_since.is_none()
             }
             false => !self.keys.is_multi(),
@@ -33,47 +33,47 @@ impl Claim {
     }
 
     /// Returns true if the claim is followed by a check of the waiting flag.
-    pub(super) fn reads_flag(&self, can: &Capabilities) -> bool {
-        self.checks_flag && can.queue
+    pub(super) fn reads_flag(&self, caps: &Capabilities) -> bool {
+        self.checks_flag && caps.queue
     }
 }
 
 impl Release {
     /// Returns true if the plain form of the release also checks for waiters.
-    pub(crate) fn checks_queue(&self, can: &Capabilities) -> bool {
-        self.wake == Wake::CheckQueue && can.queue
+    pub(crate) fn checks_queue(&self, caps: &Capabilities) -> bool {
+        self.wake == Wake::CheckQueue && caps.queue
     }
 
     /// Returns true if the release is sent as plain commands. Setting a mark or notifying a waiter needs a script.
-    pub fn is_plain(&self, can: &Capabilities) -> bool {
-        if !can.scripts {
+    pub fn is_plain(&self, caps: &Capabilities) -> bool {
+        if !caps.scripts {
             return !self.keys.is_multi();
         }
-        is_atomic_without_script(&self.keys, can)
+        is_atomic_without_script(&self.keys, caps)
             && self.tombstone_ms == 0
             && self.spent.is_none()
             && !matches!(self.wake, Wake::IfFree | Wake::Always)
             && self.requeue.is_none()
-            && (self.fence.is_none() || can.plain)
+            && (self.fence.is_none() || caps.plain)
     }
 
     /// Returns the value that the plain form of the release raises the fencing counters to.
-    fn plain_fence_target(&self, can: &Capabilities) -> Option<FencingToken> {
-        self.fence.filter(|_| can.plain)
+    fn plain_fence_target(&self, caps: &Capabilities) -> Option<FencingToken> {
+        self.fence.filter(|_| caps.plain)
     }
 }
 
 /// Returns true if plain commands can set either all of `keys` or none.
-fn is_atomic_without_script(keys: &Keys, can: &Capabilities) -> bool {
+fn is_atomic_without_script(keys: &Keys, caps: &Capabilities) -> bool {
     !keys.is_multi()
-        || can.msetex && can.compare_delete.is_some() && !can.sharded && !keys.is_semaphore()
+        || caps.msetex && caps.compare_delete.is_some() && !caps.sharded && !keys.is_semaphore()
 }
 
 /// Returns true if `command` can run on a server that denies scripts.
-pub(super) fn works_without_scripts(command: &Command, can: &Capabilities) -> bool {
+pub(super) fn works_without_scripts(command: &Command, caps: &Capabilities) -> bool {
     match command {
-        Command::Acquire(claim) => claim.is_plain(can),
-        Command::Release(release) => release.is_plain(can),
+        Command::Acquire(claim) => claim.is_plain(caps),
+        Command::Release(release) => release.is_plain(caps),
         Command::Extend {
             restore_for: fill_in,
             ..
@@ -89,95 +89,95 @@ pub(super) fn works_without_scripts(command: &Command, can: &Capabilities) -> bo
 }
 
 /// Encodes a claim: sets the keys if they are free, raises the fencing counters, and checks for waiters.
-pub(super) fn claim(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
+pub(super) fn claim(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {
     if claim.keys.is_multi() {
-        set_all_if_free(speech, claim);
+        set_all_if_free(out, claim);
     } else {
-        set_if_free(speech, claim, can);
+        set_if_free(out, claim, caps);
     }
-    if let Some(proposal) = claim.proposal.filter(|_| can.fencing) {
-        speech.command(&["ZADD", &can.fence_key(&claim.keys), "GT", "CH"]);
-        counter_scores(speech, &claim.keys, proposal, can);
+    if let Some(proposal) = claim.proposal.filter(|_| caps.fencing) {
+        out.command(&["ZADD", &caps.fence_key(&claim.keys), "GT", "CH"]);
+        counter_scores(out, &claim.keys, proposal, caps);
     }
-    if claim.respects_queue && can.queue {
-        check_queue(speech, &claim.keys);
+    if claim.respects_queue && caps.queue {
+        check_queue(out, &claim.keys);
     }
 }
 
 /// Encodes a check of the waiting flags, which show that another node has a queue for one of the keys.
-pub(super) fn check_flag(speech: &mut Encoded, keys: &Keys) {
-    speech.command(&["EXISTS"]);
+pub(super) fn check_flag(out: &mut Encoded, keys: &Keys) {
+    out.command(&["EXISTS"]);
     for queued in keys.queue_keys() {
-        speech.arg_from_segments(&queued.waiting_flag());
+        out.arg_from_segments(&queued.waiting_flag());
     }
 }
 
-fn set_if_free(speech: &mut Encoded, claim: &Claim, can: &Capabilities) {
-    speech.command(&["SET", claim.keys.lock()]);
-    speech.arg(claim.token.as_bytes());
-    speech.arg(b"NX");
-    if can.set_nx_get {
-        speech.arg(b"GET");
+fn set_if_free(out: &mut Encoded, claim: &Claim, caps: &Capabilities) {
+    out.command(&["SET", claim.keys.lock()]);
+    out.arg(claim.token.as_bytes());
+    out.arg(b"NX");
+    if caps.set_nx_get {
+        out.arg(b"GET");
     }
-    speech.arg(b"PX");
-    speech.number(claim.ttl.as_millis());
-    if !can.set_nx_get {
-        speech.command(&["GET", claim.keys.lock()]);
+    out.arg(b"PX");
+    out.number(claim.ttl.as_millis());
+    if !caps.set_nx_get {
+        out.command(&["GET", claim.keys.lock()]);
     }
 }
 
 /// Encodes `MSETEX … NX` for all keys. The preceding `GET` shows whether this claim already owns them.
-fn set_all_if_free(speech: &mut Encoded, claim: &Claim) {
+fn set_all_if_free(out: &mut Encoded, claim: &Claim) {
     let parts = claim.keys.parts();
-    speech.command(&["GET", claim.keys.lock()]);
-    speech.command(&["MSETEX"]);
-    speech.number(parts.len() as u64);
+    out.command(&["GET", claim.keys.lock()]);
+    out.command(&["MSETEX"]);
+    out.number(parts.len() as u64);
     for part in parts {
-        speech.arg(part.lock().as_bytes());
-        speech.arg(claim.token.as_bytes());
+        out.arg(part.lock().as_bytes());
+        out.arg(claim.token.as_bytes());
     }
-    speech.arg(b"NX");
-    speech.arg(b"PX");
-    speech.number(claim.ttl.as_millis());
+    out.arg(b"NX");
+    out.arg(b"PX");
+    out.number(claim.ttl.as_millis());
 }
 
 /// Encodes a check for waiters on any of the keys.
-fn check_queue(speech: &mut Encoded, keys: &Keys) {
-    speech.command(&["EXISTS"]);
+fn check_queue(out: &mut Encoded, keys: &Keys) {
+    out.command(&["EXISTS"]);
     for queued in keys.queue_keys() {
-        speech.arg_from_segments(&queued.queue_segments());
+        out.arg_from_segments(&queued.queue_segments());
     }
 }
 
 /// Appends the `ZADD` arguments that raise each fencing counter to `to`. A counter that is listed twice changes once.
-fn counter_scores(speech: &mut Encoded, keys: &Keys, to: u64, can: &Capabilities) {
+fn counter_scores(out: &mut Encoded, keys: &Keys, to: u64, caps: &Capabilities) {
     for part in keys.parts() {
-        speech.number(to);
-        speech.number(part.counter(can.counter_count()));
+        out.number(to);
+        out.number(part.counter(caps.counter_count()));
     }
 }
 
 /// Encodes a release: deletes the keys, raises the fencing counters, and checks for waiters.
-pub(super) fn release(speech: &mut Encoded, release: &Release, can: &Capabilities) {
-    delete(speech, release, can);
-    if let Some(fence) = release.plain_fence_target(can) {
-        speech.command(&["ZADD", &can.fence_key(&release.keys), "GT"]);
-        counter_scores(speech, &release.keys, fence.get(), can);
+pub(super) fn release(out: &mut Encoded, release: &Release, caps: &Capabilities) {
+    delete(out, release, caps);
+    if let Some(fence) = release.plain_fence_target(caps) {
+        out.command(&["ZADD", &caps.fence_key(&release.keys), "GT"]);
+        counter_scores(out, &release.keys, fence.get(), caps);
     }
-    if release.checks_queue(can) {
-        check_queue(speech, &release.keys);
+    if release.checks_queue(caps) {
+        check_queue(out, &release.keys);
     }
 }
 
 /// Encodes a renewal with `SET … IFEQ`, for servers that deny scripts.
-pub(super) fn extend(speech: &mut Encoded, leases: &[Renewal]) {
+pub(super) fn extend(out: &mut Encoded, leases: &[Renewal]) {
     for lease in leases {
         let token = lease.token.as_bytes();
-        speech.command(&["SET", lease.keys.lock()]);
-        for word in [token, b"IFEQ", token, b"PX"] {
-            speech.arg(word);
+        out.command(&["SET", lease.keys.lock()]);
+        for arg in [token, b"IFEQ", token, b"PX"] {
+            out.arg(arg);
         }
-        speech.number(lease.ttl.as_millis());
+        out.number(lease.ttl.as_millis());
     }
 }
 
@@ -186,72 +186,72 @@ pub(super) fn extend(speech: &mut Encoded, leases: &[Renewal]) {
 pub(super) fn is_simple_renewal(
     leases: &[Renewal],
     fill_in: Option<&TicketId>,
-    can: &Capabilities,
+    caps: &Capabilities,
 ) -> bool {
     let is_plain = |lease: &Renewal| {
         lease.rw_state.is_none()
             && lease.fence.is_none()
             && !lease.needs_script
-            && !lease.is_numbered(can)
+            && !lease.is_numbered(caps)
     };
-    !can.sharded && fill_in.is_none() && leases.iter().all(is_plain)
+    !caps.sharded && fill_in.is_none() && leases.iter().all(is_plain)
 }
 
 /// Returns true if the leases can be renewed by [`renew_with_pexpire`].
 pub(super) fn can_use_pexpire(
     leases: &[Renewal],
     fill_in: Option<&TicketId>,
-    can: &Capabilities,
+    caps: &Capabilities,
 ) -> bool {
-    can.pexpire_gt && is_simple_renewal(leases, fill_in, can)
+    caps.pexpire_gt && is_simple_renewal(leases, fill_in, caps)
 }
 
 /// Encodes `PEXPIRE … GT` for every key, followed by one `MGET` of the owners.
 ///
 /// If the caller still owns a key at the `MGET`, it also owned the key at the `PEXPIRE`. If another owner has the key,
 /// `GT` ensures that its expiry is not shortened.
-pub(super) fn renew_with_pexpire(speech: &mut Encoded, leases: &[Renewal]) {
+pub(super) fn renew_with_pexpire(out: &mut Encoded, leases: &[Renewal]) {
     for lease in leases {
         for part in lease.keys.parts() {
-            speech.command(&["PEXPIRE", part.lock()]);
-            speech.number(lease.ttl.as_millis());
-            speech.arg(b"GT");
+            out.command(&["PEXPIRE", part.lock()]);
+            out.number(lease.ttl.as_millis());
+            out.arg(b"GT");
         }
     }
-    speech.command(&["MGET"]);
+    out.command(&["MGET"]);
     for part in leases.iter().flat_map(|lease| lease.keys.parts()) {
-        speech.arg(part.lock().as_bytes());
+        out.arg(part.lock().as_bytes());
     }
 }
 
-pub(super) fn inspect(speech: &mut Encoded, keys: &Keys) {
-    speech.command(&["GET", keys.lock()]);
-    speech.command(&["PTTL", keys.lock()]);
+pub(super) fn inspect(out: &mut Encoded, keys: &Keys) {
+    out.command(&["GET", keys.lock()]);
+    out.command(&["PTTL", keys.lock()]);
 }
 
 /// Encodes a compare-and-delete of each key. Servers without such a command get a minimal script.
-fn delete(speech: &mut Encoded, release: &Release, can: &Capabilities) {
+fn delete(out: &mut Encoded, release: &Release, caps: &Capabilities) {
     for part in release.keys.parts() {
         let lock = part.lock();
-        match can.compare_delete {
-            Some(CompareDelete::DelIfEq) => speech.command(&["DELIFEQ", lock]),
-            Some(CompareDelete::DelEx) => speech.command(&["DELEX", lock, "IFEQ"]),
-            None => speech.call_script(&script::DELETE, [lock].into_iter()),
+        match caps.compare_delete {
+            Some(CompareDelete::DelIfEq) => out.command(&["DELIFEQ", lock]),
+            Some(CompareDelete::DelEx) => out.command(&["DELEX", lock, "IFEQ"]),
+            None => out.call_script(&script::DELETE, [lock].into_iter()),
         }
-        speech.arg(release.token.as_bytes());
+        out.arg(release.token.as_bytes());
     }
 }
 
 /// Parses the responses to [`claim`].
 pub(super) fn parse_claim(
     claim: &Claim,
-    can: &Capabilities,
-    mut words: impl Iterator<Item = RespValue>,
+    caps: &Capabilities,
+    mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let set = match claim.keys.is_multi() {
-        true => parse_msetex(claim, words.next(), words.next()),
-        false if can.set_nx_get => parse_set(claim, words.next()),
-        false => match (words.next(), words.next()) {
+        true => parse_msetex(claim, responses.next(), responses.next()),
+        false if caps.set_nx_get => parse_set(claim, responses.next()),
+        false => match (responses.next(), responses.next()) {
             (Some(RespValue::Nil), Some(RespValue::Nil)) => {
                 Ok(Err(Refusal::new(RefusalKind::Held)))
             }
@@ -259,17 +259,17 @@ pub(super) fn parse_claim(
             (set, _) => parse_set(claim, set),
         },
     };
-    let mut counted = FenceStatus::Unused;
-    if let Some(proposal) = claim.proposal.filter(|_| can.fencing) {
-        counted = match words.next() {
-            Some(RespValue::Int(raised)) if all_counters_raised(raised, &claim.keys, can) => {
+    let mut fence = FenceStatus::Unused;
+    if let Some(proposal) = claim.proposal.filter(|_| caps.fencing) {
+        fence = match responses.next() {
+            Some(RespValue::Int(raised)) if all_counters_raised(raised, &claim.keys, caps) => {
                 let token = FencingToken::new(proposal);
                 FenceStatus::Raised(token.ok_or_else(unexpected_reply)?)
             }
             Some(RespValue::Int(_)) => FenceStatus::ProposalTooLow,
-            word => {
+            response => {
                 // The keys may have been set despite this error.
-                let fault = to_fault(word);
+                let fault = to_fault(response);
                 return set.and(Err(Fault {
                     may_have_run: true,
                     ..fault
@@ -277,15 +277,15 @@ pub(super) fn parse_claim(
             }
         };
     }
-    let queue = (claim.respects_queue && can.queue).then(|| words.next());
+    let queue = (claim.respects_queue && caps.queue).then(|| responses.next());
     match set? {
-        Ok(again) => match queue.flatten() {
-            Some(RespValue::Int(0)) | None => granted(counted, again, None, Vec::new()),
+        Ok(already_owned) => match queue.flatten() {
+            Some(RespValue::Int(0)) | None => granted(fence, already_owned, None, Vec::new()),
             // The keys were set, but waiters have priority. The caller releases the keys.
             Some(RespValue::Int(_)) => Ok(Reply::Refused(Refusal::new(RefusalKind::Queued))),
-            word => Err(Fault {
+            response => Err(Fault {
                 may_have_run: true,
-                ..to_fault(word)
+                ..to_fault(response)
             }),
         },
         Err(refusal) => Ok(Reply::Refused(Refusal {
@@ -296,18 +296,18 @@ pub(super) fn parse_claim(
 }
 
 /// Returns true if `raised`, the result of `ZADD … CH`, equals the number of fencing counters of `keys`.
-fn all_counters_raised(raised: i64, keys: &Keys, can: &Capabilities) -> bool {
-    let is = |count: usize| usize::try_from(raised) == Ok(count);
-    is(keys.parts().len()) || keys.is_multi() && is(can.counters_of(keys).len())
+fn all_counters_raised(raised: i64, keys: &Keys, caps: &Capabilities) -> bool {
+    let equals = |count: usize| usize::try_from(raised) == Ok(count);
+    equals(keys.parts().len()) || keys.is_multi() && equals(caps.counters_of(keys).len())
 }
 
 /// Parses the response to `SET … NX GET`. The inner result is a refusal, or whether the claim already owned the key.
-fn parse_set(claim: &Claim, word: Option<RespValue>) -> Result<Result<bool, Refusal>, Fault> {
-    match word {
+fn parse_set(claim: &Claim, response: Option<RespValue>) -> Result<Result<bool, Refusal>, Fault> {
+    match response {
         Some(RespValue::Nil | RespValue::Okay) => Ok(Ok(false)),
         Some(RespValue::Bytes(value)) if value == claim.token.as_bytes() => Ok(Ok(true)),
         Some(RespValue::Bytes(value)) => Ok(Err(refusal_for(&value))),
-        word => Err(to_fault(word)),
+        response => Err(to_fault(response)),
     }
 }
 
@@ -329,7 +329,7 @@ fn parse_msetex(
             // A key other than the first is held. The poll script will report which one.
             _ => Err(Refusal::new(RefusalKind::Held)),
         }),
-        word => Err(to_fault(word)),
+        response => Err(to_fault(response)),
     }
 }
 
@@ -347,23 +347,23 @@ fn refusal_for(value: &[u8]) -> Refusal {
 /// Parses the responses to [`release`].
 pub(super) fn parse_release(
     release: &Release,
-    can: &Capabilities,
-    mut words: impl Iterator<Item = RespValue>,
+    caps: &Capabilities,
+    mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let mut found = ReleaseStatus::Done;
     for _ in release.keys.parts() {
-        match words.next() {
+        match responses.next() {
             Some(RespValue::Int(1)) => {}
             // The command returns 0 both for a missing key and for another owner's key.
             Some(RespValue::Int(_)) => found = ReleaseStatus::Missing,
-            word => return Err(to_fault(word)),
+            response => return Err(to_fault(response)),
         }
     }
-    if release.plain_fence_target(can).is_some() {
+    if release.plain_fence_target(caps).is_some() {
         // Ignore the response to ZADD. The keys are deleted even if the counter could not be raised.
-        words.next();
+        responses.next();
     }
-    match words.next().filter(|_| release.checks_queue(can)) {
+    match responses.next().filter(|_| release.checks_queue(caps)) {
         Some(RespValue::Int(1..)) => Ok(Reply::ReleasedWithWaiters(found)),
         _ => Ok(Reply::Released(found)),
     }
@@ -372,56 +372,56 @@ pub(super) fn parse_release(
 /// Parses the responses to [`extend`].
 pub(super) fn parse_extend(
     leases: &[Renewal],
-    words: impl Iterator<Item = RespValue>,
+    responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
-    let words = words.map(|word| match word {
+    let responses = responses.map(|response| match response {
         RespValue::Okay => Ok(RenewStatus::Renewed),
         // IFEQ does not distinguish a missing key from another owner's key.
         RespValue::Nil => Ok(RenewStatus::OtherOwner),
-        word => Err(to_fault(Some(word))),
+        response => Err(to_fault(Some(response))),
     });
-    per_lease(leases, words)
+    per_lease(leases, responses)
 }
 
 /// Parses the responses to [`renew_with_pexpire`].
 pub(super) fn parse_pexpire_renewal(
     leases: &[Renewal],
-    mut words: impl Iterator<Item = RespValue>,
+    mut responses: impl Iterator<Item = RespValue>,
 ) -> Result<Reply, Fault> {
     let keys = leases.iter().flat_map(|lease| {
         let parts = lease.keys.parts().iter();
         parts.map(move |_| lease)
     });
-    let given = keys.clone().map(|_| match words.next() {
-        Some(RespValue::Int(given)) => Ok(given == 1),
-        word => Err(to_fault(word)),
+    let extended = keys.clone().map(|_| match responses.next() {
+        Some(RespValue::Int(extended)) => Ok(extended == 1),
+        response => Err(to_fault(response)),
     });
-    let given = given.collect::<Result<Vec<_>, _>>()?;
-    let owners = match words.next() {
+    let extended = extended.collect::<Result<Vec<_>, _>>()?;
+    let owners = match responses.next() {
         Some(RespValue::List(owners)) => owners,
-        word => return Err(to_fault(word)),
+        response => return Err(to_fault(response)),
     };
-    let said = keys.zip(owners).zip(given);
-    let said = said.map(|((lease, owner), is_given)| match owner {
-        RespValue::Bytes(owner) if owner == lease.token.as_bytes() => Ok(match is_given {
+    let statuses = keys.zip(owners).zip(extended);
+    let statuses = statuses.map(|((lease, owner), is_extended)| match owner {
+        RespValue::Bytes(owner) if owner == lease.token.as_bytes() => Ok(match is_extended {
             true => RenewStatus::Renewed,
             false => RenewStatus::ExpiresLater,
         }),
         RespValue::Bytes(_) => Ok(RenewStatus::OtherOwner),
         RespValue::Nil => Ok(RenewStatus::Missing),
-        word => Err(to_fault(Some(word))),
+        response => Err(to_fault(Some(response))),
     });
-    per_lease(leases, said)
+    per_lease(leases, statuses)
 }
 
 /// Parses the responses to [`inspect`].
-pub(super) fn parse_view(mut words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
-    let value = match words.next() {
+pub(super) fn parse_view(mut responses: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
+    let value = match responses.next() {
         Some(RespValue::Bytes(bytes)) => Some(bytes),
         Some(RespValue::Nil) => None,
-        word => return Err(to_fault(word)),
+        response => return Err(to_fault(response)),
     };
-    let ttl_ms = match words.next() {
+    let ttl_ms = match responses.next() {
         Some(RespValue::Int(ms)) => u64::try_from(ms).ok(),
         _ => None,
     };

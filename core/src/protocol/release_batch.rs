@@ -17,30 +17,30 @@ const RELEASES_MAX: usize = 64;
 /// if fewer than two can be merged.
 pub fn merge<'a>(
     commands: impl Iterator<Item = &'a Command> + Clone,
-    can: &Capabilities,
+    caps: &Capabilities,
 ) -> Option<(Encoded, usize)> {
-    if can.compare_delete.is_some() || !can.mget_in_scripts || can.sharded {
+    if caps.compare_delete.is_some() || !caps.mget_in_scripts || caps.sharded {
         return None;
     }
-    let releases = commands.map_while(|command| as_mergeable(command, can));
+    let releases = commands.map_while(|command| as_mergeable(command, caps));
     let count = releases.clone().take(RELEASES_MAX).count();
     if count < 2 {
         return None;
     }
     let releases: Vec<&Release> = releases.take(count).collect();
-    let mut speech = Encoded::new();
+    let mut out = Encoded::new();
     let locks = releases.iter().map(|release| release.keys.lock());
-    speech.call_script(&script::DELETE, locks);
+    out.call_script(&script::DELETE, locks);
     for release in releases {
-        speech.arg(release.token.as_bytes());
+        out.arg(release.token.as_bytes());
     }
-    Some((speech, count))
+    Some((out, count))
 }
 
-fn as_mergeable<'a>(command: &'a Command, can: &Capabilities) -> Option<&'a Release> {
+fn as_mergeable<'a>(command: &'a Command, caps: &Capabilities) -> Option<&'a Release> {
     match command {
         // Without a compare-and-delete command, a plain release has one key.
-        Command::Release(release) if can.scripts && release.is_plain(can) => Some(release),
+        Command::Release(release) if caps.scripts && release.is_plain(caps) => Some(release),
         _ => None,
     }
 }
@@ -48,7 +48,7 @@ fn as_mergeable<'a>(command: &'a Command, can: &Capabilities) -> Option<&'a Rele
 /// Splits the response to a merged call into one response for each of its `count` releases.
 pub fn split(reply: RespValue, count: usize) -> Vec<RespValue> {
     match reply {
-        RespValue::List(words) if words.len() == count => words,
+        RespValue::List(responses) if responses.len() == count => responses,
         // Nothing was deleted, and the error may concern only one key, such as a key that the ACL denies. Reporting
         // NOSCRIPT makes the connection resend each release separately.
         RespValue::Error(code, text) if !classify(&code, &text).may_have_run => {

@@ -97,9 +97,9 @@ impl Refusal {
     }
 
     /// Creates a refusal that has only a reason.
-    pub fn new(why: RefusalKind) -> Self {
+    pub fn new(kind: RefusalKind) -> Self {
         Refusal {
-            kind: why,
+            kind,
             ttl_ms: None,
             waiters_ahead: None,
             score: None,
@@ -154,7 +154,7 @@ pub enum RenewStatus {
 impl RenewStatus {
     /// Returns the worse of two results. A lease with several keys has the worst result of its keys.
     pub fn worst(self, other: RenewStatus) -> RenewStatus {
-        let weight = |word| match word {
+        let severity = |status| match status {
             RenewStatus::Renewed => 0,
             RenewStatus::FenceNotRaised => 1,
             RenewStatus::ExpiresLater => 2,
@@ -163,7 +163,7 @@ impl RenewStatus {
             RenewStatus::Missing => 5,
             RenewStatus::OtherOwner => 6,
         };
-        if weight(other) > weight(self) {
+        if severity(other) > severity(self) {
             other
         } else {
             self
@@ -255,14 +255,14 @@ pub struct ServerInfo {
 
 /// Builds the reply for a successful claim.
 pub(super) fn granted(
-    counted: FenceStatus,
-    again: bool,
+    fence: FenceStatus,
+    already_owned: bool,
     score: Option<u64>,
     slots: Vec<u32>,
 ) -> Result<Reply, Fault> {
     Ok(Reply::Granted(Grant {
-        fence: counted,
-        already_owned: again,
+        fence,
+        already_owned,
         score,
         slots,
         waiting_flag: false,
@@ -272,17 +272,17 @@ pub(super) fn granted(
 /// Combines one status per key into one status per lease. A lease is renewed only if all its keys are.
 pub(super) fn per_lease(
     leases: &[Renewal],
-    words: impl Iterator<Item = Result<RenewStatus, Fault>>,
+    statuses: impl Iterator<Item = Result<RenewStatus, Fault>>,
 ) -> Result<Reply, Fault> {
-    let mut words = words.collect::<Result<Vec<_>, _>>()?.into_iter();
-    let mut said = Vec::with_capacity(leases.len());
+    let mut statuses = statuses.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let mut per_lease = Vec::with_capacity(leases.len());
     for lease in leases {
-        let mut of_keys = words.by_ref().take(lease.keys.parts().len());
-        let first = of_keys.next().ok_or_else(unexpected_reply)?;
-        said.push(of_keys.fold(first, RenewStatus::worst));
+        let mut per_key = statuses.by_ref().take(lease.keys.parts().len());
+        let first = per_key.next().ok_or_else(unexpected_reply)?;
+        per_lease.push(per_key.fold(first, RenewStatus::worst));
     }
-    match words.next() {
+    match statuses.next() {
         Some(_) => Err(unexpected_reply()),
-        None => Ok(Reply::Extended(said)),
+        None => Ok(Reply::Extended(per_lease)),
     }
 }

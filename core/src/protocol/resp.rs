@@ -56,17 +56,17 @@ impl Encoded {
     }
 
     /// Creates a sequence with one plain command.
-    pub fn plain(words: &[&str]) -> Self {
-        let mut speech = Encoded::new();
-        speech.command(words);
-        speech
+    pub fn plain(args: &[&str]) -> Self {
+        let mut encoded = Encoded::new();
+        encoded.command(args);
+        encoded
     }
 
     /// Starts a frame for a plain command. More arguments can be appended.
-    pub fn command(&mut self, words: &[&str]) {
+    pub fn command(&mut self, args: &[&str]) {
         self.begin(None);
-        for word in words {
-            self.arg(word.as_bytes());
+        for arg in args {
+            self.arg(arg.as_bytes());
         }
     }
 
@@ -101,37 +101,37 @@ impl Encoded {
     }
 
     /// Appends an argument to the last frame.
-    pub fn arg(&mut self, word: &[u8]) {
-        write_header(&mut self.bytes, b'$', word.len());
-        self.bytes.extend_from_slice(word);
+    pub fn arg(&mut self, arg: &[u8]) {
+        write_header(&mut self.bytes, b'$', arg.len());
+        self.bytes.extend_from_slice(arg);
         self.end_arg();
     }
 
     fn end_arg(&mut self) {
         self.bytes.extend_from_slice(b"\r\n");
-        if let Some(line) = self.frames.last_mut() {
-            line.arg_count += 1;
-            line.end = self.bytes.len();
+        if let Some(frame) = self.frames.last_mut() {
+            frame.arg_count += 1;
+            frame.end = self.bytes.len();
         }
     }
 
     /// Appends one argument that is the concatenation of `segments`.
-    pub fn arg_from_segments(&mut self, pieces: &[&str]) {
+    pub fn arg_from_segments(&mut self, segments: &[&str]) {
         write_header(
             &mut self.bytes,
             b'$',
-            pieces.iter().map(|piece| piece.len()).sum(),
+            segments.iter().map(|segment| segment.len()).sum(),
         );
-        for piece in pieces {
-            self.bytes.extend_from_slice(piece.as_bytes());
+        for segment in segments {
+            self.bytes.extend_from_slice(segment.as_bytes());
         }
         self.end_arg();
     }
 
     /// Appends a decimal number.
     pub fn number(&mut self, number: u64) {
-        let mut room = [0; 20];
-        self.arg(digits(number, &mut room));
+        let mut buffer = [0; 20];
+        self.arg(digits(number, &mut buffer));
     }
 
     /// Appends `1` for true, or an empty string for false.
@@ -145,37 +145,37 @@ impl Encoded {
     }
 
     /// Decodes the arguments of `frame`, for callers that do not send RESP, such as the embedded server.
-    pub fn args_of(&self, line: Frame) -> Vec<&[u8]> {
-        let mut rest = &self.bytes[line.start..line.end];
-        let mut words = Vec::with_capacity(line.arg_count);
+    pub fn args_of(&self, frame: Frame) -> Vec<&[u8]> {
+        let mut rest = &self.bytes[frame.start..frame.end];
+        let mut args = Vec::with_capacity(frame.arg_count);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\r') {
             let length = rest[1..end]
                 .iter()
                 .fold(0, |length, digit| length * 10 + usize::from(digit - b'0'));
-            let word = &rest[end + 2..];
-            words.push(&word[..length]);
-            rest = &word[length + 2..];
+            let arg = &rest[end + 2..];
+            args.push(&arg[..length]);
+            rest = &arg[length + 2..];
         }
-        words
+        args
     }
 
     /// Appends `frame` to `out` as a RESP array. A script is called with `EVAL` if `with_text` is true, and with
     /// `EVALSHA` otherwise.
-    pub fn write(&self, line: Frame, with_text: bool, out: &mut Vec<u8>) {
-        let call = line.script.map(|script| match with_text {
+    pub fn write(&self, frame: Frame, with_text: bool, out: &mut Vec<u8>) {
+        let call = frame.script.map(|script| match with_text {
             true => (&b"EVAL"[..], script.body()),
             false => (&b"EVALSHA"[..], script.digest()),
         });
         write_header(
             out,
             b'*',
-            line.arg_count + if call.is_some() { 2 } else { 0 },
+            frame.arg_count + if call.is_some() { 2 } else { 0 },
         );
         if let Some((verb, script)) = call {
             write_bulk(out, verb);
             write_bulk(out, script.as_bytes());
         }
-        out.extend_from_slice(&self.bytes[line.start..line.end]);
+        out.extend_from_slice(&self.bytes[frame.start..frame.end]);
     }
 }
 
@@ -185,9 +185,9 @@ impl Default for Encoded {
     }
 }
 
-fn write_bulk(out: &mut Vec<u8>, word: &[u8]) {
-    write_header(out, b'$', word.len());
-    out.extend_from_slice(word);
+fn write_bulk(out: &mut Vec<u8>, arg: &[u8]) {
+    write_header(out, b'$', arg.len());
+    out.extend_from_slice(arg);
     out.extend_from_slice(b"\r\n");
 }
 
@@ -200,22 +200,22 @@ fn write_header(out: &mut Vec<u8>, kind: u8, count: usize) {
         10..100 => return out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']),
         _ => {}
     }
-    let mut room = [0; 23];
-    room[21..].copy_from_slice(b"\r\n");
-    let first = 20 - digits(count as u64, &mut room[..21]).len();
-    room[first] = kind;
-    out.extend_from_slice(&room[first..]);
+    let mut buffer = [0; 23];
+    buffer[21..].copy_from_slice(b"\r\n");
+    let first = 20 - digits(count as u64, &mut buffer[..21]).len();
+    buffer[first] = kind;
+    out.extend_from_slice(&buffer[first..]);
 }
 
 /// Formats `number` in decimal at the end of `buffer`, and returns the digits.
-fn digits(mut number: u64, room: &mut [u8]) -> &[u8] {
-    let mut first = room.len();
+fn digits(mut number: u64, buffer: &mut [u8]) -> &[u8] {
+    let mut first = buffer.len();
     loop {
         first -= 1;
-        room[first] = b'0' + (number % 10) as u8;
+        buffer[first] = b'0' + (number % 10) as u8;
         number /= 10;
         if number == 0 {
-            return &room[first..];
+            return &buffer[first..];
         }
     }
 }
@@ -225,36 +225,36 @@ mod tests {
     use super::*;
     use crate::protocol::script;
 
-    fn written(speech: &Encoded, index: usize, with_text: bool) -> String {
-        let (mut out, line) = (Vec::new(), speech.frames().nth(index).expect("a line"));
-        speech.write(line, with_text, &mut out);
+    fn written(encoded: &Encoded, index: usize, with_text: bool) -> String {
+        let (mut out, frame) = (Vec::new(), encoded.frames().nth(index).expect("a line"));
+        encoded.write(frame, with_text, &mut out);
         String::from_utf8(out).expect("text").replace("\r\n", " ")
     }
 
     #[test]
     fn words_and_lines_keep_their_bounds() {
-        let mut speech = Encoded::plain(&["SET", "", "a b"]);
-        speech.number(0);
-        speech.call_script(&script::DELETE, ["k"].into_iter());
-        speech.number(u64::MAX);
-        speech.flag(true);
-        speech.flag(false);
-        assert_eq!(speech.frames().len(), 2);
-        let first = speech.frames().next().expect("a line");
-        assert_eq!(speech.args_of(first), [&b"SET"[..], b"", b"a b", b"0"]);
+        let mut encoded = Encoded::plain(&["SET", "", "a b"]);
+        encoded.number(0);
+        encoded.call_script(&script::DELETE, ["k"].into_iter());
+        encoded.number(u64::MAX);
+        encoded.flag(true);
+        encoded.flag(false);
+        assert_eq!(encoded.frames().len(), 2);
+        let first = encoded.frames().next().expect("a line");
+        assert_eq!(encoded.args_of(first), [&b"SET"[..], b"", b"a b", b"0"]);
         assert_eq!(
-            written(&speech, 0, true),
+            written(&encoded, 0, true),
             "*4 $3 SET $0  $3 a b $1 0 ",
             "a line without a script has no text to go with"
         );
         let rest = "$1 1 $1 k $20 18446744073709551615 $1 1 $0  ";
         let digest = script::DELETE.digest();
         assert_eq!(
-            written(&speech, 1, false),
+            written(&encoded, 1, false),
             format!("*7 $7 EVALSHA $40 {digest} {rest}")
         );
         let text = script::DELETE.body();
-        assert!(written(&speech, 1, true).starts_with(&format!("*7 $4 EVAL ${} ", text.len())));
-        assert!(written(&speech, 1, true).ends_with(rest));
+        assert!(written(&encoded, 1, true).starts_with(&format!("*7 $4 EVAL ${} ", text.len())));
+        assert!(written(&encoded, 1, true).ends_with(rest));
     }
 }

@@ -29,11 +29,11 @@ pub enum WaiterKind {
 impl WaiterKind {
     /// Returns the kind of a waiter that requests `state`. A write that is not the owner's first operation is an
     /// upgrade.
-    pub fn of(stance: RwState) -> Self {
-        match stance.mode {
+    pub fn of(state: RwState) -> Self {
+        match state.mode {
             Mode::Read => WaiterKind::Reader,
             Mode::Upgradeable => WaiterKind::Upgradeable,
-            Mode::Write if stance.op > 1 => WaiterKind::Upgrader,
+            Mode::Write if state.op > 1 => WaiterKind::Upgrader,
             Mode::Write => WaiterKind::Writer,
         }
     }
@@ -50,57 +50,57 @@ impl WaiterKind {
 
 /// Returns a waiter's queue member, `<client>:<number>:<kind>:<s|p>`. The suffix is `s` if the waiter is subscribed to
 /// notifications, and `p` if it polls.
-pub fn queue_member(id: &WaiterId, kind: WaiterKind, listens: bool) -> String {
-    let way = if listens { 's' } else { 'p' };
-    format!("{}:{}:{}:{way}", id.client.0, id.number, kind.letter())
+pub fn queue_member(id: &WaiterId, kind: WaiterKind, is_subscribed: bool) -> String {
+    let delivery = if is_subscribed { 's' } else { 'p' };
+    format!("{}:{}:{}:{delivery}", id.client.0, id.number, kind.letter())
 }
 
 /// Appends the script call for `command`. Returns a fault if read/write locks do not support it, which is an engine
 /// bug.
 pub(super) fn encode(
-    speech: &mut Encoded,
+    out: &mut Encoded,
     command: &Command,
-    can: &Capabilities,
+    caps: &Capabilities,
 ) -> Result<(), Fault> {
     // Commands without the wrapper carry their own state or need none, so this default is only a placeholder.
-    let stance = match command {
-        Command::RwLock(stance, _) => *stance,
+    let state = match command {
+        Command::RwLock(state, _) => *state,
         _ => RwState::initial(Mode::Read),
     };
     match command.inner() {
-        Command::Acquire(claim) => encode_claim(speech, stance, claim, None, can),
-        Command::Poll(claim, place) => encode_claim(speech, stance, claim, Some(place), can),
+        Command::Acquire(claim) => encode_claim(out, state, claim, None, caps),
+        Command::Poll(claim, position) => encode_claim(out, state, claim, Some(position), caps),
         Command::Leave { keys, waiter } => {
-            call_script(speech, can, &script::SHARED_LEAVE, keys, []);
-            let kind = WaiterKind::of(stance);
-            speech.arg(queue_member(waiter, kind, can.wake).as_bytes());
-            channel_prefix_arg(speech, keys, can);
+            call_script(out, caps, &script::SHARED_LEAVE, keys, []);
+            let kind = WaiterKind::of(state);
+            out.arg(queue_member(waiter, kind, caps.wake).as_bytes());
+            channel_prefix_arg(out, keys, caps);
         }
-        Command::Release(release) => encode_release(speech, stance, release, can),
+        Command::Release(release) => encode_release(out, state, release, caps),
         Command::Extend {
             leases,
             restore_for: fill_in,
         } => {
-            let mut names = Vec::with_capacity(3 + 3 * leases.len());
-            names.extend(leases.first().map(|lease| can.fence_key(&lease.keys)));
+            let mut key_names = Vec::with_capacity(3 + 3 * leases.len());
+            key_names.extend(leases.first().map(|lease| caps.fence_key(&lease.keys)));
             for lease in leases {
                 let keys = &lease.keys;
-                names.extend([keys.exclusive(), keys.readers(), keys.operations()]);
+                key_names.extend([keys.exclusive(), keys.readers(), keys.operations()]);
             }
-            names.extend(leases.iter().filter_map(|lease| lease.sequence_key(can)));
+            key_names.extend(leases.iter().filter_map(|lease| lease.sequence_key(caps)));
             let ticket = fill_in.iter().zip(leases.first());
-            names.extend(
+            key_names.extend(
                 ticket.flat_map(|(ticket, lease)| {
                     lease.keys.late_command_markers(ticket, &lease.token)
                 }),
             );
-            speech.call_script(&script::SHARED_EXTEND, names.iter());
+            out.call_script(&script::SHARED_EXTEND, key_names.iter());
             for lease in leases {
-                owner_args(speech, &lease.token, lease.rw_state.unwrap_or(stance));
-                speech.number(lease.ttl.as_millis());
-                speech.number(fence_target(lease.fence, can));
-                counter_arg(speech, &lease.keys, can);
-                speech.number(lease.sequence_argument(can));
+                owner_args(out, &lease.token, lease.rw_state.unwrap_or(state));
+                out.number(lease.ttl.as_millis());
+                out.number(fence_target(lease.fence, caps));
+                counter_arg(out, &lease.keys, caps);
+                out.number(lease.sequence_argument(caps));
             }
         }
         Command::RaiseFence {
@@ -109,11 +109,11 @@ pub(super) fn encode(
             to,
             must_increase: past,
         } => {
-            call_script(speech, can, &script::SHARED_RAISE, keys, []);
-            owner_args(speech, token, stance);
-            speech.number(*to);
-            speech.flag(*past);
-            counter_arg(speech, keys, can);
+            call_script(out, caps, &script::SHARED_RAISE, keys, []);
+            owner_args(out, token, state);
+            out.number(*to);
+            out.flag(*past);
+            counter_arg(out, keys, caps);
         }
         Command::Adopt {
             claim,
@@ -124,14 +124,14 @@ pub(super) fn encode(
         } => {
             let marks = claim.keys.late_command_markers(ticket, &claim.token);
             let marks = marks.into_iter().chain(claim.keys.worker_keys(ticket));
-            call_script(speech, can, &script::SHARED_ADOPT, &claim.keys, marks);
-            owner_args(speech, &claim.token, stance);
-            speech.number(claim.ttl.as_millis());
-            proposal_arg(speech, claim, can);
-            speech.arg(from.as_bytes());
-            speech.number(*seen_ms);
-            speech.flag(*takes_free);
-            counter_arg(speech, &claim.keys, can);
+            call_script(out, caps, &script::SHARED_ADOPT, &claim.keys, marks);
+            owner_args(out, &claim.token, state);
+            out.number(claim.ttl.as_millis());
+            proposal_arg(out, claim, caps);
+            out.arg(from.as_bytes());
+            out.number(*seen_ms);
+            out.flag(*takes_free);
+            counter_arg(out, &claim.keys, caps);
         }
         Command::Unadopt {
             keys,
@@ -142,10 +142,10 @@ pub(super) fn encode(
         } => {
             let marks = keys.late_command_markers(ticket, to);
             let marks = marks.into_iter().chain(keys.worker_keys(ticket));
-            call_script(speech, can, &script::SHARED_UNADOPT, keys, marks);
-            speech.arg(from.as_bytes());
-            speech.arg(to.as_bytes());
-            speech.number(*tomb_ms);
+            call_script(out, caps, &script::SHARED_UNADOPT, keys, marks);
+            out.arg(from.as_bytes());
+            out.arg(to.as_bytes());
+            out.number(*tomb_ms);
         }
         Command::WriteIntent {
             keys,
@@ -157,9 +157,9 @@ pub(super) fn encode(
                 true => WaiterKind::Upgrader,
                 false => WaiterKind::Writer,
             };
-            call_script(speech, can, &script::SHARED_INTEND, keys, []);
-            speech.arg(queue_member(waiter, kind, can.wake).as_bytes());
-            speech.number(*beat_ms);
+            call_script(out, caps, &script::SHARED_INTEND, keys, []);
+            out.arg(queue_member(waiter, kind, caps.wake).as_bytes());
+            out.number(*beat_ms);
         }
         Command::Downgrade {
             keys,
@@ -168,48 +168,48 @@ pub(super) fn encode(
             undo,
             wake,
         } => {
-            call_script(speech, can, &script::SHARED_SHIFT, keys, []);
-            owner_args(speech, token, *to);
-            speech.flag(*undo);
-            speech.number(wake_code(*wake));
-            channel_prefix_arg(speech, keys, can);
+            call_script(out, caps, &script::SHARED_SHIFT, keys, []);
+            owner_args(out, token, *to);
+            out.flag(*undo);
+            out.number(wake_code(*wake));
+            channel_prefix_arg(out, keys, caps);
         }
         Command::InspectRwLock { keys } => {
-            call_script(speech, can, &script::SHARED_INSPECT, keys, [])
+            call_script(out, caps, &script::SHARED_INSPECT, keys, [])
         }
         _ => {
-            let why = "a command that a read/write lock does not know";
-            return Err(Fault::refused(FaultClass::Unsupported, why));
+            let message = "a command that a read/write lock does not know";
+            return Err(Fault::refused(FaultClass::Unsupported, message));
         }
     }
     Ok(())
 }
 
 fn encode_claim(
-    speech: &mut Encoded,
-    stance: RwState,
+    out: &mut Encoded,
+    state: RwState,
     claim: &Claim,
-    place: Option<&QueuePosition>,
-    can: &Capabilities,
+    position: Option<&QueuePosition>,
+    caps: &Capabilities,
 ) {
     let keys = &claim.keys;
     call_script(
-        speech,
-        can,
+        out,
+        caps,
         &script::SHARED_CLAIM,
         keys,
         [keys.tombstone(&claim.token)],
     );
-    owner_args(speech, &claim.token, stance);
-    speech.number(claim.ttl.as_millis());
-    proposal_arg(speech, claim, can);
-    speech.flag(claim.respects_queue);
-    waiter_args(speech, stance, place, can);
-    channel_prefix_arg(speech, keys, can);
-    counter_arg(speech, keys, can);
+    owner_args(out, &claim.token, state);
+    out.number(claim.ttl.as_millis());
+    proposal_arg(out, claim, caps);
+    out.flag(claim.respects_queue);
+    waiter_args(out, state, position, caps);
+    channel_prefix_arg(out, keys, caps);
+    counter_arg(out, keys, caps);
 }
 
-fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can: &Capabilities) {
+fn encode_release(out: &mut Encoded, state: RwState, release: &Release, caps: &Capabilities) {
     let (keys, spent) = (&release.keys, release.spent.as_ref());
     let marks = [
         keys.tombstone(&release.token),
@@ -218,74 +218,74 @@ fn encode_release(speech: &mut Encoded, stance: RwState, release: &Release, can:
     ];
     let worker = spent.map(|spent| keys.worker_keys(&spent.ticket));
     let marks = marks.into_iter().chain(worker.into_iter().flatten());
-    call_script(speech, can, &script::SHARED_RELEASE, keys, marks);
-    owner_args(speech, &release.token, stance);
-    speech.number(fence_target(release.fence, can));
-    speech.number(release.tombstone_ms);
-    speech.number(wake_code(release.wake));
+    call_script(out, caps, &script::SHARED_RELEASE, keys, marks);
+    owner_args(out, &release.token, state);
+    out.number(fence_target(release.fence, caps));
+    out.number(release.tombstone_ms);
+    out.number(wake_code(release.wake));
     // A waiter without a score had no position to restore.
-    let place = release.requeue.as_ref();
+    let position = release.requeue.as_ref();
     waiter_args(
-        speech,
-        stance,
-        place.filter(|place| place.score.is_some()),
-        can,
+        out,
+        state,
+        position.filter(|position| position.score.is_some()),
+        caps,
     );
-    speech.number(spent.map_or(0, |spent| spent.retention_ms));
-    speech.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
-    channel_prefix_arg(speech, keys, can);
-    counter_arg(speech, keys, can);
+    out.number(spent.map_or(0, |spent| spent.retention_ms));
+    out.arg(spent.map_or(b"", |spent| spent.from.as_bytes()));
+    channel_prefix_arg(out, keys, caps);
+    counter_arg(out, keys, caps);
 }
 
 /// Starts a script call with the seven keys that `shared.lua` expects, followed by `more`.
 fn call_script(
-    speech: &mut Encoded,
-    can: &Capabilities,
+    out: &mut Encoded,
+    caps: &Capabilities,
     script: &'static Script,
     keys: &Keys,
     more: impl IntoIterator<Item = String>,
 ) {
     let more = more.into_iter();
-    let mut names = Vec::with_capacity(7 + more.size_hint().0);
-    names.extend([
+    let mut key_names = Vec::with_capacity(7 + more.size_hint().0);
+    key_names.extend([
         keys.exclusive(),
         keys.readers(),
         keys.operations(),
-        can.fence_key(keys),
+        caps.fence_key(keys),
         keys.reader_queue(),
         keys.writer_queue(),
         keys.rwlock_heartbeats(),
     ]);
-    names.extend(more);
-    speech.call_script(script, names.iter());
+    key_names.extend(more);
+    out.call_script(script, key_names.iter());
 }
 
 /// Appends the owner's token, mode and operation number.
-fn owner_args(speech: &mut Encoded, token: &OwnerToken, stance: RwState) {
-    speech.arg(token.as_bytes());
-    speech.arg(stance.mode.letter().as_bytes());
-    speech.number(stance.op);
+fn owner_args(out: &mut Encoded, token: &OwnerToken, state: RwState) {
+    out.arg(token.as_bytes());
+    out.arg(state.mode.letter().as_bytes());
+    out.number(state.op);
 }
 
 /// Appends the waiter's queue member, heartbeat and previous score, or three empty arguments if there is no waiter.
 fn waiter_args(
-    speech: &mut Encoded,
-    stance: RwState,
-    place: Option<&QueuePosition>,
-    can: &Capabilities,
+    out: &mut Encoded,
+    state: RwState,
+    position: Option<&QueuePosition>,
+    caps: &Capabilities,
 ) {
-    let Some(place) = place else {
+    let Some(position) = position else {
         for _ in 0..3 {
-            speech.arg(b"");
+            out.arg(b"");
         }
         return;
     };
-    let kind = WaiterKind::of(stance);
-    speech.arg(queue_member(&place.waiter, kind, can.wake).as_bytes());
-    speech.number(place.heartbeat_ms);
-    match place.score {
-        Some(score) => speech.number(score),
-        None => speech.arg(b""),
+    let kind = WaiterKind::of(state);
+    out.arg(queue_member(&position.waiter, kind, caps.wake).as_bytes());
+    out.number(position.heartbeat_ms);
+    match position.score {
+        Some(score) => out.number(score),
+        None => out.arg(b""),
     }
 }
 
@@ -304,7 +304,7 @@ pub(super) fn parse_holders(list: &[RespValue]) -> Option<RwLockView> {
     let RespValue::Int(waiters) = first else {
         return None;
     };
-    let sharer = |words: &[RespValue]| match words {
+    let holder = |fields: &[RespValue]| match fields {
         [
             RespValue::Bytes(mode),
             RespValue::Bytes(owner),
@@ -317,7 +317,7 @@ pub(super) fn parse_holders(list: &[RespValue]) -> Option<RwLockView> {
         _ => None,
     };
     Some(RwLockView {
-        holders: rest.chunks(3).map(sharer).collect::<Option<_>>()?,
+        holders: rest.chunks(3).map(holder).collect::<Option<_>>()?,
         waiters: u64::try_from(*waiters).ok()?,
     })
 }
@@ -353,9 +353,9 @@ mod tests {
             bytes("q1.x"),
             RespValue::Int(9),
         ];
-        let sharers = parse_holders(&list).expect("well formed");
-        assert_eq!((sharers.waiters, sharers.holders.len()), (2, 1));
-        assert_eq!(sharers.holders[0].mode, Mode::Upgradeable);
+        let view = parse_holders(&list).expect("well formed");
+        assert_eq!((view.waiters, view.holders.len()), (2, 1));
+        assert_eq!(view.holders[0].mode, Mode::Upgradeable);
         assert!(parse_holders(&list[..3]).is_none());
         assert!(parse_holders(&[]).is_none());
         assert!(

@@ -20,7 +20,7 @@ const TTL_MS: u64 = 1000;
 pub(super) fn commands(
     key: &str,
     fencing: bool,
-    can: &Capabilities,
+    caps: &Capabilities,
 ) -> Result<Vec<(Command, Capabilities)>, Fault> {
     let valid = OwnerToken::parse(OWNER).zip(Ttl::from_millis(TTL_MS).ok());
     let (token, ttl) = valid.ok_or_else(unexpected_reply)?;
@@ -62,15 +62,15 @@ pub(super) fn commands(
         })
     };
     let mut steps = vec![
-        (acquire.clone(), *can),
-        (renew(true), *can),
-        (renew(false), *can),
-        (release(Wake::CheckQueue), *can),
+        (acquire.clone(), *caps),
+        (renew(true), *caps),
+        (renew(false), *caps),
+        (release(Wake::CheckQueue), *caps),
     ];
-    if can.scripts {
+    if caps.scripts {
         let scripts_only = Capabilities {
             plain: false,
-            ..*can
+            ..*caps
         };
         steps.push((acquire, scripts_only));
         steps.push((release(Wake::Always), scripts_only));
@@ -79,10 +79,10 @@ pub(super) fn commands(
 }
 
 /// Returns the first error among the replies to a trial. A key that another client's trial holds is not an error.
-pub(super) fn parse(words: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
+pub(super) fn parse(responses: impl Iterator<Item = RespValue>) -> Result<Reply, Fault> {
     let mut result = Err(unexpected_reply());
-    for word in words {
-        match word {
+    for response in responses {
+        match response {
             RespValue::Error(code, text) => return Err(classify_trial_error(&code, &text)),
             RespValue::Other => return Err(unexpected_reply()),
             _ => result = Ok(Reply::Ok),

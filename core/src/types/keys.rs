@@ -283,15 +283,15 @@ impl Keys {
         &self.0.lock[..self.0.prefix_bytes]
     }
 
-    fn companion(&self, what: &str) -> String {
-        self.companion_segments(what).concat()
+    fn companion(&self, suffix: &str) -> String {
+        self.companion_segments(suffix).concat()
     }
 
-    fn companion_segments<'a>(&'a self, what: &'a str) -> [&'a str; 6] {
+    fn companion_segments<'a>(&'a self, suffix: &'a str) -> [&'a str; 6] {
         let (prefix, lock) = (self.prefix(), self.base_key());
         if self.is_semaphore() {
             // A semaphore's base key is already a companion key, so it has the prefix and the hash tag.
-            return [lock, ":", what, "", "", ""];
+            return [lock, ":", suffix, "", "", ""];
         }
         // A lock key with a hash tag needs no braces. The "=" keeps the companions of "a" and "{a}" distinct.
         let (open, close) = if hash_tag(lock).is_some() {
@@ -299,7 +299,7 @@ impl Keys {
         } else {
             ("{", "}:")
         };
-        [prefix, RESERVED_PREFIX, open, lock, close, what]
+        [prefix, RESERVED_PREFIX, open, lock, close, suffix]
     }
 }
 
@@ -401,14 +401,14 @@ impl Keys {
         let mut parts = Vec::with_capacity(names.len());
         for (index, name) in names.iter().enumerate() {
             let keys = Keys::new(prefix, name.as_ref());
-            let in_names = |error: Error| {
+            let with_index = |error: Error| {
                 Error::invalid(format!("names[{index}]"), error.message().to_owned())
             };
-            parts.push(keys.map_err(in_names)?);
+            parts.push(keys.map_err(with_index)?);
         }
         parts.sort_by(|one, other| one.base_key().cmp(other.base_key()));
-        if let Some(twice) = parts.windows(2).find(|pair| pair[0] == pair[1]) {
-            let message = format!("hold {:?} twice", twice[0].name());
+        if let Some(duplicate) = parts.windows(2).find(|pair| pair[0] == pair[1]) {
+            let message = format!("hold {:?} twice", duplicate[0].name());
             return Err(Error::invalid("names", message));
         }
         let first = parts[0].clone();
@@ -421,11 +421,11 @@ impl Keys {
             slots: None,
             parts,
         };
-        let stem = first.base_key().to_owned();
+        let base_key = first.base_key().to_owned();
         Ok(Keys::from_parts(
             first.hash(),
             prefix.len(),
-            stem,
+            base_key,
             Some(Box::new(multi_keys)),
         ))
     }
@@ -452,11 +452,11 @@ impl Keys {
             parts: Vec::new(),
             slots: Some(slots),
         };
-        let stem = base.semaphore_base_key();
+        let base_key = base.semaphore_base_key();
         Ok(Keys::from_parts(
-            fnv_1a(&stem),
+            fnv_1a(&base_key),
             prefix.len(),
-            stem,
+            base_key,
             Some(Box::new(multi_keys)),
         ))
     }
@@ -478,7 +478,7 @@ impl Keys {
                 None,
             )
         };
-        let picked = MultiKeys {
+        let chosen = MultiKeys {
             name: multi_keys.name.clone(),
             parts: numbers.iter().map(slot).collect(),
             slots: Some(SemaphoreSlots {
@@ -487,8 +487,8 @@ impl Keys {
                 numbers: numbers.to_vec(),
             }),
         };
-        let stem = self.base_key().to_owned();
-        Keys::from_parts(self.hash(), prefix_bytes, stem, Some(Box::new(picked)))
+        let base_key = self.base_key().to_owned();
+        Keys::from_parts(self.hash(), prefix_bytes, base_key, Some(Box::new(chosen)))
     }
 
     /// Returns the individual locks: one for a mutex, and none for a semaphore whose slots are not chosen yet.
@@ -516,8 +516,8 @@ impl Keys {
     }
 
     /// Returns only the first lock if `is_injected` is true, and all locks otherwise. Used by injected bugs.
-    pub(crate) fn first_only_if(&self, planted: bool) -> Keys {
-        if planted { self.first() } else { self }.clone()
+    pub(crate) fn first_only_if(&self, is_injected: bool) -> Keys {
+        if is_injected { self.first() } else { self }.clone()
     }
 
     /// Returns true for several locks, and for a semaphore whose slots are not chosen yet.
@@ -639,17 +639,17 @@ impl Keys {
     /// Returns the cluster slot of all lock keys and companion keys, or `None` if they are not in the same slot.
     pub fn cluster_slot(&self) -> Option<u16> {
         // Without a hash tag, companion keys use the whole lock key as their tag. A "}" would end that tag early.
-        let own = |keys: &Keys| {
-            let stem = keys.base_key();
-            (hash_tag(stem).is_some() || !stem.contains('}')).then(|| slot_of(stem))
+        let slot_of_lock = |keys: &Keys| {
+            let base_key = keys.base_key();
+            (hash_tag(base_key).is_some() || !base_key.contains('}')).then(|| slot_of(base_key))
         };
         let Some((first, others)) = self.parts().split_first() else {
-            return own(self);
+            return slot_of_lock(self);
         };
-        let slot = own(first)?;
+        let slot = slot_of_lock(first)?;
         others
             .iter()
-            .all(|part| own(part) == Some(slot))
+            .all(|part| slot_of_lock(part) == Some(slot))
             .then_some(slot)
     }
 }

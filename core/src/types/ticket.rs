@@ -138,11 +138,11 @@ impl Ticket {
     /// with `qlt2` and have `<kind>:<names>:<numbers>` in place of `<name>`. Names and the token are percent-encoded.
     pub fn encode(&self) -> String {
         let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let (mark, what) = match &self.kind {
+        let (tag, target) = match &self.kind {
             TicketKind::Mutex => (MUTEX_FORMAT, encoded(&self.name)),
             TicketKind::RwLock(mode) => {
-                let what = format!("rwlock:{}:{}", encoded(&self.name), mode.name());
-                (TYPED_FORMAT, what)
+                let target = format!("rwlock:{}:{}", encoded(&self.name), mode.name());
+                (TYPED_FORMAT, target)
             }
             TicketKind::Multi(names) => {
                 let names: Vec<String> = names.iter().map(|name| encoded(name)).collect();
@@ -159,7 +159,7 @@ impl Ticket {
             }
         };
         let body = format!(
-            "{mark}:{}:{}:{}:{}:{what}",
+            "{tag}:{}:{}:{}:{}:{target}",
             self.id.0,
             self.ttl.as_millis(),
             self.fence.map_or(0, FencingToken::get),
@@ -176,34 +176,36 @@ impl Ticket {
     /// If a newer Quorlock version created the ticket, [`Error::ticket_state`] is [`TicketState::Newer`], and an
     /// upgraded process can still adopt it.
     pub fn decode(text: &str) -> Result<Self> {
-        let wrong = |why: &'static str| Error::invalid("ticket", why);
+        let invalid = |message: &'static str| Error::invalid("ticket", message);
         let newer = || {
-            wrong("was made by a newer version of Quorlock").with_ticket_state(TicketState::Newer)
+            invalid("was made by a newer version of Quorlock").with_ticket_state(TicketState::Newer)
         };
         if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
-            return Err(wrong(
+            return Err(invalid(
                 "has a line break or space around it, which has to be stripped",
             ));
         }
         let (body, sum) = text
             .rsplit_once(':')
-            .ok_or_else(|| wrong("is not a Quorlock ticket"))?;
+            .ok_or_else(|| invalid("is not a Quorlock ticket"))?;
         let fields: Vec<&str> = body.split(':').collect();
         match fields.first() {
             Some(&(MUTEX_FORMAT | TYPED_FORMAT)) => {}
-            Some(mark) if is_format_tag(mark) => return Err(newer()),
-            _ => return Err(wrong("is not a Quorlock ticket")),
+            Some(tag) if is_format_tag(tag) => return Err(newer()),
+            _ => return Err(invalid("is not a Quorlock ticket")),
         }
         if sum != checksum(body) {
-            return Err(wrong("is cut short or changed: its checksum does not fit"));
+            return Err(invalid(
+                "is cut short or changed: its checksum does not fit",
+            ));
         }
-        let [mark, id, ttl_ms, fence, token, ref what @ ..] = fields[..] else {
-            return Err(wrong("has the wrong number of fields"));
+        let [tag, id, ttl_ms, fence, token, ref target @ ..] = fields[..] else {
+            return Err(invalid("has the wrong number of fields"));
         };
         if id.len() != 24 || !id.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(wrong("has no valid id"));
+            return Err(invalid("has no valid id"));
         }
-        let text_of = |field: &str| {
+        let decode_field = |field: &str| {
             percent_decode_str(field)
                 .decode_utf8()
                 .map(|text| text.into_owned())
@@ -211,49 +213,54 @@ impl Ticket {
         let number = |field: &str| {
             field
                 .parse::<u64>()
-                .map_err(|_| wrong("has a field that is not a number"))
+                .map_err(|_| invalid("has a field that is not a number"))
         };
-        let token = text_of(token)
+        let token = decode_field(token)
             .ok()
             .and_then(|token| OwnerToken::parse(&token));
         let fence = number(fence)?;
-        let name_of =
-            |field: &str| text_of(field).map_err(|_| wrong("has a name that is not UTF-8"));
-        let (name, kind) = match (mark, what) {
-            (MUTEX_FORMAT, [name]) => (name_of(name)?, TicketKind::Mutex),
+        let decode_name =
+            |field: &str| decode_field(field).map_err(|_| invalid("has a name that is not UTF-8"));
+        let (name, kind) = match (tag, target) {
+            (MUTEX_FORMAT, [name]) => (decode_name(name)?, TicketKind::Mutex),
             (TYPED_FORMAT, ["multi", names, ""]) => {
-                let names = names.split(',').map(name_of).collect::<Result<Vec<_>>>()?;
+                let names = names
+                    .split(',')
+                    .map(decode_name)
+                    .collect::<Result<Vec<_>>>()?;
                 (names.join(", "), TicketKind::Multi(names))
             }
             (TYPED_FORMAT, ["rwlock", name, mode]) => {
                 let mode = Mode::ALL.into_iter().find(|one| one.name() == *mode);
-                let mode = mode.ok_or_else(|| wrong("has no valid mode"))?;
-                (name_of(name)?, TicketKind::RwLock(mode))
+                let mode = mode.ok_or_else(|| invalid("has no valid mode"))?;
+                (decode_name(name)?, TicketKind::RwLock(mode))
             }
             (TYPED_FORMAT, ["semaphore", name, numbers]) => {
                 let numbers = numbers.split(',').map(|number| number.parse::<u32>());
                 let numbers = numbers.collect::<Result<Vec<_>, _>>();
-                let numbers = numbers.map_err(|_| wrong("has a field that is not a number"))?;
-                let kind = parse_semaphore(&numbers).ok_or_else(|| wrong("has no valid slots"))?;
-                (name_of(name)?, kind)
+                let numbers = numbers.map_err(|_| invalid("has a field that is not a number"))?;
+                let kind =
+                    parse_semaphore(&numbers).ok_or_else(|| invalid("has no valid slots"))?;
+                (decode_name(name)?, kind)
             }
             (TYPED_FORMAT, [kind, ..]) if !["multi", "semaphore", "rwlock"].contains(kind) => {
                 return Err(newer());
             }
-            _ => return Err(wrong("has the wrong number of fields")),
+            _ => return Err(invalid("has the wrong number of fields")),
         };
         Ok(Ticket {
             id: TicketId(id.to_owned()),
             name,
             kind,
-            token: token.ok_or_else(|| wrong("has no valid owner"))?,
-            ttl: Ttl::from_millis(number(ttl_ms)?).map_err(|_| wrong("has a ttl out of bounds"))?,
+            token: token.ok_or_else(|| invalid("has no valid owner"))?,
+            ttl: Ttl::from_millis(number(ttl_ms)?)
+                .map_err(|_| invalid("has a ttl out of bounds"))?,
             fence: if fence == 0 {
                 None
             } else {
                 Some(
                     FencingToken::new(fence)
-                        .ok_or_else(|| wrong("has a fencing token out of bounds"))?,
+                        .ok_or_else(|| invalid("has a fencing token out of bounds"))?,
                 )
             },
         })
@@ -271,17 +278,18 @@ impl fmt::Debug for Ticket {
 }
 
 /// Returns true for the format tag of any version: `qlt` followed by a number.
-fn is_format_tag(mark: &str) -> bool {
-    let number = mark.strip_prefix("qlt").unwrap_or_default();
+fn is_format_tag(tag: &str) -> bool {
+    let number = tag.strip_prefix("qlt").unwrap_or_default();
     !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Parses a semaphore's limit followed by its slot numbers. Returns `None` if one is out of range or a slot repeats.
 fn parse_semaphore(numbers: &[u32]) -> Option<TicketKind> {
     let (&limit, slots) = numbers.split_first()?;
-    let unlike = |(index, slot): (usize, &u32)| !slots[..index].contains(slot);
-    let fit = slots.iter().all(|&slot| slot < limit) && slots.iter().enumerate().all(unlike);
-    (fit && limit <= PERMITS_MAX && !slots.is_empty())
+    let is_unique = |(index, slot): (usize, &u32)| !slots[..index].contains(slot);
+    let is_valid =
+        slots.iter().all(|&slot| slot < limit) && slots.iter().enumerate().all(is_unique);
+    (is_valid && limit <= PERMITS_MAX && !slots.is_empty())
         .then(|| TicketKind::Semaphore(limit, slots.to_vec()))
 }
 
@@ -344,15 +352,15 @@ mod tests {
     #[test]
     fn what_a_newer_version_has_made_is_told_from_what_nobody_has() {
         let text = ticket().encode();
-        let state = |mark: &str| {
-            let error = Ticket::decode(&text.replace("qlt1:", mark)).expect_err(mark);
+        let state = |tag: &str| {
+            let error = Ticket::decode(&text.replace("qlt1:", tag)).expect_err(tag);
             assert_eq!(error.field(), Some("ticket"));
             error.ticket_state()
         };
         assert_eq!(state("qlt3:"), Some(TicketState::Newer));
         assert_eq!(state("qlt10:"), Some(TicketState::Newer));
-        for mark in ["qlt:", "qltx:", "qlt2x:", "abc3:"] {
-            assert_eq!(state(mark), None, "{mark}");
+        for tag in ["qlt:", "qltx:", "qlt2x:", "abc3:"] {
+            assert_eq!(state(tag), None, "{tag}");
         }
         assert_eq!(state("qlt2:"), None, "it was changed");
     }

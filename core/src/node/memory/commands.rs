@@ -27,9 +27,9 @@ pub(super) struct Commands<'a> {
 }
 
 impl Server for Commands<'_> {
-    fn call<'v>(&mut self, words: &[&[u8]]) -> LuaResult<Value<'v>> {
+    fn call<'v>(&mut self, args: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
-        Ok(match *words {
+        Ok(match *args {
             [b"GET", key] => bulk(self.text(key)?),
             // MGET returns nil for a key of another type.
             [b"MGET", ref keys @ ..] => {
@@ -60,23 +60,23 @@ impl Server for Commands<'_> {
             }),
             // GT treats a key without an expiry as having an infinite TTL.
             [b"PEXPIRE", key, ms, b"GT"] => {
-                let (at_ms, is_at_ms) = (
+                let (at_ms, current_ms) = (
                     self.expiry_after(integer(ms)?),
                     self.keys.expiry(key, now_ms).flatten(),
                 );
                 let later =
-                    at_ms.filter(|at_ms| is_at_ms.is_some_and(|is_at_ms| *at_ms > is_at_ms));
+                    at_ms.filter(|at_ms| current_ms.is_some_and(|current_ms| *at_ms > current_ms));
                 one_if(later.is_some_and(|at_ms| self.keys.expire(key, at_ms, now_ms)))
             }
             [b"ZADD", key, ref rest @ ..] => self.zadd(key, rest)?,
             [b"ZREM", key, ref members @ ..] => {
                 let mut none = Scores::new();
                 let scores = self.scores_mut(key)?.unwrap_or(&mut none);
-                let gone = count(members.iter().filter_map(|member| scores.remove(*member)));
+                let removed = count(members.iter().filter_map(|member| scores.remove(*member)));
                 if scores.is_empty() {
                     self.keys.remove(key, now_ms);
                 }
-                gone
+                removed
             }
             [b"ZCARD", key] => Value::Number(self.scores(key)?.map_or(0, Scores::len) as f64),
             [b"ZSCORE", key, member] => {
@@ -85,15 +85,15 @@ impl Server for Commands<'_> {
             }
             [b"ZRANK", key, member] => {
                 let mut members = self.members(key, |_| true)?.into_iter();
-                let place = members.position(|(_, other)| **other == *member);
-                place.map_or(Value::False, |place| Value::Number(place as f64))
+                let rank = members.position(|(_, other)| **other == *member);
+                rank.map_or(Value::False, |rank| Value::Number(rank as f64))
             }
             [b"ZRANGE", key, first, last, ref options @ ..] => {
                 let members = self.members(key, |_| true)?;
                 let length = members.len() as i64;
                 let from_end = |at| if at < 0 { at + length } else { at };
-                let place = |word| integer(word).map(from_end);
-                let (first, last) = (place(first)?.max(0), place(last)?);
+                let rank = |arg| integer(arg).map(from_end);
+                let (first, last) = (rank(first)?.max(0), rank(last)?);
                 let members = members.iter().skip(first as usize);
                 let members = members.take((last - first + 1).max(0) as usize);
                 let scores = !options.is_empty();
@@ -110,12 +110,12 @@ impl Server for Commands<'_> {
                         && Some(score) != low.1
                         && Some(score) != high.1
                 };
-                let most = match limit {
-                    [b"LIMIT", b"0", most] => integer(most)? as usize,
+                let max_count = match limit {
+                    [b"LIMIT", b"0", max_count] => integer(max_count)? as usize,
                     [] => usize::MAX,
                     _ => return Err(syntax_error()),
                 };
-                let members = self.members(key, is_within)?.into_iter().take(most);
+                let members = self.members(key, is_within)?.into_iter().take(max_count);
                 list(members.map(|(_, member)| text(member)))
             }
             [b"TIME"] => {
@@ -129,8 +129,8 @@ impl Server for Commands<'_> {
                     .next()
                     .unwrap_or_default();
                 let client = ClientId(String::from_utf8_lossy(client).into());
-                let hears = |number| (self.publish)(&client, number);
-                one_if(waiter_number(message).is_some_and(hears))
+                let deliver = |number| (self.publish)(&client, number);
+                one_if(waiter_number(message).is_some_and(deliver))
             }
             [b"INFO", ..] => Value::Borrowed(INFO.as_bytes()),
             _ => {
@@ -182,8 +182,8 @@ impl Commands<'_> {
     /// Returns the members whose score satisfies `is_wanted`, sorted by score and then by name.
     fn members(&self, key: &[u8], is_wanted: impl Fn(f64) -> bool) -> LuaResult<Vec<(f64, &Text)>> {
         let scores = self.scores(key)?.into_iter().flatten();
-        let wanted = scores.filter(|(_, score)| is_wanted(**score));
-        let mut members: Vec<_> = wanted.map(|(member, score)| (*score, member)).collect();
+        let matching = scores.filter(|(_, score)| is_wanted(**score));
+        let mut members: Vec<_> = matching.map(|(member, score)| (*score, member)).collect();
         // The map is ordered by name, and the sort is stable.
         members.sort_by(|one, other| one.0.total_cmp(&other.0));
         Ok(members)
@@ -191,7 +191,7 @@ impl Commands<'_> {
 
     fn set<'v>(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> LuaResult<Value<'v>> {
         let now_ms = self.now_ms();
-        let (mut expires_ms, mut wanted, mut gets) = (None, None, false);
+        let (mut expires_ms, mut must_exist, mut gets) = (None, None, false);
         let mut options = options.iter();
         while let Some(option) = options.next() {
             match *option {
@@ -201,8 +201,8 @@ impl Commands<'_> {
                     expires_ms = Some(self.expiry_after(ms).ok_or_else(invalid)?);
                 }
                 b"KEEPTTL" => expires_ms = self.keys.expiry(key, now_ms).flatten(),
-                b"NX" => wanted = Some(false),
-                b"XX" => wanted = Some(true),
+                b"NX" => must_exist = Some(false),
+                b"XX" => must_exist = Some(true),
                 b"GET" => gets = true,
                 _ => return Err(syntax_error()),
             }
@@ -212,8 +212,8 @@ impl Commands<'_> {
         } else {
             Value::False
         };
-        let is_there = self.keys.get(key, now_ms).is_some();
-        if wanted.is_some_and(|wanted| wanted != is_there) {
+        let exists = self.keys.get(key, now_ms).is_some();
+        if must_exist.is_some_and(|must_exist| must_exist != exists) {
             return Ok(old);
         }
         self.keys
@@ -237,18 +237,18 @@ impl Commands<'_> {
         Ok(one_if(true))
     }
 
-    fn zadd<'v>(&mut self, key: &[u8], words: &[&[u8]]) -> LuaResult<Value<'v>> {
-        let is_option = |word: &&[u8]| matches!(*word, b"GT" | b"CH" | b"XX" | b"INCR");
-        let options = words.iter().take_while(|word| is_option(word)).count();
-        let (options, pairs) = words.split_at(options);
-        let [only_up, changed, only_there, increases] =
+    fn zadd<'v>(&mut self, key: &[u8], args: &[&[u8]]) -> LuaResult<Value<'v>> {
+        let is_option = |arg: &&[u8]| matches!(*arg, b"GT" | b"CH" | b"XX" | b"INCR");
+        let options = args.iter().take_while(|arg| is_option(arg)).count();
+        let (options, pairs) = args.split_at(options);
+        let [only_greater, changed, only_existing, increases] =
             [&b"GT"[..], b"CH", b"XX", b"INCR"].map(|option| options.contains(&option));
         let pairs = pairs.chunks(2).map(|pair| match *pair {
             [score, member] => Ok((float(score)?, member)),
             _ => Err(syntax_error()),
         });
         let pairs = pairs.collect::<LuaResult<Vec<_>>>()?;
-        if self.scores(key)?.is_none() && !only_there {
+        if self.scores(key)?.is_none() && !only_existing {
             let none = Data::Sorted(Scores::new());
             self.keys.set(key, none, None, self.now_micros / 1000);
         }
@@ -259,13 +259,13 @@ impl Commands<'_> {
             match scores.get_mut(member) {
                 Some(old) => {
                     score += if increases { *old } else { 0.0 };
-                    if only_up && score <= *old {
+                    if only_greater && score <= *old {
                         continue;
                     }
                     moved += f64::from(*old != score);
                     *old = score;
                 }
-                None if only_there => continue,
+                None if only_existing => continue,
                 None => {
                     scores.insert(member.into(), score);
                     added += 1.0;
@@ -292,8 +292,8 @@ fn list<'v>(values: impl Iterator<Item = Value<'v>>) -> Value<'v> {
     Value::table(values.collect(), Vec::new())
 }
 
-fn count<'v, T>(those: impl Iterator<Item = T>) -> Value<'v> {
-    Value::Number(those.count() as f64)
+fn count<'v, T>(items: impl Iterator<Item = T>) -> Value<'v> {
+    Value::Number(items.count() as f64)
 }
 
 fn one_if<'v>(yes: bool) -> Value<'v> {
@@ -305,25 +305,25 @@ fn number<'v>(score: f64) -> Value<'v> {
     Value::format_number(score, 17)
 }
 
-fn integer(word: &[u8]) -> LuaResult<i64> {
-    let parsed = std::str::from_utf8(word)
+fn integer(arg: &[u8]) -> LuaResult<i64> {
+    let parsed = std::str::from_utf8(arg)
         .ok()
         .and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| error("ERR", "value is not an integer or out of range"))
 }
 
-fn float(word: &[u8]) -> LuaResult<f64> {
-    let parsed = std::str::from_utf8(word)
+fn float(arg: &[u8]) -> LuaResult<f64> {
+    let parsed = std::str::from_utf8(arg)
         .ok()
         .and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| error("ERR", "value is not a valid float"))
 }
 
 /// Parses a bound of a score range. Returns the score, and the same score again if the bound is exclusive.
-fn bound(word: &[u8]) -> LuaResult<(f64, Option<f64>)> {
-    match word.strip_prefix(b"(") {
-        Some(word) => float(word).map(|score| (score, Some(score))),
-        None => float(word).map(|score| (score, None)),
+fn bound(arg: &[u8]) -> LuaResult<(f64, Option<f64>)> {
+    match arg.strip_prefix(b"(") {
+        Some(arg) => float(arg).map(|score| (score, Some(score))),
+        None => float(arg).map(|score| (score, None)),
     }
 }
 

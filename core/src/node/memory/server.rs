@@ -101,16 +101,16 @@ impl MemoryServer {
             return None;
         }
         let mut publish = |client: &ClientId, waiter: u64| {
-            let there = listeners.get(client).map_or(&[][..], Vec::as_slice);
+            let connections = listeners.get(client).map_or(&[][..], Vec::as_slice);
             // Use `count`, because `any` would stop after the first subscriber.
-            there
+            connections
                 .iter()
                 .filter(|listener| listener.wake.send(waiter).is_ok())
                 .count()
                 > 0
         };
         let now_micros = self.now_micros();
-        let mut can = CAPABILITIES;
+        let mut caps = CAPABILITIES;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
             keys,
@@ -119,10 +119,10 @@ impl MemoryServer {
         {
             // Use the script if the proposed fencing token needs capping or the lock is held. Unlike plain commands, it
             // does not raise the counter for a failed attempt, so the counter keeps showing the holder's token.
-            can.plain &= *proposal <= max_proposal(now_micros, Duration::ZERO)
+            caps.plain &= *proposal <= max_proposal(now_micros, Duration::ZERO)
                 && store.is_free(keys, now_micros);
         }
-        let mut result = store.run(now_micros, request, &can, &mut publish);
+        let mut result = store.run(now_micros, request, &caps, &mut publish);
         if let Ok(Reply::Info(facts)) = &mut result {
             facts.run_id = Some(self.run_id.clone());
         }
@@ -132,9 +132,9 @@ impl MemoryServer {
     /// Closes a connection and removes its subscription.
     fn disconnect(&self, client: &ClientId, connection: u64) {
         let mut inner = self.lock();
-        if let Some(there) = inner.listeners.get_mut(client) {
-            there.retain(|listener| listener.connection != connection);
-            if there.is_empty() {
+        if let Some(connections) = inner.listeners.get_mut(client) {
+            connections.retain(|listener| listener.connection != connection);
+            if connections.is_empty() {
                 inner.listeners.remove(client);
             }
         }

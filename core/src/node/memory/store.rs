@@ -32,29 +32,29 @@ impl MemoryStore {
         &mut self,
         now_micros: u64,
         request: &Request,
-        can: &Capabilities,
+        caps: &Capabilities,
         publish: &mut dyn FnMut(&crate::protocol::ClientId, u64) -> bool,
     ) -> Result<Reply, Fault> {
-        let said = request.encode(can, |speech| {
-            let lines = speech.frames();
-            let said = lines.map(|line| self.run_frame(now_micros, speech, line, publish));
-            said.collect::<Vec<_>>()
+        let responses = request.encode(caps, |encoded| {
+            let frames = encoded.frames();
+            let responses = frames.map(|frame| self.run_frame(now_micros, encoded, frame, publish));
+            responses.collect::<Vec<_>>()
         });
-        parse(request, can, said?)
+        parse(request, caps, responses?)
     }
 
     /// Returns true if none of the lock keys exists.
     pub(super) fn is_free(&self, keys: &Keys, now_micros: u64) -> bool {
-        let is_there = |part: &Keys| self.keys.get(part.lock().as_bytes(), now_micros / 1000);
-        keys.parts().iter().all(|part| is_there(part).is_none())
+        let lookup = |part: &Keys| self.keys.get(part.lock().as_bytes(), now_micros / 1000);
+        keys.parts().iter().all(|part| lookup(part).is_none())
     }
 
     /// Runs one frame of an encoded request and returns its response.
     pub fn run_frame(
         &mut self,
         now_micros: u64,
-        speech: &Encoded,
-        line: Frame,
+        encoded: &Encoded,
+        frame: Frame,
         publish: Publish<'_>,
     ) -> RespValue {
         let mut commands = Commands {
@@ -62,24 +62,22 @@ impl MemoryStore {
             now_micros,
             publish,
         };
-        let mut words = speech.args_of(line);
-        let Some(script) = line.script else {
-            if self.planted.has(InjectedBug::RenewalShortens) && words.last() == Some(&&b"GT"[..]) {
-                words.pop();
+        let mut args = encoded.args_of(frame);
+        let Some(script) = frame.script else {
+            if self.planted.has(InjectedBug::RenewalShortens) && args.last() == Some(&&b"GT"[..]) {
+                args.pop();
             }
             return commands
-                .call(&words)
+                .call(&args)
                 .map_or_else(|error| *error, Value::into_resp);
         };
         // The arguments of EVAL are the number of keys, the keys, and ARGV.
-        let keys = words
+        let keys = args
             .first()
             .and_then(|count| std::str::from_utf8(count).ok());
         let keys = keys.and_then(|count| count.parse().ok()).unwrap_or(0);
-        let words = words
-            .get(1..)
-            .and_then(|words| words.split_at_checked(keys));
-        let (keys, arguments) = words.unwrap_or_default();
+        let args = args.get(1..).and_then(|args| args.split_at_checked(keys));
+        let (keys, arguments) = args.unwrap_or_default();
         lua::run(script, &self.planted, [keys, arguments], &mut commands)
     }
 }
@@ -132,7 +130,7 @@ impl MemoryStore {
     /// Returns all keys with their values as strings. A sorted set is formatted as `member=score` pairs.
     pub fn contents(&self, now_micros: u64) -> std::collections::BTreeMap<String, String> {
         let text = String::from_utf8_lossy;
-        let shown = |value: &Data| match value {
+        let render = |value: &Data| match value {
             Data::Text(value) => text(value).into_owned(),
             Data::Sorted(scores) => {
                 let scores = scores.iter();
@@ -142,7 +140,7 @@ impl MemoryStore {
             Data::Other => "?".to_owned(),
         };
         let live = self.keys.iter(now_micros / 1000);
-        live.map(|(key, value, _)| (text(key).into_owned(), shown(value)))
+        live.map(|(key, value, _)| (text(key).into_owned(), render(value)))
             .collect()
     }
 
@@ -164,10 +162,13 @@ impl MemoryStore {
             match value {
                 Data::Text(text) => {
                     // The exclusive holder of a read/write lock is stored as "<mode>:<operation>:<owner>".
-                    let sitter = text.splitn(3, |byte| *byte == b':').nth(2);
-                    let sitter =
-                        sitter.filter(|_| text.starts_with(b"u:") || text.starts_with(b"w:"));
-                    add(sitter.unwrap_or(text), expires_ms.map(|at| at - now_ms));
+                    let exclusive_owner = text.splitn(3, |byte| *byte == b':').nth(2);
+                    let exclusive_owner = exclusive_owner
+                        .filter(|_| text.starts_with(b"u:") || text.starts_with(b"w:"));
+                    add(
+                        exclusive_owner.unwrap_or(text),
+                        expires_ms.map(|at| at - now_ms),
+                    );
                 }
                 // A reader's score is its expiry time. In the set of operation numbers, scores are too small to pass as
                 // one.

@@ -43,7 +43,7 @@ pub(super) struct Interpreter<'a, 'b> {
 impl<'a, 'b> Interpreter<'a, 'b> {
     pub(super) fn new(
         program: &'static Program,
-        words: [&'b [&'a [u8]]; 2],
+        args: [&'b [&'a [u8]]; 2],
         server: &'b mut dyn Server,
     ) -> Self {
         // Reserve space for a few nested calls.
@@ -51,7 +51,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         stack.resize(program.slots, Value::Nil);
         Interpreter {
             program,
-            args: words,
+            args,
             stack,
             base: 0,
             varargs: Vec::new(),
@@ -79,8 +79,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
 
     #[inline(always)]
     fn arg(&self, list: usize, at: usize) -> Value<'a> {
-        let word = self.args[list].get(at.wrapping_sub(1));
-        word.map_or(Value::Nil, |word| Value::Borrowed(word))
+        let arg = self.args[list].get(at.wrapping_sub(1));
+        arg.map_or(Value::Nil, |arg| Value::Borrowed(arg))
     }
 
     fn block(&mut self, block: &'static [Statement]) -> LuaResult<Flow<'a>> {
@@ -136,7 +136,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                     at += step;
                 }
             }
-            Statement::GenericFor(place, item, list, body) => {
+            Statement::GenericFor(position, item, list, body) => {
                 let Value::Table(list) = self.value(list)? else {
                     return runtime_error("ipairs of what is no table");
                 };
@@ -145,8 +145,8 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                     if let Value::Nil = next {
                         break;
                     }
-                    if let Some(place) = place {
-                        *self.slot(*place) = Value::Number((at + 1) as f64);
+                    if let Some(position) = position {
+                        *self.slot(*position) = Value::Number((at + 1) as f64);
                     }
                     *self.slot(*item) = next;
                     if let Some(end) = self.iterate(body)? {
@@ -183,23 +183,23 @@ impl<'a, 'b> Interpreter<'a, 'b> {
         let start = self.stack.len();
         for target in targets {
             if let Target::Index(table, key) = target {
-                let both = [self.value(table)?, self.value(key)?];
-                self.stack.extend(both);
+                let operands = [self.value(table)?, self.value(key)?];
+                self.stack.extend(operands);
             }
         }
-        let (mut settled, from) = (start, self.push(values)?);
+        let (mut target_index, from) = (start, self.push(values)?);
         for (index, target) in targets.iter().enumerate() {
             let value = self.stack.get_mut(from + index);
             let value = value.map(take).unwrap_or_default();
             match target {
                 Target::Slot(slot) => *self.slot(*slot) = value,
                 Target::Index(..) => {
-                    let key = take(&mut self.stack[settled + 1]);
-                    let Value::Table(table) = &self.stack[settled] else {
+                    let key = take(&mut self.stack[target_index + 1]);
+                    let Value::Table(table) = &self.stack[target_index] else {
                         return runtime_error("a field of what is no table");
                     };
                     table.borrow_mut().set(key, value)?;
-                    settled += 2;
+                    target_index += 2;
                 }
             }
         }
@@ -252,11 +252,11 @@ impl<'a, 'b> Interpreter<'a, 'b> {
     fn call_function(&mut self, function: usize, from: usize) -> LuaResult<Value<'a>> {
         let program = self.program;
         let function = &program.functions[function];
-        let (behind, mut rest) = (from + function.parameters, Vec::new());
-        if function.is_variadic && self.stack.len() > behind {
-            rest = self.stack.split_off(behind);
+        let (params_end, mut rest) = (from + function.parameters, Vec::new());
+        if function.is_variadic && self.stack.len() > params_end {
+            rest = self.stack.split_off(params_end);
         }
-        self.stack.truncate(behind);
+        self.stack.truncate(params_end);
         self.stack.resize(from + function.slots, Value::Nil);
         let caller = (
             replace(&mut self.base, from),
@@ -304,13 +304,13 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 self.arg(*list, at as usize)
             }
             Expr::ArgList(list) => {
-                let words = self.args[*list].iter().copied();
-                Value::table(words.map(Value::Borrowed).collect(), Vec::new())
+                let args = self.args[*list].iter().copied();
+                Value::table(args.map(Value::Borrowed).collect(), Vec::new())
             }
             Expr::Function(function) => Value::Function(*function),
             Expr::Varargs => self.varargs.first().cloned().unwrap_or_default(),
             Expr::First(inner) => self.value(inner)?,
-            Expr::Index(both) => match (self.value(&both.0)?, self.value(&both.1)?) {
+            Expr::Index(operands) => match (self.value(&operands.0)?, self.value(&operands.1)?) {
                 (Value::Table(table), key) => table.borrow().get(&key),
                 (Value::Okay, key) if key.bytes() == Some(b"ok") => Value::Borrowed(b"OK"),
                 (Value::Okay, _) => Value::Nil,
@@ -325,13 +325,13 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 let from = self.push(items)?;
                 Value::table(self.stack.drain(from..).collect(), named)
             }
-            Expr::And(both) => match self.value(&both.0)? {
-                left if left.is_truthy() => self.value(&both.1)?,
+            Expr::And(operands) => match self.value(&operands.0)? {
+                left if left.is_truthy() => self.value(&operands.1)?,
                 left => left,
             },
-            Expr::Or(both) => match self.value(&both.0)? {
+            Expr::Or(operands) => match self.value(&operands.0)? {
                 left if left.is_truthy() => left,
-                _ => self.value(&both.1)?,
+                _ => self.value(&operands.1)?,
             },
             Expr::Not(inner) => (!self.value(inner)?.is_truthy()).into(),
             Expr::Length(inner) => match self.value(inner)? {
@@ -341,15 +341,15 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                     None => return runtime_error(format!("the length of a {}", other.type_name())),
                 },
             },
-            Expr::Arithmetic(with, both) => {
-                Value::Number(with(self.number(&both.0)?, self.number(&both.1)?))
+            Expr::Arithmetic(with, operands) => {
+                Value::Number(with(self.number(&operands.0)?, self.number(&operands.1)?))
             }
-            Expr::Equal(wanted, both) => {
-                let is_equal = self.value(&both.0)? == self.value(&both.1)?;
+            Expr::Equal(wanted, operands) => {
+                let is_equal = self.value(&operands.0)? == self.value(&operands.1)?;
                 (is_equal == *wanted).into()
             }
-            Expr::Compare(is, both) => {
-                let (left, right) = (self.value(&both.0)?, self.value(&both.1)?);
+            Expr::Compare(is, operands) => {
+                let (left, right) = (self.value(&operands.0)?, self.value(&operands.1)?);
                 let order = match (&left, &right) {
                     (Value::Number(left), Value::Number(right)) => left.partial_cmp(right),
                     // Unlike arithmetic, comparison does not convert strings to numbers.
@@ -366,12 +366,12 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 };
                 order.is_some_and(is).into()
             }
-            Expr::Concat(both) => {
-                let both = [self.value(&both.0)?, self.value(&both.1)?];
-                let [left, right] = both.map(Value::into_text);
+            Expr::Concat(operands) => {
+                let operands = [self.value(&operands.0)?, self.value(&operands.1)?];
+                let [left, right] = operands.map(Value::into_text);
                 let (left, right) = (left?, right?);
-                let both = [left.bytes(), right.bytes()].map(Option::unwrap_or_default);
-                Value::Text(both.concat().into())
+                let operands = [left.bytes(), right.bytes()].map(Option::unwrap_or_default);
+                Value::Text(operands.concat().into())
             }
         })
     }
@@ -386,23 +386,23 @@ impl<'a> Interpreter<'a, '_> {
     fn library(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let number = |index| self.number_at(from + index);
         Ok(match function {
-            Library::Call => self.command(from)?,
-            Library::ProtectedCall => self
+            Library::RedisCall => self.command(from)?,
+            Library::RedisPcall => self
                 .command(from)
                 .unwrap_or_else(|error| Value::from_error(&error)),
-            Library::Protected => {
+            Library::Pcall => {
                 let Value::Function(function) = *self.at(from) else {
                     return runtime_error("pcall of what is no function");
                 };
                 // `pcall` returns an error as a value instead of ending the script.
-                let (went_well, value) = match self.call_function(function, from + 1) {
+                let (succeeded, value) = match self.call_function(function, from + 1) {
                     Ok(value) => (true, value),
                     Err(error) => (false, Value::from_error(&error)),
                 };
                 self.extra_results.insert(0, value);
-                went_well.into()
+                succeeded.into()
             }
-            Library::Each => return runtime_error("ipairs without a for"),
+            Library::Ipairs => return runtime_error("ipairs without a for"),
             Library::Select => {
                 let first = from + number(0)?.max(1.0) as usize;
                 self.take_all(first)
@@ -423,20 +423,20 @@ impl<'a> Interpreter<'a, '_> {
                     .extend((first..=last).map(|at| item(at).unwrap_or_default()));
                 self.take_all(from)
             }
-            Library::Absolute => Value::Number(number(0)?.abs()),
-            Library::Ceiling => Value::Number(number(0)?.ceil()),
+            Library::Abs => Value::Number(number(0)?.abs()),
+            Library::Ceil => Value::Number(number(0)?.ceil()),
             Library::Floor => Value::Number(number(0)?.floor()),
-            Library::Largest | Library::Smallest => {
+            Library::Max | Library::Min => {
                 let numbers = (0..self.stack.len() - from).map(number);
                 let numbers = numbers.collect::<LuaResult<Vec<_>>>()?.into_iter();
                 let chosen = match function {
-                    Library::Largest => numbers.reduce(f64::max),
+                    Library::Max => numbers.reduce(f64::max),
                     _ => numbers.reduce(f64::min),
                 };
                 chosen.map_or(Value::Nil, Value::Number)
             }
             Library::Lower => Value::Text(self.text(from)?.to_ascii_lowercase().into()),
-            Library::Part => {
+            Library::Sub => {
                 let text = self.text(from)?;
                 let length = text.len() as f64;
                 let from_end = |at: f64| if at < 0.0 { length + at + 1.0 } else { at };
@@ -446,18 +446,18 @@ impl<'a> Interpreter<'a, '_> {
                 Value::Text(text.get(first - 1..last).unwrap_or_default().into())
             }
             Library::Format => self.format(from)?,
-            Library::Find | Library::Match | Library::Matches | Library::Replace => {
+            Library::Find | Library::Match | Library::Gmatch | Library::Gsub => {
                 self.search(function, from)?
             }
         })
     }
 
-    fn at(&self, place: usize) -> &Value<'a> {
-        self.stack.get(place).unwrap_or(&Value::Nil)
+    fn at(&self, position: usize) -> &Value<'a> {
+        self.stack.get(position).unwrap_or(&Value::Nil)
     }
 
-    fn number_at(&self, place: usize) -> LuaResult<f64> {
-        let value = self.at(place);
+    fn number_at(&self, position: usize) -> LuaResult<f64> {
+        let value = self.at(position);
         let number = value.number();
         number.map_or_else(
             || runtime_error(format!("a {} for a number", value.type_name())),
@@ -465,8 +465,8 @@ impl<'a> Interpreter<'a, '_> {
         )
     }
 
-    fn text(&self, place: usize) -> LuaResult<&[u8]> {
-        let value = self.at(place);
+    fn text(&self, position: usize) -> LuaResult<&[u8]> {
+        let value = self.at(position);
         let text = value.bytes();
         text.map_or_else(
             || runtime_error(format!("a {} for a text", value.type_name())),
@@ -476,44 +476,44 @@ impl<'a> Interpreter<'a, '_> {
 
     /// Implements `redis.call`.
     fn command(&mut self, from: usize) -> LuaResult<Value<'a>> {
-        for word in &mut self.stack[from..] {
-            if let Value::Number(number) = word {
+        for arg in &mut self.stack[from..] {
+            if let Value::Number(number) = arg {
                 // Redis converts numbers with 17 digits, unlike Lua's 14.
-                *word = Value::format_number(*number, 17);
-            } else if word.bytes().is_none() {
+                *arg = Value::format_number(*number, 17);
+            } else if arg.bytes().is_none() {
                 return runtime_error(
                     "Lua redis lib command arguments must be strings or integers",
                 );
             }
         }
-        let given = &self.stack[from..];
-        let (mut few, mut many) = ([&b""[..]; INLINE_ARGS], Vec::new());
-        let words = match few.get_mut(..given.len()) {
-            Some(few) => few,
+        let values = &self.stack[from..];
+        let (mut inline, mut heap) = ([&b""[..]; INLINE_ARGS], Vec::new());
+        let args = match inline.get_mut(..values.len()) {
+            Some(inline) => inline,
             None => {
-                many.resize(given.len(), &b""[..]);
-                &mut many[..]
+                heap.resize(values.len(), &b""[..]);
+                &mut heap[..]
             }
         };
-        for (word, value) in words.iter_mut().zip(given) {
-            *word = value.bytes().unwrap_or_default();
+        for (arg, value) in args.iter_mut().zip(values) {
+            *arg = value.bytes().unwrap_or_default();
         }
-        self.server.call(words)
+        self.server.call(args)
     }
 
     /// Implements `string.format` for `%s` and `%.0f`.
     fn format(&self, from: usize) -> LuaResult<Value<'a>> {
-        let (mut text, mut place) = (Vec::with_capacity(32), from);
+        let (mut text, mut position) = (Vec::with_capacity(32), from);
         let mut parts = self.text(from)?.split(|byte| *byte == b'%');
         text.extend_from_slice(parts.next().unwrap_or_default());
         for part in parts {
-            place += 1;
-            let behind = if let Some(behind) = part.strip_prefix(b"s") {
-                let value = self.at(place).clone().into_text()?;
+            position += 1;
+            let tail = if let Some(tail) = part.strip_prefix(b"s") {
+                let value = self.at(position).clone().into_text()?;
                 text.extend_from_slice(value.bytes().unwrap_or_default());
-                behind
-            } else if let Some(behind) = part.strip_prefix(b".0f") {
-                let number = match self.number_at(place)?.round_ties_even() {
+                tail
+            } else if let Some(tail) = part.strip_prefix(b".0f") {
+                let number = match self.number_at(position)?.round_ties_even() {
                     number if number.abs() < 1e17 => Value::format_number(number, 17),
                     number => Value::Text(format!("{number:.0}").into_bytes().into()),
                 };
@@ -521,11 +521,11 @@ impl<'a> Interpreter<'a, '_> {
                     return Ok(number);
                 }
                 text.extend_from_slice(number.bytes().unwrap_or_default());
-                behind
+                tail
             } else {
                 return runtime_error("a format other than %s and %.0f");
             };
-            text.extend_from_slice(behind);
+            text.extend_from_slice(tail);
         }
         Ok(Value::Text(text.into()))
     }
@@ -534,11 +534,11 @@ impl<'a> Interpreter<'a, '_> {
     fn search(&mut self, function: Library, from: usize) -> LuaResult<Value<'a>> {
         let (text, pattern) = (self.text(from)?, self.text(from + 1)?);
         let part = |(start, end): (usize, usize)| Value::Text(text[start..end].into());
-        let mut given = Vec::new();
+        let mut values = Vec::new();
         match function {
-            Library::Matches | Library::Replace => {
+            Library::Gmatch | Library::Gsub => {
                 let all = find_all(text, pattern);
-                if function == Library::Matches {
+                if function == Library::Gmatch {
                     // If the pattern has a capture, `gmatch` yields it instead of the whole match.
                     let items = all.iter().map(|found| part(found[found.len().min(2) - 1]));
                     return Ok(Value::table(items.collect(), Vec::new()));
@@ -553,7 +553,7 @@ impl<'a> Interpreter<'a, '_> {
                     kept = found[0].1;
                 }
                 replaced.extend_from_slice(&text[kept..]);
-                given.extend([
+                values.extend([
                     Value::Text(replaced.into()),
                     Value::Number(all.len() as f64),
                 ]);
@@ -561,7 +561,7 @@ impl<'a> Interpreter<'a, '_> {
             // `match` returns the captures, or the whole match if there are none.
             Library::Match => {
                 let found = find(text, pattern, 0).unwrap_or_default();
-                given.extend(
+                values.extend(
                     found[usize::from(found.len() > 1)..]
                         .iter()
                         .copied()
@@ -569,13 +569,13 @@ impl<'a> Interpreter<'a, '_> {
                 );
             }
             _ if self.at(from + 3).is_truthy() => {
-                let place = (0..text.len()).find(|at| text[*at..].starts_with(pattern));
-                given.extend(place.map(|place| Value::Number(place as f64 + 1.0)));
+                let position = (0..text.len()).find(|at| text[*at..].starts_with(pattern));
+                values.extend(position.map(|position| Value::Number(position as f64 + 1.0)));
             }
             _ => return runtime_error("find with a pattern"),
         }
         self.stack.truncate(from);
-        self.stack.extend(given);
+        self.stack.extend(values);
         Ok(self.take_all(from))
     }
 }

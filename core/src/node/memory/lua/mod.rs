@@ -32,46 +32,46 @@ static PROGRAM_CACHE: ArcSwapOption<Programs> = ArcSwapOption::const_empty();
 /// Runs `script` with `args`, which are `KEYS` and `ARGV`. Returns the response that `EVALSHA` would return.
 pub(super) fn run(
     script: &Script,
-    planted: &InjectedBugs,
-    words: [&[&[u8]]; 2],
+    bugs: &InjectedBugs,
+    args: [&[&[u8]]; 2],
     server: &mut dyn Server,
 ) -> RespValue {
-    interpreter::Interpreter::new(program(script, planted), words, server).run()
+    interpreter::Interpreter::new(program(script, bugs), args, server).run()
 }
 
 /// Returns the syntax tree of `script`, parsing it on first use.
-fn program(script: &Script, planted: &InjectedBugs) -> &'static syntax::Program {
-    let key = (script.body().as_ptr().addr(), planted.bug());
-    let known = PROGRAM_CACHE.load();
-    if let Some(program) = known.as_ref().and_then(|known| known.get(&key)) {
+fn program(script: &Script, bugs: &InjectedBugs) -> &'static syntax::Program {
+    let key = (script.body().as_ptr().addr(), bugs.bug());
+    let cache = PROGRAM_CACHE.load();
+    if let Some(program) = cache.as_ref().and_then(|cache| cache.get(&key)) {
         return program;
     }
-    let program = parser::parse(text(script, planted));
-    let program = program.unwrap_or_else(|why| panic!("{}: {why}", script.name()));
+    let program = parser::parse(text(script, bugs));
+    let program = program.unwrap_or_else(|error| panic!("{}: {error}", script.name()));
     let program: &'static syntax::Program = Box::leak(Box::new(program));
     // Another thread may have parsed the same script concurrently. Either result is valid.
-    PROGRAM_CACHE.rcu(|known| {
-        let mut known = known.as_deref().cloned().unwrap_or_default();
-        known.insert(key, program);
-        Some(Arc::new(known))
+    PROGRAM_CACHE.rcu(|cache| {
+        let mut cache = cache.as_deref().cloned().unwrap_or_default();
+        cache.insert(key, program);
+        Some(Arc::new(cache))
     });
     program
 }
 
 /// Returns the script's source, with the injected bug's edits applied.
-fn text(script: &Script, planted: &InjectedBugs) -> &'static str {
+fn text(script: &Script, bugs: &InjectedBugs) -> &'static str {
     #[cfg(feature = "testing")]
-    if let Some(edits) = planted.bug().map(InjectedBug::edits) {
+    if let Some(edits) = bugs.bug().map(InjectedBug::edits) {
         let mut text = script.body().to_owned();
         for (from, to) in edits {
-            let is_there = crate::protocol::SCRIPTS
+            let exists = crate::protocol::SCRIPTS
                 .iter()
                 .any(|script| script.body().contains(from));
-            assert!(is_there, "{planted:?}: no script has {from:?} any more");
+            assert!(exists, "{bugs:?}: no script has {from:?} any more");
             text = text.replace(from, to);
         }
         return String::leak(text);
     }
-    let _ = planted;
+    let _ = bugs;
     script.body()
 }

@@ -56,9 +56,9 @@ fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
             }
             (Token::Text(inner), inner.len() + 2)
         } else {
-            let sign = OPERATORS.split(' ').find(|sign| text.starts_with(sign));
-            let sign = sign.ok_or_else(|| format!("the character {first:?}"))?;
-            (Token::Symbol(sign), sign.len())
+            let op = OPERATORS.split(' ').find(|op| text.starts_with(op));
+            let op = op.ok_or_else(|| format!("the character {first:?}"))?;
+            (Token::Symbol(op), op.len())
         };
         tokens.push(token);
         text = &text[length..];
@@ -122,16 +122,16 @@ impl Parser {
     }
 
     /// Consumes the next token if it is `symbol`. Returns whether it did.
-    fn eat(&mut self, mark: &str) -> bool {
-        let is_next = matches!(self.peek(), Token::Symbol(next) if next == mark);
+    fn eat(&mut self, symbol: &str) -> bool {
+        let is_next = matches!(self.peek(), Token::Symbol(next) if next == symbol);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn expect(&mut self, mark: &str) -> ParseResult<()> {
-        match self.eat(mark) {
+    fn expect(&mut self, symbol: &str) -> ParseResult<()> {
+        match self.eat(symbol) {
             true => Ok(()),
-            false => Err(format!("{mark:?} is missing")),
+            false => Err(format!("{symbol:?} is missing")),
         }
     }
 
@@ -155,7 +155,7 @@ impl Parser {
     /// Declares a variable. Slots are never reused, so a function always sees the variables in scope at its definition.
     fn declare(&mut self, name: &'static str) -> Slot {
         let (slots, slot): (_, fn(usize) -> Slot) = match &mut self.local_slots {
-            Some(own) => (own, Slot::Local),
+            Some(locals) => (locals, Slot::Local),
             None => (&mut self.script_slots, Slot::Script),
         };
         let slot = slot(*slots);
@@ -173,12 +173,12 @@ impl Parser {
 
     /// Parses statements up to the keyword that ends the block, and does not consume that keyword.
     fn block(&mut self) -> ParseResult<Block> {
-        let (seen, mut block) = (self.names.len(), Vec::new());
+        let (scope_start, mut block) = (self.names.len(), Vec::new());
         while !self.is_at_end() {
             block.extend(self.statement()?);
             self.eat(";");
         }
-        self.names.truncate(seen);
+        self.names.truncate(scope_start);
         Ok(block)
     }
 
@@ -191,7 +191,7 @@ impl Parser {
 
     /// Parses a statement. Returns `None` for a function declaration, which needs no execution.
     fn statement(&mut self) -> ParseResult<Option<Statement>> {
-        let seen = self.names.len();
+        let scope_start = self.names.len();
         Ok(Some(if self.eat("local") {
             if self.eat("function") {
                 // Declare the name first, so that the function can call itself.
@@ -229,12 +229,12 @@ impl Parser {
             Statement::While(self.expr()?, self.body("do")?)
         } else if self.eat("for") {
             let names = self.list(Self::name)?;
-            let repetition = match self.eat("=") {
+            let for_loop = match self.eat("=") {
                 true => self.numeric_for(&names)?,
                 false => self.generic_for(&names)?,
             };
-            self.names.truncate(seen);
-            repetition
+            self.names.truncate(scope_start);
+            for_loop
         } else if self.eat("return") {
             let is_bare = self.is_at_end();
             let values = if is_bare {
@@ -277,16 +277,16 @@ impl Parser {
 
     fn generic_for(&mut self, names: &[&'static str]) -> ParseResult<Statement> {
         self.expect("in")?;
-        let (place, item, list) = match (self.expr()?, names) {
-            (Expr::Call(Callee::Library(Library::Each), mut list), [place, item]) => {
-                let place = self.declare(place);
-                (Some(place), item, list.pop().ok_or("ipairs of nothing")?)
+        let (index, item, list) = match (self.expr()?, names) {
+            (Expr::Call(Callee::Library(Library::Ipairs), mut list), [index, item]) => {
+                let index = self.declare(index);
+                (Some(index), item, list.pop().ok_or("ipairs of nothing")?)
             }
-            (list @ Expr::Call(Callee::Library(Library::Matches), _), [item]) => (None, item, list),
+            (list @ Expr::Call(Callee::Library(Library::Gmatch), _), [item]) => (None, item, list),
             _ => return Err("a for that is none of ipairs or string.gmatch".to_owned()),
         };
         let item = self.declare(item);
-        Ok(Statement::GenericFor(place, item, list, self.body("do")?))
+        Ok(Statement::GenericFor(index, item, list, self.body("do")?))
     }
 
     fn function(&mut self) -> ParseResult<usize> {
@@ -294,7 +294,7 @@ impl Parser {
         if self.local_slots.replace(0).is_some() {
             return Err("a function within a function".to_owned());
         }
-        let (seen, mut parameters, mut is_variadic) = (self.names.len(), 0, false);
+        let (scope_start, mut parameters, mut is_variadic) = (self.names.len(), 0, false);
         self.expect("(")?;
         while !self.eat(")") {
             is_variadic = self.eat("...");
@@ -307,7 +307,7 @@ impl Parser {
         }
         let body = self.block()?;
         self.expect("end")?;
-        self.names.truncate(seen);
+        self.names.truncate(scope_start);
         self.functions.push(Function {
             parameters,
             is_variadic,
@@ -322,7 +322,7 @@ impl Parser {
     }
 
     /// Parses an expression whose operators have a precedence above `min_precedence`.
-    fn operation(&mut self, least: u8) -> ParseResult<Expr> {
+    fn operation(&mut self, min_precedence: u8) -> ParseResult<Expr> {
         const UNARY: u8 = 7;
         let mut left = if self.eat("not") {
             Expr::Not(Box::new(self.operation(UNARY)?))
@@ -336,13 +336,15 @@ impl Parser {
         } else {
             self.operand()?
         };
-        while let Token::Symbol(sign) = self.peek() {
-            let Some((binds, make)) = operator(sign).filter(|(binds, _)| *binds > least) else {
+        while let Token::Symbol(op) = self.peek() {
+            let Some((precedence, make)) =
+                operator(op).filter(|(precedence, _)| *precedence > min_precedence)
+            else {
                 break;
             };
             self.at += 1;
             // Lua's `..` is right-associative. Treating it as left-associative produces the same string.
-            left = make(Box::new((left, self.operation(binds)?)));
+            left = make(Box::new((left, self.operation(precedence)?)));
         }
         Ok(left)
     }
@@ -365,8 +367,8 @@ impl Parser {
     fn table(&mut self) -> ParseResult<Expr> {
         let (mut items, mut fields) = (Vec::new(), Vec::new());
         while !self.eat("}") {
-            let behind = self.tokens.get(self.at + 1);
-            if let (Token::Name(name), Some(Token::Symbol("="))) = (self.peek(), behind) {
+            let next = self.tokens.get(self.at + 1);
+            if let (Token::Name(name), Some(Token::Symbol("="))) = (self.peek(), next) {
                 self.at += 2;
                 fields.push((Expr::Text(name.as_bytes()), self.expr()?));
             } else {
@@ -406,7 +408,7 @@ impl Parser {
                 expr = match (expr, self.expr()?) {
                     (Expr::ArgList(list), Expr::Number(at)) => Expr::ArgConst(list, at as usize),
                     (Expr::ArgList(list), at) => Expr::ArgAt(list, Box::new(at)),
-                    both => Expr::Index(Box::new(both)),
+                    operands => Expr::Index(Box::new(operands)),
                 };
                 self.expect("]")?;
             } else if self.eat("(") {
@@ -450,32 +452,38 @@ fn assignment(mut targets: Vec<Target>, mut values: Vec<Expr>) -> Statement {
     }
 }
 
-fn minus(both: Box<(Expr, Expr)>) -> Expr {
-    Expr::Arithmetic(|one, other| one - other, both)
+fn minus(operands: Box<(Expr, Expr)>) -> Expr {
+    Expr::Arithmetic(|one, other| one - other, operands)
 }
 
 /// A constructor of the expression for a binary operator.
 type MakeExpr = fn(Box<(Expr, Expr)>) -> Expr;
 
 /// Returns the precedence and the constructor of a binary operator.
-fn operator(sign: &str) -> Option<(u8, MakeExpr)> {
-    Some(match sign {
+fn operator(op: &str) -> Option<(u8, MakeExpr)> {
+    Some(match op {
         "or" => (1, Expr::Or),
         "and" => (2, Expr::And),
-        "==" => (3, |both| Expr::Equal(true, both)),
-        "~=" => (3, |both| Expr::Equal(false, both)),
-        "<" => (3, |both| Expr::Compare(Ordering::is_lt, both)),
-        "<=" => (3, |both| Expr::Compare(Ordering::is_le, both)),
-        ">" => (3, |both| Expr::Compare(Ordering::is_gt, both)),
-        ">=" => (3, |both| Expr::Compare(Ordering::is_ge, both)),
+        "==" => (3, |operands| Expr::Equal(true, operands)),
+        "~=" => (3, |operands| Expr::Equal(false, operands)),
+        "<" => (3, |operands| Expr::Compare(Ordering::is_lt, operands)),
+        "<=" => (3, |operands| Expr::Compare(Ordering::is_le, operands)),
+        ">" => (3, |operands| Expr::Compare(Ordering::is_gt, operands)),
+        ">=" => (3, |operands| Expr::Compare(Ordering::is_ge, operands)),
         ".." => (4, Expr::Concat),
-        "+" => (5, |both| Expr::Arithmetic(|one, other| one + other, both)),
+        "+" => (5, |operands| {
+            Expr::Arithmetic(|one, other| one + other, operands)
+        }),
         "-" => (5, minus),
-        "*" => (6, |both| Expr::Arithmetic(|one, other| one * other, both)),
-        "/" => (6, |both| Expr::Arithmetic(|one, other| one / other, both)),
+        "*" => (6, |operands| {
+            Expr::Arithmetic(|one, other| one * other, operands)
+        }),
+        "/" => (6, |operands| {
+            Expr::Arithmetic(|one, other| one / other, operands)
+        }),
         // In Lua, the result has the sign of the divisor.
-        "%" => (6, |both| {
-            Expr::Arithmetic(|one, other| one - (one / other).floor() * other, both)
+        "%" => (6, |operands| {
+            Expr::Arithmetic(|one, other| one - (one / other).floor() * other, operands)
         }),
         _ => return None,
     })

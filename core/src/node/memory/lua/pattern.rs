@@ -14,19 +14,19 @@ pub(super) fn find(text: &[u8], pattern: &[u8], from: usize) -> Option<Captures>
     let anchored = pattern.strip_prefix(b"^");
     let last = if anchored.is_some() { from } else { text.len() };
     (from..=last).find_map(|start| {
-        let mut found = vec![(start, OPEN)];
-        found[0].1 = match_at(text, start, anchored.unwrap_or(pattern), &mut found)?;
-        Some(found)
+        let mut captures = vec![(start, OPEN)];
+        captures[0].1 = match_at(text, start, anchored.unwrap_or(pattern), &mut captures)?;
+        Some(captures)
     })
 }
 
 /// Returns all non-overlapping matches in order.
 pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Captures> {
     let (mut all, mut from) = (Vec::new(), 0);
-    while let Some(found) = find(text, pattern, from) {
-        let (start, end) = found[0];
+    while let Some(captures) = find(text, pattern, from) {
+        let (start, end) = captures[0];
         from = end.max(start + 1);
-        all.push(found);
+        all.push(captures);
         if from > text.len() || pattern.starts_with(b"^") {
             break;
         }
@@ -35,24 +35,24 @@ pub(super) fn find_all(text: &[u8], pattern: &[u8]) -> Vec<Captures> {
 }
 
 /// Matches `pattern` at exactly the offset `at`. Returns the offset at which the match ends.
-fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Option<usize> {
+fn match_at(text: &[u8], at: usize, pattern: &[u8], captures: &mut Captures) -> Option<usize> {
     match pattern {
         [] => return Some(at),
         [b'$'] => return (at == text.len()).then_some(at),
         [b'(', rest @ ..] => {
-            found.push((at, OPEN));
-            let end = match_at(text, at, rest, found);
+            captures.push((at, OPEN));
+            let end = match_at(text, at, rest, captures);
             if end.is_none() {
-                found.pop();
+                captures.pop();
             }
             return end;
         }
         [b')', rest @ ..] => {
-            let open = found.iter().rposition(|(_, end)| *end == OPEN)?;
-            found[open].1 = at;
-            let end = match_at(text, at, rest, found);
+            let open = captures.iter().rposition(|(_, end)| *end == OPEN)?;
+            captures[open].1 = at;
+            let end = match_at(text, at, rest, captures);
             if end.is_none() {
-                found[open].1 = OPEN;
+                captures[open].1 = OPEN;
             }
             return end;
         }
@@ -66,18 +66,18 @@ fn match_at(text: &[u8], at: usize, pattern: &[u8], found: &mut Captures) -> Opt
         _ => 1,
     };
     let (class, rest) = pattern.split_at_checked(length)?;
-    let (least, most, rest) = match rest {
-        [b'*' | b'-', behind @ ..] => (0, usize::MAX, behind),
-        [b'+', behind @ ..] => (1, usize::MAX, behind),
-        [b'?', behind @ ..] => (0, 1, behind),
+    let (min, max, rest) = match rest {
+        [b'*' | b'-', tail @ ..] => (0, usize::MAX, tail),
+        [b'+', tail @ ..] => (1, usize::MAX, tail),
+        [b'?', tail @ ..] => (0, 1, tail),
         _ => (1, 1, rest),
     };
     let fitting = text[at..].iter().take_while(|byte| fits(**byte, class));
-    let mut counts = least..=fitting.take(most).count();
-    let mut go_on = |count| match_at(text, at + count, rest, found);
+    let mut counts = min..=fitting.take(max).count();
+    let mut match_rest = |count| match_at(text, at + count, rest, captures);
     match pattern.get(length) {
-        Some(b'-') => counts.find_map(go_on),
-        _ => counts.rev().find_map(&mut go_on),
+        Some(b'-') => counts.find_map(match_rest),
+        _ => counts.rev().find_map(&mut match_rest),
     }
 }
 

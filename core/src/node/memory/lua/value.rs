@@ -13,8 +13,8 @@ use crate::protocol::RespValue;
 pub(in crate::node::memory) type LuaResult<T> = Result<T, Box<RespValue>>;
 
 /// Returns a Lua runtime error.
-pub(super) fn runtime_error<T>(what: impl Into<String>) -> LuaResult<T> {
-    Err(Box::new(RespValue::Error("ERR".to_owned(), what.into())))
+pub(super) fn runtime_error<T>(message: impl Into<String>) -> LuaResult<T> {
+    Err(Box::new(RespValue::Error("ERR".to_owned(), message.into())))
 }
 
 /// A Lua value. Literals, `KEYS` and `ARGV` are borrowed instead of copied.
@@ -98,17 +98,17 @@ impl<'a> Value<'a> {
             return Value::Text(format_general(number, digits).into_bytes().into());
         }
         // Nearly all numbers are integers, which are formatted without a temporary allocation.
-        let (mut room, mut first, mut rest) = ([0; 20], 20, whole.unsigned_abs());
+        let (mut buffer, mut first, mut rest) = ([0; 20], 20, whole.unsigned_abs());
         while rest > 0 || first == 20 {
             first -= 1;
-            room[first] = b'0' + (rest % 10) as u8;
+            buffer[first] = b'0' + (rest % 10) as u8;
             rest /= 10;
         }
         if whole < 0 {
             first -= 1;
-            room[first] = b'-';
+            buffer[first] = b'-';
         }
-        Value::Text(room[first..].into())
+        Value::Text(buffer[first..].into())
     }
 
     pub(in crate::node::memory) fn table(
@@ -177,7 +177,7 @@ impl PartialEq for Value<'_> {
 impl<'a> Table<'a> {
     pub(super) fn get(&self, key: &Value<'a>) -> Value<'a> {
         let found = match key {
-            Value::Number(at) => array_index(*at).and_then(|place| self.items.get(place)),
+            Value::Number(at) => array_index(*at).and_then(|index| self.items.get(index)),
             key => {
                 let field = self.fields.iter().find(|(known, _)| known == key);
                 field.map(|(_, value)| value)
@@ -192,13 +192,13 @@ impl<'a> Table<'a> {
             self.fields.push((key, value));
             return Ok(());
         }
-        let Some(place) = key.number().and_then(array_index) else {
+        let Some(index) = key.number().and_then(array_index) else {
             return runtime_error(format!("a {} that names no field", key.type_name()));
         };
-        if place >= self.items.len() {
-            self.items.resize(place + 1, Value::Nil);
+        if index >= self.items.len() {
+            self.items.resize(index + 1, Value::Nil);
         }
-        self.items[place] = value;
+        self.items[index] = value;
         trim(&mut self.items);
         Ok(())
     }
@@ -213,8 +213,8 @@ fn trim(items: &mut Vec<Value<'_>>) {
 
 /// Converts a 1-based Lua index to a 0-based one. Returns `None` unless it is an integer from 1 to [`ITEMS_MAX`].
 fn array_index(at: f64) -> Option<usize> {
-    let place = at as usize;
-    (place as f64 == at && (1..=ITEMS_MAX).contains(&place)).then(|| place - 1)
+    let index = at as usize;
+    (index as f64 == at && (1..=ITEMS_MAX).contains(&index)).then(|| index - 1)
 }
 
 /// Formats any number like C's `%.{digits}g`.
