@@ -1,6 +1,10 @@
 //! What a client trusts and what it shows of itself where it speaks TLS.
 
 use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use rustls_pki_types::CertificateDer;
 
 use crate::config::node_list::is_padding;
 
@@ -45,6 +49,43 @@ pub fn normalize_pem(text: &str) -> String {
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let lines = text.lines().map(|line| line.trim_matches(around));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Caches the machine's CAs. Clones share the cache, which needs no lock and so is safe after a fork.
+#[derive(Clone, Default)]
+#[cfg_attr(target_family = "wasm", allow(dead_code))]
+pub struct MachineCas {
+    /// Also read `NODE_EXTRA_CA_CERTS`.
+    pub is_node_js: bool,
+    loaded: Arc<ArcSwapOption<LoadedCas>>,
+}
+
+/// The CAs from the system's store and from environment variables.
+#[derive(Debug, Default)]
+#[cfg_attr(target_family = "wasm", allow(dead_code))]
+pub struct LoadedCas {
+    /// Their certificates.
+    pub certificates: Vec<CertificateDer<'static>>,
+    /// One message for each file or directory that a variable names and that cannot be used.
+    pub problems: Vec<String>,
+}
+
+#[cfg_attr(target_family = "wasm", allow(dead_code))]
+impl MachineCas {
+    /// Returns the cached CAs, or calls `load` if there are none yet.
+    pub fn get_or_load(&self, load: impl FnOnce() -> LoadedCas) -> Arc<LoadedCas> {
+        self.loaded.load_full().unwrap_or_else(|| {
+            let loaded = Arc::new(load());
+            self.loaded.store(Some(Arc::clone(&loaded)));
+            loaded
+        })
+    }
+
+    /// Returns the problems found while loading as one message, if there were any.
+    pub fn problems(&self) -> Option<String> {
+        let loaded = self.loaded.load_full()?;
+        (!loaded.problems.is_empty()).then(|| loaded.problems.join("; "))
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The one error table: kind, frozen number, code, whether a retry can help.
 
+use crate::error::words;
+
 /// Declares [`ErrorKind`] and everything derived from a row of the table.
 macro_rules! error_table {
     ($( $(#[$doc:meta])* $kind:ident = $number:literal, $code:literal, $retryable:literal; )*) => {
@@ -62,4 +64,31 @@ error_table! {
     Protocol = -20, "QUORLOCK_PROTOCOL", true;
     /// A bug in Quorlock.
     Internal = -99, "QUORLOCK_INTERNAL", false;
+}
+
+/// What became of a ticket that could not be adopted, or not be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum TicketState {
+    /// It was used and its work is done: a duplicate can stop.
+    Spent,
+    /// Another has adopted it and holds the lock.
+    Adopted,
+    /// Its lease ran out before it was adopted, or was released: the lock can be acquired afresh, once nobody else
+    /// holds it.
+    Expired,
+    /// Its text was made by a newer version of Quorlock, which can read it: put its job off, and a worker that has been
+    /// upgraded does it.
+    Newer,
+}
+
+impl TicketState {
+    words! {
+        /// The state in one stable lower-case word.
+        self;
+        TicketState::Spent => "spent",
+        TicketState::Adopted => "adopted",
+        TicketState::Expired => "expired",
+        TicketState::Newer => "newer",
+    }
 }

@@ -1,22 +1,20 @@
 //! Errors: one table of kinds, and in every failed operation what each node said.
 
-mod fault;
 mod kind;
 mod names;
 mod outcome;
-mod ticket;
 mod words;
 
 use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
-pub use fault::{Fault, FaultClass};
 pub use kind::ErrorKind;
+pub use kind::TicketState;
 pub use names::Renamed;
 pub(crate) use outcome::describe_faults;
+pub use outcome::{Fault, FaultClass};
 pub use outcome::{NodeOutcome, NodeStatus};
-pub use ticket::TicketState;
 pub(crate) use words::words;
 
 /// A result with Quorlock's [`Error`].
