@@ -1,25 +1,28 @@
-//! Where a node is and how to log in there: one server, or a group of them that has one vote.
+//! The parsed form of a node URL.
+//!
+//! A node has one vote in the quorum. It is a single server, or a group of servers (Sentinel or a cluster) of which one
+//! serves any given key. `Display` and `Debug` never show credentials, so an address is safe to log.
 
 use std::fmt;
 
-/// One node's address and how to log in there.
+/// The location, credentials and connection options of one node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeAddress {
-    /// Where it is.
+    /// The server or group of servers.
     pub target: Target,
-    /// Who logs in.
+    /// The credentials for the data servers.
     pub login: Login,
-    /// Who logs in at the sentinels, which have users of their own.
+    /// The credentials for the sentinels, which have separate ACL users.
     pub sentinel_login: Login,
     /// The database number.
     pub db: u32,
-    /// How many replicas must have a grant before it counts; 0 asks none.
+    /// The number of replicas that must acknowledge a lock before the node's vote counts. 0 waits for none.
     pub min_replicas: u8,
     /// The name to send as SNI and to expect in the certificate of every server. Default: the host.
     pub tls_server_name: Option<String>,
-    /// The name to expect of the sentinels. Default: `tls_server_name`.
+    /// The name to expect in the certificates of the sentinels. Default: `tls_server_name`.
     pub sentinel_tls_server_name: Option<String>,
-    /// False accepts a trusted certificate for any name, from servers and from sentinels.
+    /// Whether the certificates of servers and sentinels must match the expected name. They must always be trusted.
     pub tls_check_hostname: bool,
 }
 
@@ -32,40 +35,40 @@ pub struct TlsName<'a> {
     pub is_checked: bool,
 }
 
-/// The kind of place a node is at.
+/// The location of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// A TCP port, with TLS or without.
+    /// A single server on a TCP port.
     Tcp {
-        /// Which.
+        /// The server's host and port.
         at: Endpoint,
-        /// `rediss://`.
+        /// Whether to use TLS (`rediss://`).
         tls: bool,
     },
-    /// A Unix socket.
+    /// A single server on a Unix socket.
     Unix {
-        /// Its path.
+        /// The path of the socket.
         path: String,
     },
-    /// The primary that sentinels watch over, wherever it is.
+    /// The current primary of a Sentinel deployment.
     Sentinel {
-        /// The sentinels.
+        /// The sentinels that are queried for the primary's address.
         sentinels: Vec<Endpoint>,
-        /// What they call the primary.
+        /// The name under which the sentinels monitor the primary.
         primary: String,
-        /// `rediss+sentinel://`, which holds for the sentinels as well.
+        /// Whether to use TLS (`rediss+sentinel://`), for the sentinels as well as the primary.
         tls: bool,
     },
-    /// A cluster, of which each lock is on one server.
+    /// A Redis Cluster. Each lock is stored on one of its shards.
     Cluster {
-        /// Members that know the others.
+        /// The members from which the client discovers the rest of the cluster.
         seeds: Vec<Endpoint>,
-        /// `rediss+cluster://`.
+        /// Whether to use TLS (`rediss+cluster://`).
         tls: bool,
     },
-    /// The embedded node of this name, in this process.
+    /// An in-memory node inside this process.
     Memory {
-        /// May be empty.
+        /// The name, which can be empty. Clients that use the same name share the node.
         name: String,
     },
 }
@@ -73,24 +76,23 @@ pub enum Target {
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
-    /// Name or address, without brackets.
+    /// The host name or IP address. An IPv6 address has no brackets.
     pub host: String,
     /// The port.
     pub port: u16,
 }
 
-/// A user and a password, never shown.
+/// A user and a password. This type has no `Debug` implementation, so that it cannot be logged.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Login {
-    /// The ACL user; servers call it `default` when absent.
+    /// The ACL user. `None` means the server's `default` user.
     pub user: Option<String>,
     /// The password.
     pub password: Option<String>,
 }
 
 impl Login {
-    /// The user and the password as a server wants them: without a user it is the server's `default`, and a user of
-    /// its ACL that needs no password takes any.
+    /// Returns the arguments for `AUTH`. A missing password becomes an empty one, which a `nopass` user accepts.
     pub fn user_and_password(&self) -> (&str, &str) {
         let user = self.user.as_deref().unwrap_or("default");
         (user, self.password.as_deref().unwrap_or_default())
@@ -98,7 +100,7 @@ impl Login {
 }
 
 impl NodeAddress {
-    /// A node that asks for no login and no replicas.
+    /// Returns an address without credentials and with default options.
     pub(super) fn from_target(target: Target) -> Self {
         NodeAddress {
             target,
@@ -127,7 +129,7 @@ impl NodeAddress {
         }
     }
 
-    /// True where several servers have this one vote, of which one can take another's place.
+    /// Returns whether the node is a group of servers in which one server can replace another.
     pub fn is_group(&self) -> bool {
         matches!(
             self.target,
@@ -135,11 +137,11 @@ impl NodeAddress {
         )
     }
 
-    /// What stands for this address among the servers that are found behind it.
+    /// Returns the endpoint that identifies this address itself, as opposed to a server discovered through it.
     pub fn own_endpoint(&self) -> Endpoint {
         match &self.target {
             Target::Tcp { at, .. } => at.clone(),
-            // No server has this port.
+            // A placeholder that cannot collide, because port 0 is invalid.
             _ => Endpoint {
                 host: String::new(),
                 port: 0,
@@ -147,7 +149,7 @@ impl NodeAddress {
         }
     }
 
-    /// One server of this group, by itself.
+    /// Returns the address of the group's server `at`, with the same credentials and options.
     pub fn member_address(&self, at: Endpoint) -> Self {
         if at == self.own_endpoint() {
             return self.clone();
@@ -161,7 +163,7 @@ impl NodeAddress {
 }
 
 impl Target {
-    /// True where TLS is asked for.
+    /// Returns whether connections use TLS.
     pub fn is_tls(&self) -> bool {
         match self {
             Target::Tcp { tls, .. }
@@ -171,7 +173,7 @@ impl Target {
         }
     }
 
-    /// The members of a cluster that are named, where it is one.
+    /// Returns the endpoints from which a cluster can be discovered. A plain TCP address may turn out to be one.
     pub fn seeds(&self) -> &[Endpoint] {
         match self {
             Target::Cluster { seeds, .. } => seeds,
@@ -180,7 +182,7 @@ impl Target {
         }
     }
 
-    /// The names and addresses that the URL has.
+    /// Returns the hosts that appear in the URL.
     pub fn hosts(&self) -> Vec<String> {
         let endpoints = match self {
             Target::Sentinel { sentinels, .. } => sentinels,
@@ -189,9 +191,9 @@ impl Target {
         endpoints.iter().map(|at| at.host.clone()).collect()
     }
 
-    /// True where both are certainly the same server or group, which would vote twice.
+    /// Returns whether both targets are certainly the same server or group, which would give it two votes.
     pub(super) fn overlaps(&self, other: &Target) -> bool {
-        let meet =
+        let intersect =
             |some: &[Endpoint], others: &[Endpoint]| some.iter().any(|at| others.contains(at));
         match (self, other) {
             (Target::Tcp { at, .. }, Target::Tcp { at: other, .. }) => at == other,
@@ -204,9 +206,9 @@ impl Target {
                     primary: other,
                     ..
                 },
-            ) => primary == other && meet(sentinels, others),
+            ) => primary == other && intersect(sentinels, others),
             (Target::Cluster { seeds, .. }, Target::Cluster { seeds: others, .. }) => {
-                meet(seeds, others)
+                intersect(seeds, others)
             }
             (Target::Cluster { seeds, .. }, Target::Tcp { at, .. })
             | (Target::Tcp { at, .. }, Target::Cluster { seeds, .. }) => seeds.contains(at),
@@ -225,7 +227,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// The address without user and password: what errors, events and `inspect` call the node.
+/// Formats the address without credentials. This is the node's name in errors, events and reports.
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.target.is_tls() {

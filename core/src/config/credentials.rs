@@ -1,4 +1,7 @@
-//! Logins and certificates that change while a client works: where they come from.
+//! Credentials and certificates that can change while a client runs.
+//!
+//! They come from files or from a provider function that the application supplies. This file only describes those
+//! sources. The connection layer (`node/redis`) reads them for each new connection.
 
 use std::fmt;
 use std::future::Future;
@@ -12,8 +15,8 @@ use tokio::sync::oneshot;
 use crate::config::Login;
 use crate::config::MachineCas;
 
-/// What a server is logged in to with, as the function of
-/// [`ClientBuilder::credentials`](crate::ClientBuilder::credentials) gives it. `Debug` shows nothing of it.
+/// Credentials for a server, as returned by the provider that is set with
+/// [`ClientBuilder::credentials`](crate::ClientBuilder::credentials). The `Debug` output omits all values.
 ///
 /// ```
 /// # use quorlock::Credentials;
@@ -26,39 +29,40 @@ use crate::config::MachineCas;
 pub struct Credentials {
     pub(crate) login: Login,
     pub(crate) valid_for: Option<Duration>,
-    /// A certificate and its key, in PEM.
+    /// A certificate and its private key, in PEM format.
     pub(crate) client_certificate: Option<(String, String)>,
-    /// Why there are none, where nothing else is here.
+    /// The reason why the provider failed. If it is set, all other fields are empty.
     pub(crate) failure: Option<String>,
 }
 
 impl Credentials {
-    /// Nothing yet.
+    /// Returns empty credentials. Set at least a password or a certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The user, where it is not the URL's.
+    /// Sets the ACL user. Default: the user in the node's URL.
     pub fn user(mut self, user: impl Into<String>) -> Self {
         self.login.user = Some(user.into());
         self
     }
 
-    /// The password, or the token that stands for one.
+    /// Sets the password or access token.
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.login.password = Some(password.into());
         self
     }
 
-    /// For how long they are good from now on: in time before, new ones are asked for, and the connection goes on
-    /// with them.
+    /// Sets how long the credentials are valid from now. Default: they do not expire.
+    ///
+    /// Shortly before they expire, the client requests new credentials and authenticates its connection again.
     pub fn valid_for(mut self, time: Duration) -> Self {
         self.valid_for = Some(time);
         self
     }
 
-    /// A certificate to show to the server, with those between it and its authority, and its private key, both in
-    /// PEM.
+    /// Sets a TLS client certificate, followed by any intermediate certificates, and its private key. Both are in PEM
+    /// format.
     pub fn certificate(mut self, cert_pem: impl Into<String>, key_pem: impl Into<String>) -> Self {
         self.client_certificate = Some((cert_pem.into(), key_pem.into()));
         self
@@ -71,7 +75,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Which connection credentials are asked for.
+/// The connection for which a provider is asked to supply credentials.
 #[derive(Debug, Clone)]
 pub struct CredentialsRequest {
     node: String,
@@ -83,38 +87,39 @@ impl CredentialsRequest {
         CredentialsRequest { node, was_refused }
     }
 
-    /// The node's address without user and password; in a cluster that of the server.
+    /// Returns the node's address without credentials. For a cluster, this is the address of one of its servers.
     pub fn node(&self) -> &str {
         &self.node
     }
 
-    /// True where the server refused the last login: what is kept somewhere is not good any more.
+    /// Returns whether the server rejected the previous credentials. If so, do not return a cached copy of them.
     pub fn was_refused(&self) -> bool {
         self.was_refused
     }
 }
 
-/// Where credentials are given that another thread or loop has to find. Dropped without any, there are none for now.
-/// For bindings.
+/// The channel through which a binding delivers credentials later, from another thread or an event loop.
+///
+/// Only the first answer counts. Dropping the reply without an answer means that no credentials are available.
 #[derive(Debug)]
 pub struct CredentialsReply(Mutex<Option<oneshot::Sender<Credentials>>>);
 
 impl CredentialsReply {
-    /// A place to give them, and where they come out.
+    /// Returns a reply and the receiver of its answer.
     pub(crate) fn new() -> (Self, oneshot::Receiver<Credentials>) {
-        let (give, given) = oneshot::channel();
-        (CredentialsReply(Mutex::new(Some(give))), given)
+        let (give, receiver) = oneshot::channel();
+        (CredentialsReply(Mutex::new(Some(give))), receiver)
     }
 
-    /// Gives them; only the first count.
+    /// Delivers credentials.
     pub fn give(&self, credentials: Credentials) {
         if let Some(give) = self.take() {
-            // Nobody waits any more where it took too long.
+            // The receiver is gone if the request has timed out.
             let _ = give.send(credentials);
         }
     }
 
-    /// Says that there are none for now and why, in words that hold no secret: calls fail with them.
+    /// Reports that no credentials are available. `why` appears in errors, so it must not contain a secret.
     pub fn fail(&self, why: impl Into<String>) {
         self.give(Credentials {
             failure: Some(why.into()),
@@ -122,7 +127,7 @@ impl CredentialsReply {
         });
     }
 
-    /// Says that there are none for now, unless some were given.
+    /// Reports that no credentials are available, without a reason.
     pub fn refuse(&self) {
         drop(self.take());
     }
@@ -132,19 +137,19 @@ impl CredentialsReply {
     }
 }
 
-/// Credentials that are to come; nothing where there are none for now.
+/// The result of a provider. It resolves to `None` if no credentials are available.
 pub type CredentialsFuture = Pin<Box<dyn Future<Output = Option<Credentials>> + Send>>;
 
-/// Gives credentials for each connection.
+/// The application's function that supplies credentials for each connection.
 #[derive(Clone)]
 pub struct CredentialsProvider(Arc<dyn Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync>);
 
 impl CredentialsProvider {
-    /// One that asks this function.
+    /// Wraps `provider`.
     pub(crate) fn new(
-        ask: impl Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync + 'static,
+        provider: impl Fn(CredentialsRequest) -> CredentialsFuture + Send + Sync + 'static,
     ) -> Self {
-        CredentialsProvider(Arc::new(ask))
+        CredentialsProvider(Arc::new(provider))
     }
 
     pub(crate) fn fetch(&self, request: CredentialsRequest) -> CredentialsFuture {
@@ -152,30 +157,30 @@ impl CredentialsProvider {
     }
 }
 
-/// A file that an option names. What is in it is read anew for each connection.
+/// A file that an option such as `password_file` names. It is read again for each connection.
 #[derive(Clone)]
 pub struct SecretFile {
-    /// The option.
+    /// The name of the option.
     pub option: &'static str,
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What was in it, where it can be read only once, as a pipe can.
+    /// The content, if the file can be read only once, like a pipe.
     pub cached: Option<Arc<[u8]>>,
 }
 
-/// Where logins and certificates come from that change while the client works.
+/// All sources of a client's credentials and certificates, other than its URLs and PEM options.
 #[derive(Clone, Default)]
 pub struct SecretSources {
-    /// Files, one for an option at most.
+    /// The files, at most one per option.
     pub files: Vec<SecretFile>,
-    /// What is asked for credentials.
+    /// The application's provider.
     pub credentials: Option<CredentialsProvider>,
-    /// The CAs that the machine trusts, which are read once.
+    /// The CAs that the machine trusts. They are read only once.
     pub machine_cas: MachineCas,
 }
 
 impl SecretSources {
-    /// Takes the file at `path` for `option`.
+    /// Sets the file for `option`.
     pub(crate) fn set(&mut self, option: &'static str, path: PathBuf) {
         self.files.retain(|file| file.option != option);
         self.files.push(SecretFile {
@@ -185,17 +190,17 @@ impl SecretSources {
         });
     }
 
-    /// The file that `option` names.
+    /// Returns the file for `option`.
     pub fn file(&self, option: &str) -> Option<&SecretFile> {
         self.files.iter().find(|file| file.option == option)
     }
 
-    /// True where there is nothing to ask and nothing to read.
+    /// Returns whether there is neither a file nor a provider.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.credentials.is_none()
     }
 
-    /// True where a refused login may be another the next time.
+    /// Returns whether the user or password can change, so that retrying a rejected login can succeed.
     pub fn can_rotate_login(&self) -> bool {
         let named = |option| self.file(option).is_some();
         self.credentials.is_some() || named("user_file") || named("password_file")

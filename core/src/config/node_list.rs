@@ -1,23 +1,27 @@
-//! Several nodes in one text, as environment variables, files and settings have them.
+//! Parses and validates the list of nodes, and checks changes to the list of a running client.
+//!
+//! Node lists usually come from an environment variable or a file, in many formats. [`split_nodes`] splits such a
+//! string into URLs without validating them. It never drops an empty entry: a client that silently had fewer nodes than
+//! its peers would count majorities differently.
 
 use crate::config::NodeAddress;
 use crate::error::{Error, Result};
 
-/// The most nodes of one client.
+/// Maximum number of nodes of one client.
 pub const NODES_MAX: usize = 31;
 
-/// How deep quotation marks and brackets may stand in each other.
+/// Maximum nesting depth of quotes and brackets.
 const DEPTH_MAX: usize = 4;
 
-/// The URLs of the nodes in `text`, each by itself: what an environment variable or a file says.
+/// Splits a string from an environment variable or a file into node URLs.
 ///
-/// URLs may stand between commas, semicolons, blanks or line breaks, in quotation marks, or in a list as JSON and
-/// YAML write it. Lines that begin with `#` are left out, as is what follows a blank and a `#`. The hosts
-/// of a sentinel's or a cluster's URL stay together. A text without any URL gives an empty list.
+/// URLs can be separated by commas, semicolons or whitespace. They can be quoted, or form a JSON or YAML list. A `#`
+/// at the start of a line or after whitespace starts a comment. The hosts of a Sentinel or cluster URL stay together.
+/// A string without any URL returns an empty list.
 ///
-/// What is wrong with one URL is said by [`Client::connect`](crate::Client::connect), with its place in the list. An
-/// empty entry, as in `a,,b`, is kept for that reason: it may be a variable without a value, and a client with
-/// fewer nodes than the others is not what was meant.
+/// This function does not validate the URLs. [`Client::connect`](crate::Client::connect) does, and reports the position
+/// of an invalid one. An empty entry, as in `a,,b`, is kept so that it is reported there: it is usually an unset
+/// variable.
 ///
 /// ```
 /// let nodes = quorlock::split_nodes("redis://a:6379, redis://b:6379\nredis://c:6379")?;
@@ -26,12 +30,12 @@ const DEPTH_MAX: usize = 4;
 /// ```
 ///
 /// # Errors
-/// `Config` where a quotation mark or a bracket has no second one, or a list holds something else than text.
+/// Returns `Config` if a quote or bracket is not closed or is nested too deeply, or if there are far too many URLs.
 pub fn split_nodes(text: &str) -> Result<Vec<String>> {
     split("nodes", text)
 }
 
-/// Checks the list of node URLs: how many, each one, none twice. An entry may itself hold several.
+/// Parses node URLs, and checks that there are 1 to 31 nodes and no duplicates. An entry can contain several URLs.
 pub fn parse_nodes<S: AsRef<str>>(urls: impl IntoIterator<Item = S>) -> Result<Vec<NodeAddress>> {
     let mut nodes: Vec<(String, NodeAddress)> = Vec::new();
     for (index, entry) in urls.into_iter().enumerate() {
@@ -40,7 +44,7 @@ pub fn parse_nodes<S: AsRef<str>>(urls: impl IntoIterator<Item = S>) -> Result<V
         if urls.is_empty() {
             urls.push(String::new());
         }
-        for (place, url) in urls.iter().enumerate() {
+        for (position, url) in urls.iter().enumerate() {
             if nodes.len() == NODES_MAX {
                 return Err(too_many());
             }
@@ -48,13 +52,15 @@ pub fn parse_nodes<S: AsRef<str>>(urls: impl IntoIterator<Item = S>) -> Result<V
                 1 => error,
                 _ => Error::config(
                     &field,
-                    format!("URL {} in it {}", place + 1, error.message()),
+                    format!("URL {} of this entry {}", position + 1, error.message()),
                 ),
             })?;
             let mut others = nodes.iter();
-            if let Some((twin, _)) = others.find(|(_, other)| other.target.overlaps(&node.target)) {
+            if let Some((duplicate, _)) =
+                others.find(|(_, other)| other.target.overlaps(&node.target))
+            {
                 let message = format!(
-                    "is the same server as another entry: a node listed twice would vote twice ({twin})"
+                    "is the same server as {duplicate}. Remove one entry, because the server would vote twice"
                 );
                 return Err(Error::config(field, message));
             }
@@ -62,7 +68,7 @@ pub fn parse_nodes<S: AsRef<str>>(urls: impl IntoIterator<Item = S>) -> Result<V
         }
     }
     if nodes.is_empty() {
-        return Err(Error::config("nodes", "at least one node is needed"));
+        return Err(Error::config("nodes", "at least one node is required"));
     }
     Ok(nodes.into_iter().map(|(_, node)| node).collect())
 }
@@ -72,15 +78,15 @@ fn too_many() -> Error {
     Error::config("nodes", message)
 }
 
-/// True for what may stand around a URL without being a part of it: also marks that cannot be seen, such as the
-/// one that editors put at the beginning of a file.
-pub(crate) fn is_padding(letter: char) -> bool {
-    letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{200b}'..='\u{200d}' | '\u{2060}')
+/// Returns whether a character is whitespace or invisible, like the byte-order mark that editors add to a file.
+pub(crate) fn is_padding(character: char) -> bool {
+    character.is_whitespace()
+        || matches!(character, '\u{feff}' | '\u{200b}'..='\u{200d}' | '\u{2060}')
 }
 
-/// True for what may stand between two URLs, or two hosts of one.
-pub(super) fn is_separator(letter: char) -> bool {
-    is_padding(letter) || matches!(letter, ',' | ';' | '|')
+/// Returns whether a character can separate two URLs, or two hosts of one URL.
+pub(super) fn is_separator(character: char) -> bool {
+    is_padding(character) || matches!(character, ',' | ';' | '|')
 }
 
 fn split(field: &str, text: &str) -> Result<Vec<String>> {
@@ -89,12 +95,12 @@ fn split(field: &str, text: &str) -> Result<Vec<String>> {
     Ok(urls)
 }
 
-/// The text without comments and without the dash that begins an entry of a list in YAML.
+/// Removes comments, and the dashes that start the entries of a YAML list.
 fn without_comments(text: &str) -> String {
     let lines = text.lines().map(|line| {
         let begins_comment = |(at, _): &(usize, &str)| {
             let mut words = line[*at..].split(is_padding);
-            // A password with a blank in it may go on so.
+            // A `#` in a word with an `@` is part of a password that contains a space.
             line[..*at].chars().next_back().is_none_or(is_padding)
                 && words.next().is_some_and(|word| !word.contains('@'))
         };
@@ -105,7 +111,7 @@ fn without_comments(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Finds the URLs in a text for one field.
+/// Splits a string into URLs. `field` is the error field.
 struct Splitter<'a> {
     field: &'a str,
 }
@@ -113,7 +119,7 @@ struct Splitter<'a> {
 impl Splitter<'_> {
     fn list(&self, text: &str, depth: usize, urls: &mut Vec<String>) -> Result<()> {
         if depth > DEPTH_MAX {
-            return Err(self.wrong("has too many quotation marks or brackets around it"));
+            return Err(self.syntax_error("has too many nested quotes or brackets"));
         }
         let mut rest = text.trim_matches(is_padding);
         if let Some(inner) = rest.strip_prefix('[') {
@@ -128,17 +134,18 @@ impl Splitter<'_> {
                 });
             }
             let inner = inner.strip_suffix(']');
-            let inner = inner.ok_or_else(|| self.wrong("begins with [ and does not end with ]"))?;
+            let inner =
+                inner.ok_or_else(|| self.syntax_error("starts with [ but does not end with ]"))?;
             return self.list(inner, depth + 1, urls);
         }
         while !rest.is_empty() {
             if urls.len() > NODES_MAX {
                 return Err(too_many());
             }
-            let after = match second_mark(rest) {
-                Some(second) => {
-                    let Some((inner, after)) = quoted(rest, second) else {
-                        return Err(self.wrong("begins with a quotation mark that has no second"));
+            let after = match closing_quotes(rest) {
+                Some(closing) => {
+                    let Some((inner, after)) = quoted(rest, closing) else {
+                        return Err(self.syntax_error("has a quote that is not closed"));
                     };
                     let before = urls.len();
                     self.list(inner, depth + 1, urls)?;
@@ -153,7 +160,7 @@ impl Splitter<'_> {
                     after
                 }
             };
-            // One comma or semicolon stands between two entries; with a second one there is an empty entry.
+            // Consume one separator only, so that two in a row produce an empty entry.
             let after = after.trim_start_matches(is_padding);
             rest = match after.strip_prefix([',', ';', '|']) {
                 Some(next) => next.trim_start_matches(is_padding),
@@ -166,13 +173,13 @@ impl Splitter<'_> {
         Ok(())
     }
 
-    fn wrong(&self, why: &'static str) -> Error {
+    fn syntax_error(&self, why: &'static str) -> Error {
         Error::config(self.field, why)
     }
 }
 
-/// The mark that ends what `text` begins with, where that is a quotation mark.
-fn second_mark(text: &str) -> Option<&'static [char]> {
+/// Returns the possible closing quotes, if `text` starts with a quote.
+fn closing_quotes(text: &str) -> Option<&'static [char]> {
     match text.chars().next()? {
         '"' => Some(&['"']),
         '\'' => Some(&['\'']),
@@ -183,20 +190,22 @@ fn second_mark(text: &str) -> Option<&'static [char]> {
     }
 }
 
-/// What stands in the quotation marks that `text` begins with, and what follows them. A mark within a URL, such as
-/// one in a password, ends nothing.
-fn quoted<'a>(text: &'a str, second: &[char]) -> Option<(&'a str, &'a str)> {
+/// Returns the quoted string at the start of `text`, and the rest. A closing quote counts only before a separator or
+/// the end, so a password can contain quotes.
+fn quoted<'a>(text: &'a str, closing: &[char]) -> Option<(&'a str, &'a str)> {
     let first = text.chars().next()?.len_utf8();
     let inner = &text[first..];
-    inner.match_indices(second).find_map(|(at, mark)| {
+    inner.match_indices(closing).find_map(|(at, mark)| {
         let after = &inner[at + mark.len()..];
         let ends = after.chars().next().is_none_or(is_separator);
         ends.then_some((&inner[..at], after))
     })
 }
 
-/// Where the URL ends that `text` begins with: a password may hold what else stands between URLs, so one ends
-/// where the next begins. Only behind the host of a single server nothing of the kind can follow.
+/// Returns the length of the URL at the start of `text`.
+///
+/// Passwords and host lists can contain separators, so a URL normally extends to the start of the next URL. The
+/// exception is a URL of a single server without a query, which ends at the first separator after its credentials.
 fn end_of_url(text: &str) -> usize {
     let mut end = text.len();
     let mut at = 0;
@@ -220,7 +229,7 @@ fn end_of_url(text: &str) -> usize {
     }
     let host = rest.rfind('@').map_or(0, |at| at + 1);
     let host = url.len() - rest.len() + host;
-    let cut = url[host..].find(|letter| letter == '?' || is_separator(letter));
+    let cut = url[host..].find(|character| character == '?' || is_separator(character));
     match cut {
         Some(cut) if !url[host + cut..].starts_with('?') => host + cut,
         _ => end,
@@ -228,48 +237,48 @@ fn end_of_url(text: &str) -> usize {
 }
 
 fn begins_url(text: &str) -> bool {
-    let is_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let is_scheme =
+        |character: char| character.is_ascii_alphanumeric() || "+-.".contains(character);
     let rest = text.trim_start_matches(is_scheme);
     rest.len() < text.len() && rest.starts_with("://")
 }
 
-/// Where each of the `wanted` nodes stands in the `present` list, from which they may differ by `most` nodes: `None` for
-/// one that is added.
+/// Validates a change of the node list. Returns the index in `present` of each `wanted` node, or `None` if it is new.
 ///
-/// A majority of one list and one of the other share a node then. With two nodes between them they need not, and a lock
-/// could have two holders.
+/// The lists can differ by at most `max_changes` nodes. If they differ by one, every majority of one list shares a node
+/// with every majority of the other. If they differ by two, that is no longer true, and a lock could have two holders.
 ///
 /// # Errors
-/// `Config`, naming what would be added and removed, and what may come first.
+/// Returns `Config` with the nodes that would be added and removed, and a change that is safe to make first.
 pub fn map_node_change(
     present: &[NodeAddress],
     wanted: &[NodeAddress],
-    most: usize,
+    max_changes: usize,
 ) -> Result<Vec<Option<usize>>> {
-    let place = |node: &NodeAddress| {
+    let old_index = |node: &NodeAddress| {
         let mut present = present.iter();
         present.position(|one| one.target.overlaps(&node.target))
     };
-    let places: Vec<Option<usize>> = wanted.iter().map(place).collect();
-    for (index, (node, place)) in wanted.iter().zip(&places).enumerate() {
-        if place.is_some_and(|place| present[place] != *node) {
-            let message = "is in use already, with another login or other options in its URL: a running client keeps \
-                           those that it began with. Logins that change come from a file or a function";
+    let indexes: Vec<Option<usize>> = wanted.iter().map(old_index).collect();
+    for (index, (node, old_index)) in wanted.iter().zip(&indexes).enumerate() {
+        if old_index.is_some_and(|old_index| present[old_index] != *node) {
+            let message = "is already in use with different credentials or URL options, which a running client \
+                           cannot change. To rotate a password, use password_file or `credentials`";
             return Err(Error::config(format!("nodes[{index}]"), message));
         }
     }
-    let is_left = |index: &usize| !places.contains(&Some(*index));
+    let is_removed = |index: &usize| !indexes.contains(&Some(*index));
     let removed: Vec<&NodeAddress> = (0..present.len())
-        .filter(is_left)
+        .filter(is_removed)
         .map(|index| &present[index])
         .collect();
     let new = wanted
         .iter()
-        .zip(&places)
-        .filter(|(_, place)| place.is_none());
+        .zip(&indexes)
+        .filter(|(_, old_index)| old_index.is_none());
     let added: Vec<&NodeAddress> = new.map(|(node, _)| node).collect();
-    if added.len() + removed.len() <= most {
-        return Ok(places);
+    if added.len() + removed.len() <= max_changes {
+        return Ok(indexes);
     }
     let names = |nodes: &[&NodeAddress]| {
         let names: Vec<String> = nodes.iter().map(|node| node.to_string()).collect();
@@ -288,12 +297,12 @@ pub fn map_node_change(
             format!("adds {} and removes {}", names(&added), names(&removed)),
             format!("add {first} and remove nothing"),
         ),
-        // Nothing differs, which was seen above.
-        ([], []) => return Ok(places),
+        // Identical lists were accepted above.
+        ([], []) => return Ok(indexes),
     };
     let message = format!(
-        "{what}: with more than one node changed at a time, a lock could have two holders. First {first}, and go on once \
-         every process has done so"
+        "{what}. Changing more than one node at a time could give a lock two holders. First {first}, and continue \
+         when every process has made that change"
     );
     Err(Error::config("nodes", message))
 }
@@ -460,12 +469,12 @@ mod tests {
             (
                 "redis://:other@a redis://b redis://c",
                 "nodes[0]",
-                "another login",
+                "different credentials",
             ),
             (
                 "redis://:secret@a redis://b/1 redis://c",
                 "nodes[1]",
-                "other options",
+                "URL options",
             ),
         ];
         for (wanted, what, first) in cases {

@@ -1,34 +1,34 @@
-//! Whether nodes that lost their data are kept from voting.
+//! The values of the `restart_guard` option. The `quorum` module implements the restart guard itself.
 
 use std::str::FromStr;
 
 use crate::error::{Error, words};
 
-/// Whether a node that came back without its data is kept from voting until no lease from before can be
-/// valid any more.
+/// Whether a node that restarted without its data is excluded from voting until all locks that it may have forgotten
+/// have expired.
 ///
-/// Closed: programs match it without `_`, so it gets no further variant.
+/// This enum is exhaustive and will not get new variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RestartGuard {
-    /// With three nodes or more: with fewer, a restarted node would stop the service.
+    /// Enabled for three or more nodes. With fewer nodes, excluding one would block every acquire.
     #[default]
     Auto,
-    /// With any number of nodes.
+    /// Enabled for any number of nodes.
     On,
-    /// Never: a restarted node votes at once, and may let a second holder in.
+    /// Disabled. A restarted node votes immediately, which can give a lock two holders.
     Off,
 }
 
 impl RestartGuard {
     words! {
-        /// The word for it in options.
+        /// Returns the value as it is written in options: `auto`, `on` or `off`.
         self;
         RestartGuard::Auto => "auto",
         RestartGuard::On => "on",
         RestartGuard::Off => "off",
     }
 
-    /// Whether it is on for so many nodes.
+    /// Returns whether the restart guard is enabled for a client with this number of nodes.
     pub const fn is_on(self, nodes: usize) -> bool {
         match self {
             RestartGuard::Auto => nodes >= 3,

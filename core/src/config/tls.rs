@@ -1,4 +1,6 @@
-//! What a client trusts and what it shows of itself where it speaks TLS.
+//! TLS configuration: the certificate authorities (CAs) that a client trusts, and its client certificate.
+//!
+//! These are plain data types. The connection layer (`node/redis`) parses the certificates and loads the machine's CAs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,16 +10,16 @@ use rustls_pki_types::CertificateDer;
 
 use crate::config::node_list::is_padding;
 
-/// Options of `rediss://`. The private key never stands in what `Debug` writes.
+/// The options for `rediss://` connections. The `Debug` output omits the private key.
 #[derive(Clone)]
 pub struct TlsSettings {
-    /// Certificates of authorities to trust beside the built-in roots, in PEM.
+    /// Additional CA certificates to trust, in PEM format.
     pub ca_pem: Option<String>,
-    /// The client's own certificate and those between it and its authority, in PEM.
+    /// The client certificate and its intermediate certificates, in PEM format.
     pub cert_pem: Option<String>,
-    /// The private key of that certificate, in PEM.
+    /// The private key of the client certificate, in PEM format.
     pub key_pem: Option<String>,
-    /// False accepts any certificate of a server.
+    /// Whether server certificates are verified.
     pub verify: bool,
 }
 
@@ -42,20 +44,23 @@ impl fmt::Debug for TlsSettings {
     }
 }
 
-/// A text in PEM as it was meant: without a byte-order mark, quotation marks and blanks around its lines, and with
-/// line breaks where an environment variable has them as `\n`.
+/// Repairs PEM text that was passed through an environment variable or an editor.
+///
+/// Turns a literal `\n` into a line break. Removes byte-order marks, quotes and whitespace around each line.
 pub fn normalize_pem(text: &str) -> String {
-    let around = |letter: char| is_padding(letter) || matches!(letter, '"' | '\'');
+    let is_trimmed = |letter: char| is_padding(letter) || matches!(letter, '"' | '\'');
     let text = text.replace("\\r", "").replace("\\n", "\n");
-    let lines = text.lines().map(|line| line.trim_matches(around));
+    let lines = text.lines().map(|line| line.trim_matches(is_trimmed));
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Caches the machine's CAs. Clones share the cache, which needs no lock and so is safe after a fork.
+/// A cache of the CAs that the machine trusts. Clones share the cache, which takes no lock and so is safe after a fork.
+///
+/// In WebAssembly the host runtime loads the CAs, so the cache stays empty.
 #[derive(Clone, Default)]
 #[cfg_attr(target_family = "wasm", allow(dead_code))]
 pub struct MachineCas {
-    /// Also read `NODE_EXTRA_CA_CERTS`.
+    /// Whether to also read `NODE_EXTRA_CA_CERTS`.
     pub is_node_js: bool,
     loaded: Arc<ArcSwapOption<LoadedCas>>,
 }
@@ -64,9 +69,9 @@ pub struct MachineCas {
 #[derive(Debug, Default)]
 #[cfg_attr(target_family = "wasm", allow(dead_code))]
 pub struct LoadedCas {
-    /// Their certificates.
+    /// The certificates that were loaded.
     pub certificates: Vec<CertificateDer<'static>>,
-    /// One message for each file or directory that a variable names and that cannot be used.
+    /// One message for each unusable file or directory that an environment variable names.
     pub problems: Vec<String>,
 }
 

@@ -1,7 +1,10 @@
-//! Reading a node's URL: `redis://`, `rediss://`, `redis+sentinel://`, `redis+cluster://`, `unix://` or `memory://`.
+//! Parses a node URL: `redis://`, `rediss://`, `redis+sentinel://`, `redis+cluster://`, `unix://` or `memory://`.
 //!
-//! People write URLs by hand, with a password as it is and with options that another client knows. What has one
-//! meaning only is read so; for the rest the error says what stands in the way, and never what stands there.
+//! The parser is more lenient than the URL standard, because people write these URLs by hand. It accepts a password
+//! that is not percent-encoded, and query options meant for other Redis clients, as long as the meaning is unambiguous.
+//! It rejects an option that is not safe to ignore, such as a key prefix.
+//!
+//! An error message never contains any part of the URL. In a malformed URL, any part can be a password.
 
 use rustls_pki_types::ServerName;
 use url::{ParseError, Url};
@@ -13,48 +16,47 @@ use crate::platform::HAS_PATH_SOCKETS;
 
 const SCHEMES: &str = "must begin with redis://, rediss://, redis+sentinel://, redis+cluster://, unix:// or \
                        memory://";
-const EMPTY: &str = "must be a URL such as redis://host:6379, and is empty: is there a comma too many, or a variable \
-                     without a value?";
-const ENCODE: &str = "can be read in more than one way: in a user and a password write / as %2F, ? as %3F, # as %23, \
-                      @ as %40 and % as %25";
+const EMPTY: &str = "is empty. Expected a URL such as redis://host:6379. Check for an extra comma or an unset variable";
+const AMBIGUOUS: &str = "is ambiguous. In the user and the password, write / as %2F, ? as %3F, # as %23, @ as %40 \
+                         and % as %25";
 const FRAGMENT: &str =
-    "must not have a #fragment; in a password write # as %23, and put an @ behind it";
+    "must not have a #fragment. In a password, write # as %23, and end the password with @";
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
-/// The most `@` that are tried as the end of a login.
+/// Maximum number of `@` characters that are tried as the end of the credentials.
 const LOGIN_ENDS_MAX: usize = 8;
 
 impl NodeAddress {
-    /// Reads a node URL; `field` names it in errors, which never repeat the URL's secrets.
+    /// Parses a node URL. Errors have `field` as their field and never contain the URL.
     pub fn parse(field: &str, text: &str) -> Result<Self> {
         read(text).map_err(|why| Error::config(field, why))
     }
 }
 
-/// A part of the URL, or what is wrong with it: text that holds nothing of the URL itself.
-type Read<T> = Result<T, String>;
+/// The result of parsing a part of a URL. The error message contains no text from the URL.
+type Parsed<T> = Result<T, String>;
 
-/// What a scheme stands for.
+/// The kind of target that a scheme selects.
 #[derive(Clone, Copy)]
-enum Kind {
+enum SchemeKind {
     Server,
     Sentinel,
     Cluster,
     Socket,
 }
 
-/// What a URL says behind its scheme, as it stands there.
+/// The undecoded parts of a URL after its scheme.
 struct Parts<'a> {
-    /// What stands before the `@`.
+    /// The `user:password` before the `@`.
     login: &'a str,
     hosts: &'a str,
     path: &'a str,
-    /// What follows the `?`.
+    /// The text after the `?`.
     query: &'a str,
 }
 
 impl<'a> Parts<'a> {
-    /// The parts where the login ends at `at`, or where there is none.
+    /// Splits `rest`. `at` is the index of the `@` that ends the credentials, if there are any.
     fn of(rest: &'a str, at: Option<usize>) -> Self {
         let (login, rest) = at.map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
         let (hosts, tail) = rest.split_at(end_of_hosts(rest));
@@ -72,7 +74,7 @@ fn end_of_hosts(rest: &str) -> usize {
     rest.find(['/', '?', '#']).unwrap_or(rest.len())
 }
 
-fn read(text: &str) -> Read<NodeAddress> {
+fn read(text: &str) -> Parsed<NodeAddress> {
     let text = text.trim_matches(is_padding);
     if text.is_empty() {
         return Err(EMPTY.to_owned());
@@ -80,99 +82,113 @@ fn read(text: &str) -> Read<NodeAddress> {
     let (scheme, rest) = text.split_once("://").ok_or(SCHEMES)?;
     let (kind, tls) = match scheme.to_ascii_lowercase().as_str() {
         "memory" => return memory(rest),
-        "redis" | "valkey" => (Kind::Server, false),
-        "rediss" | "valkeys" => (Kind::Server, true),
-        "redis+sentinel" | "valkey+sentinel" => (Kind::Sentinel, false),
-        "rediss+sentinel" | "valkeys+sentinel" => (Kind::Sentinel, true),
-        "redis+cluster" | "valkey+cluster" => (Kind::Cluster, false),
-        "rediss+cluster" | "valkeys+cluster" => (Kind::Cluster, true),
-        "unix" => (Kind::Socket, false),
+        "redis" | "valkey" => (SchemeKind::Server, false),
+        "rediss" | "valkeys" => (SchemeKind::Server, true),
+        "redis+sentinel" | "valkey+sentinel" => (SchemeKind::Sentinel, false),
+        "rediss+sentinel" | "valkeys+sentinel" => (SchemeKind::Sentinel, true),
+        "redis+cluster" | "valkey+cluster" => (SchemeKind::Cluster, false),
+        "rediss+cluster" | "valkeys+cluster" => (SchemeKind::Cluster, true),
+        "unix" => (SchemeKind::Socket, false),
         name if name.contains('=') => {
-            return Err("must be the URL alone, without the name and the = before it".to_owned());
+            return Err("must be only the URL. Remove the leading NAME=".to_owned());
         }
         _ => return Err(SCHEMES.to_owned()),
     };
     let as_standard = Parts::of(rest, rest[..end_of_hosts(rest)].rfind('@'));
-    address(kind, tls, &as_standard).or_else(|error| with_raw_password(kind, tls, rest, error))
+    address(kind, tls, &as_standard)
+        .or_else(|error| parse_with_raw_password(kind, tls, rest, error))
 }
 
-/// Reads a URL that makes no sense as the standard has it: a `/`, `?` or `#` in the password, written as it is,
-/// ended the host's part too early. The login then goes on to a later `@`, if there is one such reading alone.
-fn with_raw_password(kind: Kind, tls: bool, rest: &str, error: String) -> Read<NodeAddress> {
+/// Parses a URL that is invalid by the standard, assuming that its password has an unencoded `/`, `?` or `#`.
+///
+/// Such a character ends the host part too early, so the credentials extend to a later `@`. The URL is accepted only if
+/// exactly one `@` gives a valid result. `error` is the error of the standard interpretation.
+fn parse_with_raw_password(
+    kind: SchemeKind,
+    tls: bool,
+    rest: &str,
+    error: String,
+) -> Parsed<NodeAddress> {
     let end = end_of_hosts(rest);
     let later = rest.rmatch_indices('@').map(|(at, _)| at);
     let later = later.take_while(|at| *at > end).take(LOGIN_ENDS_MAX);
     let read = later.map(|at| {
         let parts = Parts::of(rest, Some(at));
         let address = address(kind, tls, &parts)?;
-        // An encoded letter may be meant as it stands, among others that are. Without a colon there is no
-        // password, and with an option in it it is rather a URL that is wrong elsewhere.
-        let is_clear = !has_encoded(parts.login) && parts.login.contains(':');
-        (is_clear && !Options::are_in(parts.login))
+        // In a password that is not encoded, `%2F` could be literal or an escape. Without a colon there is no
+        // password. If the text contains a query option, the URL more likely has a different mistake.
+        let is_clear = !has_percent_escape(parts.login) && parts.login.contains(':');
+        (is_clear && !Query::has_known_option(parts.login))
             .then_some(address)
-            .ok_or_else(|| ENCODE.to_owned())
+            .ok_or_else(|| AMBIGUOUS.to_owned())
     });
-    let read: Vec<Read<NodeAddress>> = read.collect();
-    let is_ambiguous = |read: &&Read<NodeAddress>| match read {
+    let read: Vec<Parsed<NodeAddress>> = read.collect();
+    let is_plausible = |read: &&Parsed<NodeAddress>| match read {
         Ok(_) => true,
-        Err(why) => why == ENCODE,
+        Err(why) => why == AMBIGUOUS,
     };
-    if read.iter().filter(is_ambiguous).count() > 1 {
-        return Err(ENCODE.to_owned());
+    if read.iter().filter(is_plausible).count() > 1 {
+        return Err(AMBIGUOUS.to_owned());
     }
-    // Of what is wrong with each, the last `@` tells best.
+    // If no interpretation is valid, the one with the last `@` has the most helpful error.
     let first = read.first().and_then(|read| read.as_ref().err().cloned());
-    let found = read.into_iter().find(|read| is_ambiguous(&read));
+    let found = read.into_iter().find(|read| is_plausible(&read));
     found.unwrap_or(Err(first.unwrap_or(error)))
 }
 
-fn has_encoded(text: &str) -> bool {
+fn has_percent_escape(text: &str) -> bool {
     let mut three = text.as_bytes().windows(3);
     three.any(|three| three[0] == b'%' && three[1..].iter().all(u8::is_ascii_hexdigit))
 }
 
-fn memory(name: &str) -> Read<NodeAddress> {
+fn memory(name: &str) -> Parsed<NodeAddress> {
     if name.contains(['@', '/', '?', '#']) || name.contains(char::is_control) {
-        return Err("memory:// takes a plain name only".to_owned());
+        return Err(
+            "has an invalid name after memory://. Do not use @, /, ?, # or control characters"
+                .to_owned(),
+        );
     }
     let name = name.to_owned();
     Ok(NodeAddress::from_target(Target::Memory { name }))
 }
 
-fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
+fn address(kind: SchemeKind, tls: bool, parts: &Parts<'_>) -> Parsed<NodeAddress> {
     if parts.path.contains('#') {
         return Err(FRAGMENT.to_owned());
     }
-    let options = Options::read(parts.query, tls, decode)?;
+    let options = Query::read(parts.query, tls, decode)?;
     let mut db = options.db;
-    let mut numbered = |path: &str| match path.trim_matches('/') {
+    let mut set_db_from_path = |path: &str| match path.trim_matches('/') {
         "" => Ok(()),
         text => {
             let number = text
                 .parse()
-                .map_err(|_| "the path must be a database number")?;
-            put(&mut db, number, "databases")
+                .map_err(|_| "has a path that is not a database number")?;
+            set_once(&mut db, number, "databases")
         }
     };
     let target = match kind {
-        Kind::Server => {
-            numbered(parts.path)?;
+        SchemeKind::Server => {
+            set_db_from_path(parts.path)?;
             let at = endpoint(parts.hosts, REDIS_PORT)?;
             Target::Tcp { at, tls }
         }
-        Kind::Cluster => {
-            numbered(parts.path)?;
+        SchemeKind::Cluster => {
+            set_db_from_path(parts.path)?;
             let seeds = endpoints(parts.hosts, REDIS_PORT)?;
             Target::Cluster { seeds, tls }
         }
-        Kind::Sentinel => {
+        SchemeKind::Sentinel => {
             let path = parts.path.trim_start_matches('/');
             let (primary, path) = path.split_once('/').unwrap_or((path, ""));
-            numbered(path)?;
+            set_db_from_path(path)?;
             let primary = decode(primary)?;
             if primary.is_empty() || primary.contains(|c: char| "/@".contains(c) || c.is_control())
             {
-                return Err("names no primary: redis+sentinel://host,host/name".to_owned());
+                return Err(
+                    "has no valid primary name. Expected redis+sentinel://host,host/name"
+                        .to_owned(),
+                );
             }
             Target::Sentinel {
                 sentinels: endpoints(parts.hosts, SENTINEL_PORT)?,
@@ -180,26 +196,31 @@ fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
                 tls,
             }
         }
-        Kind::Socket if !HAS_PATH_SOCKETS => {
+        SchemeKind::Socket if !HAS_PATH_SOCKETS => {
             return Err(
-                "works on Linux and macOS only: name the server by redis://host:port".to_owned(),
+                "uses unix://, which works only on Linux and macOS. Use redis://host:port"
+                    .to_owned(),
             );
         }
-        Kind::Socket => {
+        SchemeKind::Socket => {
             if !parts.hosts.is_empty() {
-                return Err("must be unix:///path: three slashes before the path".to_owned());
+                return Err(
+                    "must have three slashes before the path, as in unix:///path".to_owned(),
+                );
             }
             let path = decode(parts.path)?;
             if path.len() < 2 {
-                return Err("names no socket path".to_owned());
+                return Err("has no socket path".to_owned());
             }
             Target::Unix { path }
         }
     };
-    if !matches!(kind, Kind::Sentinel) && options.sentinel_login != Login::default() {
-        return Err("has a login for sentinels, and is not redis+sentinel://".to_owned());
+    if !matches!(kind, SchemeKind::Sentinel) && options.sentinel_login != Login::default() {
+        return Err(
+            "has sentinel_user or sentinel_password, which require redis+sentinel://".to_owned(),
+        );
     }
-    if !matches!(kind, Kind::Sentinel) && options.sentinel_tls_server_name.is_some() {
+    if !matches!(kind, SchemeKind::Sentinel) && options.sentinel_tls_server_name.is_some() {
         return Err("has sentinel_tls_server_name, which requires rediss+sentinel://".to_owned());
     }
     Ok(NodeAddress {
@@ -214,82 +235,84 @@ fn address(kind: Kind, tls: bool, parts: &Parts<'_>) -> Read<NodeAddress> {
     })
 }
 
-/// Who logs in, by what stands before the `@` and by the options.
-fn login(before: &str, mut login: Login) -> Read<Login> {
+/// Combines the `user:password` before the `@` with the credentials from the query.
+fn login(before: &str, mut login: Login) -> Parsed<Login> {
     let (user, password) = before.split_once(':').unwrap_or((before, ""));
     if !user.is_empty() {
-        put(&mut login.user, decode(user)?, "users")?;
+        set_once(&mut login.user, decode(user)?, "users")?;
     }
     if !password.is_empty() {
-        put(&mut login.password, decode(password)?, "passwords")?;
+        set_once(&mut login.password, decode(password)?, "passwords")?;
     }
     Ok(login)
 }
 
-/// The hosts of a URL with several.
-fn endpoints(hosts: &str, port: u16) -> Read<Vec<Endpoint>> {
+/// Parses the host list of a Sentinel or cluster URL. `port` is the default port.
+fn endpoints(hosts: &str, port: u16) -> Parsed<Vec<Endpoint>> {
     let mut all = Vec::new();
     for host in hosts.split([',', ';']) {
         let at = endpoint(host.trim_matches(is_padding), port)?;
         if all.contains(&at) {
-            return Err("names a host twice".to_owned());
+            return Err("lists a host twice".to_owned());
         }
         all.push(at);
     }
     Ok(all)
 }
 
-fn endpoint(text: &str, port: u16) -> Read<Endpoint> {
+fn endpoint(text: &str, port: u16) -> Parsed<Endpoint> {
     if text.contains(is_separator) {
         return Err(
-            "has a blank, comma or the like in its host: each node is a URL of its own, with its scheme".to_owned(),
+            "has a space or separator in its host. Write each node as a separate URL, with its scheme".to_owned(),
         );
     }
     if text.contains('@') {
         return Err("has an @ in its host".to_owned());
     }
     if !text.starts_with('[') && text.matches(':').count() > 1 {
-        return Err("has several colons in its host: an IPv6 address stands in [brackets], and behind a password there \
-                    is an @".to_owned());
+        return Err("has several colons in its host. Put an IPv6 address in [brackets], and end a password \
+                    with @".to_owned());
     }
     let url = Url::parse(&format!("redis://{text}")).map_err(|error| match error {
         ParseError::InvalidPort => {
-            "has a port that is no number up to 65535, or a password without an @ behind it"
+            "has an invalid port. Use a number up to 65535, or end the password with @"
         }
-        ParseError::EmptyHost => "names no host",
-        _ => "has a host that is no name and no address",
+        ParseError::EmptyHost => "has no host",
+        _ => "has an invalid host name or IP address",
     })?;
     let host = url.host_str().unwrap_or_default();
     let host = decode(host.trim_start_matches('[').trim_end_matches(']'))?;
     if host.is_empty() {
-        return Err("names no host".to_owned());
+        return Err("has no host".to_owned());
     }
     let port = url.port().unwrap_or(port);
     if port == 0 {
-        return Err("names port 0".to_owned());
+        return Err("has port 0, which is invalid".to_owned());
     }
-    // Where an encoded @ is in it, so is a password.
+    // A host with an encoded `@` contains a password, which would be logged as part of the address.
     if host.contains(|c: char| c.is_control() || "@/?#\"'`".contains(c)) {
         return Err(
-            "has a letter in its host that no host has; the @ before it is not encoded".to_owned(),
+            "has an invalid character in its host. Do not percent-encode the @ before the host"
+                .to_owned(),
         );
     }
     Ok(Endpoint { host, port })
 }
 
-fn decode(text: &str) -> Read<String> {
+fn decode(text: &str) -> Parsed<String> {
     if text.contains(char::is_control) {
-        return Err("has a line break or another control character in it: was a password read with the end of its \
-                    line?".to_owned());
+        return Err("contains a line break or another control character. Check the password for a trailing \
+                    newline".to_owned());
     }
     let decoded = percent_encoding::percent_decode_str(text).decode_utf8();
-    let decoded = decoded.map_err(|_| "is not UTF-8 once decoded; in a password write % as %25")?;
+    let decoded = decoded
+        .map_err(|_| "is not valid UTF-8 after percent-decoding. In a password, write % as %25")?;
     Ok(decoded.into_owned())
 }
 
-/// What the options say.
+/// The options from the query of a URL.
 #[derive(Default)]
-struct Options {
+struct Query {
     login: Login,
     sentinel_login: Login,
     db: Option<u32>,
@@ -299,8 +322,8 @@ struct Options {
     tls_check_hostname: Option<bool>,
 }
 
-/// What an option is about, whichever client it was written for.
-enum Subject {
+/// The meaning of a query option, whichever Redis client it was written for.
+enum QueryOption {
     Db,
     MinReplicas,
     User,
@@ -309,20 +332,20 @@ enum Subject {
     SentinelPassword,
     ServerName,
     SentinelServerName,
-    /// Whether a certificate must be for the server's name.
+    /// Whether the certificate must match the server's name.
     CheckHostname,
-    /// Whether TLS is spoken, which the scheme says here.
+    /// Whether to use TLS. It must agree with the scheme.
     Tls,
-    /// Whether a server's certificate is checked.
-    Check,
-    /// How another client does its own work, or what is so here anyway: nothing follows from these values.
-    Nothing(&'static [&'static str]),
-    /// Something that is not said in a URL here; the text says where it is.
-    Elsewhere(&'static str),
+    /// Whether to verify the server's certificate. A URL cannot turn this off.
+    Verify,
+    /// An option that is safe to ignore, with its valid values. An empty list allows any value.
+    Ignored(&'static [&'static str]),
+    /// An option that must be set somewhere else. The string tells the user where.
+    Unsupported(&'static str),
 }
 
-/// Options of other clients about connections, pools and texts that this one has no use for.
-const OF_OTHERS: [&str; 26] = [
+/// Options of other Redis clients for pools, retries and encodings, which do not affect locks.
+const IGNORED_OPTIONS: [&str; 26] = [
     "autoresubscribe",
     "clientname",
     "connectionname",
@@ -351,148 +374,145 @@ const OF_OTHERS: [&str; 26] = [
     "stringnumbers",
 ];
 
-const CERTIFICATES: &str =
-    "certificates are given to the client (tls_ca_pem, tls_cert_pem, tls_key_pem)";
-const CHECK: &str = "only the client can be told not to check certificates (tls_verify)";
-const LIMITS: &str = "time limits are given to the client (node_timeout, connect_timeout)";
-const PREFIX: &str = "what keys begin with is given to the client (key_prefix)";
-const PRIMARY: &str = "the primary's name is the path of redis+sentinel://host,host/name";
-const UNKNOWN: &str = "takes no options but db, user, password, min_replicas and tls_server_name; set others on the \
-                       client, and write an & in a password as %26";
-const USE_TLS: &str =
-    "has an option about TLS, and its scheme is one without: begin with rediss://";
+const CERTIFICATES: &str = "Set certificates with tls_ca_pem, tls_cert_pem and tls_key_pem instead";
+const CHECK: &str = "cannot turn off certificate verification. Set tls_verify instead";
+const LIMITS: &str = "Set timeouts with node_timeout and connect_timeout instead";
+const PREFIX: &str = "Set the prefix with key_prefix instead";
+const PRIMARY: &str = "Put the primary's name in the path instead: redis+sentinel://host,host/name";
+const UNKNOWN: &str = "has an unknown query option. Supported options include db, user, password, min_replicas and \
+                       tls_server_name. Set other options on the client. In a password, write & as %26";
+const USE_TLS: &str = "has a TLS option, but its scheme does not use TLS. Use rediss://";
 
-/// The subject of an option, which clients write as `ssl_cert_reqs`, `sslCertReqs` or `ssl-cert-reqs`.
-fn subject(name: &str) -> Option<Subject> {
+/// Classifies an option name. `ssl_cert_reqs`, `sslCertReqs` and `ssl-cert-reqs` are equivalent.
+fn classify(name: &str) -> Option<QueryOption> {
     let name: String = name
         .chars()
         .filter(|letter| !"_-".contains(*letter))
         .collect();
     Some(match name.to_ascii_lowercase().as_str() {
-        "db" | "database" => Subject::Db,
-        "minreplicas" => Subject::MinReplicas,
-        "user" | "username" => Subject::User,
-        "password" => Subject::Password,
-        "sentineluser" | "sentinelusername" => Subject::SentinelUser,
-        "sentinelpassword" => Subject::SentinelPassword,
-        "tlsservername" | "sslservername" | "servername" => Subject::ServerName,
-        "sentineltlsservername" => Subject::SentinelServerName,
-        "tlscheckhostname" => Subject::CheckHostname,
-        "ssl" | "tls" => Subject::Tls,
-        "sslcertreqs" | "sslcheckhostname" | "rejectunauthorized" => Subject::Check,
-        "family" => Subject::Nothing(&["0", "4", "6"]),
-        "protocol" => Subject::Nothing(&["2", "3"]),
-        "keyprefix" | "prefix" => Subject::Elsewhere(PREFIX),
-        "mastername" | "servicename" | "sentinelmasterid" => Subject::Elsewhere(PRIMARY),
-        other if OF_OTHERS.contains(&other) => Subject::Nothing(&[]),
-        other if other.contains("timeout") => Subject::Elsewhere(LIMITS),
+        "db" | "database" => QueryOption::Db,
+        "minreplicas" => QueryOption::MinReplicas,
+        "user" | "username" => QueryOption::User,
+        "password" => QueryOption::Password,
+        "sentineluser" | "sentinelusername" => QueryOption::SentinelUser,
+        "sentinelpassword" => QueryOption::SentinelPassword,
+        "tlsservername" | "sslservername" | "servername" => QueryOption::ServerName,
+        "sentineltlsservername" => QueryOption::SentinelServerName,
+        "tlscheckhostname" => QueryOption::CheckHostname,
+        "ssl" | "tls" => QueryOption::Tls,
+        "sslcertreqs" | "sslcheckhostname" | "rejectunauthorized" => QueryOption::Verify,
+        "family" => QueryOption::Ignored(&["0", "4", "6"]),
+        "protocol" => QueryOption::Ignored(&["2", "3"]),
+        "keyprefix" | "prefix" => QueryOption::Unsupported(PREFIX),
+        "mastername" | "servicename" | "sentinelmasterid" => QueryOption::Unsupported(PRIMARY),
+        other if IGNORED_OPTIONS.contains(&other) => QueryOption::Ignored(&[]),
+        other if other.contains("timeout") => QueryOption::Unsupported(LIMITS),
         other if other.starts_with("ssl") || other.starts_with("tls") => {
-            Subject::Elsewhere(CERTIFICATES)
+            QueryOption::Unsupported(CERTIFICATES)
         }
         _ => return None,
     })
 }
 
-impl Options {
-    /// Reads what follows the `?`; an error says what is wrong and holds nothing of the text.
+impl Query {
+    /// Parses the text after the `?`. `decode` percent-decodes a value.
     fn read(
         query: &str,
         is_tls: bool,
         decode: impl Fn(&str) -> Result<String, String>,
-    ) -> Result<Options, String> {
-        let mut options = Options::default();
+    ) -> Result<Query, String> {
+        let mut options = Query::default();
         for option in query.split('&').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let value = decode(value)?;
             let word = value.to_ascii_lowercase();
             let is_on = matches!(&*word, "" | "true" | "1" | "yes" | "on");
-            match subject(name).ok_or(UNKNOWN)? {
-                Subject::Db => put(&mut options.db, number(&value, "db")?, "databases")?,
-                Subject::MinReplicas => {
+            match classify(name).ok_or(UNKNOWN)? {
+                QueryOption::Db => set_once(&mut options.db, number(&value, "db")?, "databases")?,
+                QueryOption::MinReplicas => {
                     let number = number(&value, "min_replicas")?;
-                    put(&mut options.min_replicas, number, "values of min_replicas")?;
+                    set_once(&mut options.min_replicas, number, "values of min_replicas")?;
                 }
-                Subject::User => put(&mut options.login.user, value, "users")?,
-                Subject::Password => put(&mut options.login.password, value, "passwords")?,
-                Subject::SentinelUser => {
-                    put(&mut options.sentinel_login.user, value, "users")?;
+                QueryOption::User => set_once(&mut options.login.user, value, "users")?,
+                QueryOption::Password => set_once(&mut options.login.password, value, "passwords")?,
+                QueryOption::SentinelUser => {
+                    set_once(&mut options.sentinel_login.user, value, "users")?;
                 }
-                Subject::SentinelPassword => {
-                    put(&mut options.sentinel_login.password, value, "passwords")?;
+                QueryOption::SentinelPassword => {
+                    set_once(&mut options.sentinel_login.password, value, "passwords")?;
                 }
-                Subject::ServerName | Subject::SentinelServerName | Subject::CheckHostname
+                QueryOption::ServerName
+                | QueryOption::SentinelServerName
+                | QueryOption::CheckHostname
                     if !is_tls =>
                 {
                     return Err(USE_TLS.to_owned());
                 }
-                Subject::ServerName => put_server_name(&mut options.tls_server_name, value)?,
-                Subject::SentinelServerName => {
-                    put_server_name(&mut options.sentinel_tls_server_name, value)?;
+                QueryOption::ServerName => set_server_name(&mut options.tls_server_name, value)?,
+                QueryOption::SentinelServerName => {
+                    set_server_name(&mut options.sentinel_tls_server_name, value)?;
                 }
-                Subject::CheckHostname => {
+                QueryOption::CheckHostname => {
                     let check = checks_hostname(&word)?;
-                    put(
+                    set_once(
                         &mut options.tls_check_hostname,
                         check,
                         "values of tls_check_hostname",
                     )?;
                 }
-                Subject::Tls if is_on == is_tls => {}
-                Subject::Tls if is_on => return Err(USE_TLS.to_owned()),
-                Subject::Tls => {
-                    return Err(
-                        "switches TLS off, and its scheme asks for it: begin with redis://"
-                            .to_owned(),
-                    );
+                QueryOption::Tls if is_on == is_tls => {}
+                QueryOption::Tls if is_on => return Err(USE_TLS.to_owned()),
+                QueryOption::Tls => {
+                    return Err("turns TLS off, but its scheme uses TLS. Use redis://".to_owned());
                 }
-                Subject::Check | Subject::Elsewhere(CERTIFICATES) if !is_tls => {
+                QueryOption::Verify | QueryOption::Unsupported(CERTIFICATES) if !is_tls => {
                     return Err(USE_TLS.to_owned());
                 }
-                Subject::Check if is_on || matches!(&*word, "required" | "cert_required") => {}
-                Subject::Check => return Err(CHECK.to_owned()),
-                // What is read as such a value may be the rest of a password.
-                Subject::Nothing(values) => {
-                    let is_one = values.is_empty() || values.contains(&&*word);
-                    if !is_one || value.contains(['@', '/', '?', '#']) {
-                        return Err("has an option with a value that it cannot have".to_owned());
+                QueryOption::Verify if is_on || matches!(&*word, "required" | "cert_required") => {}
+                QueryOption::Verify => return Err(CHECK.to_owned()),
+                // A value with URL delimiters may be the rest of an unencoded password.
+                QueryOption::Ignored(values) => {
+                    let is_allowed = values.is_empty() || values.contains(&&*word);
+                    if !is_allowed || value.contains(['@', '/', '?', '#']) {
+                        return Err("has a query option with an invalid value".to_owned());
                     }
                 }
-                Subject::Elsewhere(why) => {
-                    return Err(format!("has an option that it cannot have: {why}"));
+                QueryOption::Unsupported(why) => {
+                    return Err(format!("has an unsupported query option. {why}"));
                 }
             }
         }
         Ok(options)
     }
 
-    /// True where `text` has an option in it, such as `?db=1`.
-    fn are_in(text: &str) -> bool {
+    /// Returns whether `text` contains a known query option, such as `?db=1`.
+    fn has_known_option(text: &str) -> bool {
         let mut options = text.split(['?', '&']).skip(1);
         options.any(|option| {
             option
                 .split_once('=')
-                .is_some_and(|(name, _)| subject(name).is_some())
+                .is_some_and(|(name, _)| classify(name).is_some())
         })
     }
 }
 
-/// Notes what an option says, which may be said twice if it is the same.
-fn put<T: PartialEq>(place: &mut Option<T>, value: T, what: &str) -> Result<(), String> {
-    match place {
-        Some(there) if *there != value => Err(format!("names two {what}")),
+/// Stores `value`, unless the URL already gave a different value. `what` is the plural noun for the error.
+fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, what: &str) -> Result<(), String> {
+    match slot {
+        Some(previous) if *previous != value => Err(format!("has two different {what}")),
         _ => {
-            *place = Some(value);
+            *slot = Some(value);
             Ok(())
         }
     }
 }
 
-fn put_server_name(place: &mut Option<String>, name: String) -> Result<(), String> {
+fn set_server_name(slot: &mut Option<String>, name: String) -> Result<(), String> {
     if ServerName::try_from(name.as_str()).is_err() {
         let why = "has an invalid TLS server name: use a host name or IP address, without a port or wildcard";
         return Err(why.to_owned());
     }
-    put(place, name, "TLS server names")
+    set_once(slot, name, "TLS server names")
 }
 
 /// Parses `tls_check_hostname`. Only an explicit `false` turns the check off.
@@ -510,7 +530,7 @@ fn checks_hostname(word: &str) -> Result<bool, String> {
 fn number<T: std::str::FromStr>(value: &str, what: &str) -> Result<T, String> {
     value
         .parse()
-        .map_err(|_| format!("{what} must be a number, and not as large as that"))
+        .map_err(|_| format!("has an invalid {what}: expected a small non-negative integer"))
 }
 
 #[cfg(test)]

@@ -1,37 +1,39 @@
-//! The one error table: kind, frozen number, code, whether a retry can help.
+//! The categories by which programs handle an error: its kind, and the state of a rejected ticket.
+//!
+//! All languages share these names, numbers and codes, and they never change.
 
 use crate::error::words;
 
-/// Declares [`ErrorKind`] and everything derived from a row of the table.
+/// Declares [`ErrorKind`] from rows of the form `Name = number, code, is_retryable;`.
 macro_rules! error_table {
     ($( $(#[$doc:meta])* $kind:ident = $number:literal, $code:literal, $retryable:literal; )*) => {
-        /// What went wrong, as one row of the error table shared by all languages.
+        /// The category of an [`Error`](crate::Error). All languages have the same kinds.
         ///
-        /// Numbers are frozen: a retired number is never used again.
+        /// The number of a kind never changes and is never reused.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum ErrorKind { $( $(#[$doc])* $kind, )* }
 
         impl ErrorKind {
-            /// Every row of the table, in order.
+            /// All kinds.
             pub const ALL: &'static [ErrorKind] = &[ $( ErrorKind::$kind, )* ];
 
-            /// The frozen number, negative, as the C binding returns it.
+            /// Returns the negative status number that the C binding uses for this kind.
             pub const fn number(self) -> i32 {
                 match self { $( ErrorKind::$kind => $number, )* }
             }
 
-            /// The stable code string, such as `QUORLOCK_TIMEOUT`.
+            /// Returns the stable code, such as `QUORLOCK_TIMEOUT`.
             pub const fn code(self) -> &'static str {
                 match self { $( ErrorKind::$kind => $code, )* }
             }
 
-            /// The row's name, such as `QuorumUnavailable`.
+            /// Returns the name of the variant, such as `QuorumUnavailable`.
             pub const fn name(self) -> &'static str {
                 match self { $( ErrorKind::$kind => stringify!($kind), )* }
             }
 
-            /// True where the same call, made again later, can succeed with nothing else changed.
+            /// Returns whether the same call can succeed if it is retried later.
             pub const fn is_retryable(self) -> bool {
                 match self { $( ErrorKind::$kind => $retryable, )* }
             }
@@ -40,51 +42,49 @@ macro_rules! error_table {
 }
 
 error_table! {
-    /// Somebody else holds the lock and the caller did not want to wait.
+    /// The lock is already held, and the call was set not to wait.
     Contended = -1, "QUORLOCK_CONTENDED", true;
-    /// The wait ended before the lock became free.
+    /// The wait timed out before the lock became available.
     Timeout = -2, "QUORLOCK_TIMEOUT", true;
-    /// Too few nodes answered, so nobody can tell who holds the lock.
+    /// Too few nodes responded to determine who holds the lock.
     QuorumUnavailable = -3, "QUORLOCK_QUORUM_UNAVAILABLE", true;
-    /// The lease ended while it was in use.
+    /// The lock was lost while it was in use.
     LeaseLost = -4, "QUORLOCK_LEASE_LOST", false;
-    /// The caller does not hold what it wants to change: released, handed over, or a dead ticket.
+    /// The caller does not hold the lock: it was released or detached, or the ticket cannot be adopted.
     NotHeld = -5, "QUORLOCK_NOT_HELD", false;
-    /// The caller gave up.
+    /// The caller cancelled the call.
     Cancelled = -6, "QUORLOCK_CANCELLED", true;
-    /// An argument is outside its bounds; nothing was sent.
+    /// An argument is invalid. Nothing was sent to the nodes.
     InvalidArgument = -10, "QUORLOCK_INVALID_ARGUMENT", false;
-    /// The client's configuration is wrong, or the servers contradict it.
+    /// The client's configuration is invalid, or does not match the servers.
     Config = -11, "QUORLOCK_INVALID_CONFIG", false;
     /// The client was closed.
     Closed = -12, "QUORLOCK_CLOSED", false;
-    /// The object belongs to the parent of this forked process.
+    /// The object was created before a fork and cannot be used in the child process.
     Forked = -13, "QUORLOCK_FORKED", false;
-    /// A server broke the protocol.
+    /// A server sent an invalid reply.
     Protocol = -20, "QUORLOCK_PROTOCOL", true;
     /// A bug in Quorlock.
     Internal = -99, "QUORLOCK_INTERNAL", false;
 }
 
-/// What became of a ticket that could not be adopted, or not be read.
+/// The reason why a ticket could not be adopted or decoded. A ticket passes a held lock to another process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TicketState {
-    /// It was used and its work is done: a duplicate can stop.
+    /// The ticket's job has already completed. A duplicate of the job can be dropped.
     Spent,
-    /// Another has adopted it and holds the lock.
+    /// Another worker has adopted the ticket and holds the lock.
     Adopted,
-    /// Its lease ran out before it was adopted, or was released: the lock can be acquired afresh, once nobody else
-    /// holds it.
+    /// The lock expired or was released before the ticket was adopted. It can be acquired again when it is free.
     Expired,
-    /// Its text was made by a newer version of Quorlock, which can read it: put its job off, and a worker that has been
-    /// upgraded does it.
+    /// A newer version of Quorlock created the ticket. Requeue the job, so that an upgraded worker can run it.
     Newer,
 }
 
 impl TicketState {
     words! {
-        /// The state in one stable lower-case word.
+        /// Returns the stable lowercase name of the state.
         self;
         TicketState::Spent => "spent",
         TicketState::Adopted => "adopted",

@@ -1,4 +1,7 @@
-//! Errors: one table of kinds, and in every failed operation what each node said.
+//! The engine's single error type.
+//!
+//! An [`Error`] has a stable kind for programs and a message for people. If nodes were contacted, it also has the
+//! outcome of each node. Messages never contain a secret, or text from a server, which can echo a secret.
 
 mod kind;
 mod names;
@@ -20,7 +23,7 @@ pub(crate) use words::words;
 /// A result with Quorlock's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why an operation failed: its kind, the resource, and one outcome per node.
+/// The reason why an operation failed, with the lock's name and the outcome of each node.
 ///
 /// ```
 /// # use quorlock::{blocking::Client, ErrorKind};
@@ -36,7 +39,7 @@ struct Inner {
     kind: ErrorKind,
     message: Cow<'static, str>,
     field: Option<String>,
-    /// What the caller named the field, where it has two names.
+    /// The argument's name as the caller typed it, if the argument has several names.
     typed: Option<Cow<'static, str>>,
     resource: Option<String>,
     operation: Option<&'static str>,
@@ -47,7 +50,7 @@ struct Inner {
 }
 
 impl Error {
-    /// An error of `kind`, with a message that holds no secret and no server text.
+    /// Creates an error. `message` must not contain a secret or text from a server.
     pub(crate) fn new(kind: ErrorKind, message: impl Into<Cow<'static, str>>) -> Self {
         Error(Box::new(Inner {
             kind,
@@ -63,15 +66,16 @@ impl Error {
         }))
     }
 
-    /// `InvalidArgument` for a value outside its bounds, named by its path, such as `acquire.ttl_ms`.
-    /// Bindings use it for what their language lets through and Rust would not.
+    /// Creates an `InvalidArgument` error for `field`, such as `acquire.ttl_ms`.
+    ///
+    /// Bindings use this for invalid values that Rust's types rule out.
     pub fn invalid(field: impl Into<String>, message: impl Into<Cow<'static, str>>) -> Self {
         let mut error = Error::new(ErrorKind::InvalidArgument, message);
         error.0.field = Some(field.into());
         error
     }
 
-    /// A wrong setting, named by its path, such as `nodes[2]`.
+    /// Creates a `Config` error for `field`, such as `nodes[2]`.
     pub(crate) fn config(field: impl Into<String>, message: impl Into<Cow<'static, str>>) -> Self {
         let mut error = Error::new(ErrorKind::Config, message);
         error.0.field = Some(field.into());
@@ -104,54 +108,57 @@ impl Error {
         self
     }
 
-    /// The row of the error table.
+    /// Returns the kind of error.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// The stable code, such as `QUORLOCK_TIMEOUT`.
+    /// Returns the stable code of the error's kind, such as `QUORLOCK_TIMEOUT`.
     pub fn code(&self) -> &'static str {
         self.0.kind.code()
     }
 
-    /// What went wrong, in words, without the outcomes.
+    /// Returns the message, without the operation, the argument and the outcomes. Its wording is not stable.
     pub fn message(&self) -> &str {
         &self.0.message
     }
 
-    /// The path of the argument or option that is wrong, if one is, such as `acquire.wait_ms`: the same in all
-    /// languages, for programs. The text names it as the caller does; see [`Error::renamed`].
+    /// Returns the path of the invalid argument or option, such as `acquire.wait_ms`, if the error is about one.
+    ///
+    /// The path is stable and is the same in all languages. For the name that the caller typed, see [`Error::renamed`].
     pub fn field(&self) -> Option<&str> {
         self.0.field.as_deref()
     }
 
-    /// The resource the operation was about.
+    /// Returns the name of the lock, if the operation had one.
     pub fn resource(&self) -> Option<&str> {
         self.0.resource.as_deref()
     }
 
-    /// The operation, such as `acquire`.
+    /// Returns the operation that failed, such as `acquire`.
     pub fn operation(&self) -> Option<&'static str> {
         self.0.operation
     }
 
-    /// What became of the ticket, where one was refused: `NotHeld` of an adoption, or `InvalidArgument` for a text that
-    /// only a newer version can read.
+    /// Returns why a ticket was rejected.
+    ///
+    /// This is set if adopting fails with `NotHeld`, and if decoding fails with `InvalidArgument` because a newer
+    /// version created the ticket.
     pub fn ticket_state(&self) -> Option<TicketState> {
         self.0.ticket
     }
 
-    /// How many rounds were tried.
+    /// Returns the number of attempts that were made.
     pub fn attempts(&self) -> u32 {
         self.0.attempts
     }
 
-    /// How long the operation ran.
+    /// Returns how long the operation ran.
     pub fn elapsed(&self) -> Duration {
         self.0.elapsed
     }
 
-    /// What each node said in the last round; empty where no node was asked.
+    /// Returns the outcome of each node in the last attempt. The slice is empty if no node was contacted.
     pub fn outcomes(&self) -> &[NodeOutcome] {
         &self.0.outcomes
     }

@@ -1,4 +1,6 @@
-//! What one node said in an operation.
+//! The result of an operation on a single node, which errors and reports list for each node.
+//!
+//! A [`NodeStatus`] is the node's answer. A [`Fault`] is the reason why a node gave no usable answer.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,53 +8,52 @@ use std::time::Duration;
 
 use crate::error::words;
 
-/// One node's part in an operation: which node, what it said, how long it took.
+/// The result of an operation on one node.
 ///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new is a
-/// [`NodeStatus`].
+/// This struct is exhaustive and will not get new fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeOutcome {
-    /// The node's address without user, password or query.
+    /// The node's address without credentials.
     pub node: String,
-    /// What it said.
+    /// The node's answer.
     pub status: NodeStatus,
-    /// From sending to the answer, or to the end of waiting for one.
+    /// The time from sending the command until the reply arrived or the client stopped waiting.
     pub elapsed: Duration,
 }
 
-/// What a node said.
+/// The answer of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeStatus {
-    /// It did what was asked.
+    /// The node performed the request.
     Granted,
-    /// Another owner holds the key there.
+    /// Another owner holds the key on this node.
     HeldByAnother {
-        /// How long the other's key still lives on that node, if it told.
+        /// The remaining TTL of the key, if the node reported it.
         ttl: Option<Duration>,
-        /// True where the value is not one of Quorlock's.
+        /// Whether something other than Quorlock wrote the key.
         foreign: bool,
     },
-    /// The same, and a newer version of Quorlock wrote what this one cannot read there.
+    /// A newer version of Quorlock holds the key, in a format that this version cannot read.
     HeldByNewer {
-        /// How long it still lives on that node, if it told.
+        /// The remaining TTL of the key, if the node reported it.
         ttl: Option<Duration>,
     },
-    /// The key is free but earlier waiters stand in the queue.
+    /// The key is free, but other waiters are ahead in the queue.
     Queued,
-    /// The key is not there (any more).
+    /// The key does not exist.
     Missing,
-    /// The ticket was used and its work finished.
+    /// The ticket's job has already completed.
     Spent,
-    /// It could not serve the command.
+    /// The node could not run the command.
     Faulted(Fault),
-    /// Asked, and the matter was settled before it answered.
+    /// The command was sent, but the result was decided before this node replied.
     Unheard,
-    /// Not asked: the matter was settled without it.
+    /// The result was decided without contacting this node.
     NotAsked,
 }
 
-/// What was wrong with the nodes that could not serve, in one text; empty where there are none.
+/// Lists each node that has a fault, separated by commas. Returns an empty string if there are none.
 pub(crate) fn describe_faults(outcomes: &[NodeOutcome]) -> String {
     let faults = outcomes.iter().filter_map(|outcome| match &outcome.status {
         NodeStatus::Faulted(fault) => Some(format!("{} {fault}", outcome.node)),
@@ -63,7 +64,7 @@ pub(crate) fn describe_faults(outcomes: &[NodeOutcome]) -> String {
 
 impl NodeStatus {
     words! {
-        /// The status in one stable lower-case word.
+        /// Returns the stable lowercase name of the status.
         &self;
         NodeStatus::Granted => "granted",
         NodeStatus::HeldByAnother { .. } | NodeStatus::HeldByNewer { .. } => "held_by_another",
@@ -81,61 +82,65 @@ impl fmt::Display for NodeOutcome {
         write!(f, "{} ", self.node)?;
         match &self.status {
             NodeStatus::Granted => write!(f, "granted")?,
-            NodeStatus::HeldByAnother { foreign: false, .. } => write!(f, "held by another")?,
+            NodeStatus::HeldByAnother { foreign: false, .. } => write!(f, "held by another owner")?,
             NodeStatus::HeldByAnother { foreign: true, .. } => {
                 write!(f, "key exists but was not written by Quorlock")?
             }
             NodeStatus::HeldByNewer { .. } => write!(f, "held by a newer version of Quorlock")?,
-            NodeStatus::Queued => write!(f, "others wait before us")?,
-            NodeStatus::Missing => write!(f, "no key")?,
-            NodeStatus::Spent => write!(f, "ticket spent")?,
+            NodeStatus::Queued => write!(f, "other waiters are ahead in the queue")?,
+            NodeStatus::Missing => write!(f, "key not found")?,
+            NodeStatus::Spent => write!(f, "ticket already consumed")?,
             NodeStatus::Faulted(fault) => write!(f, "{fault}")?,
-            NodeStatus::Unheard => write!(f, "not waited for")?,
-            NodeStatus::NotAsked => write!(f, "not asked")?,
+            NodeStatus::Unheard => write!(f, "reply not awaited")?,
+            NodeStatus::NotAsked => write!(f, "not contacted")?,
         }
-        write!(f, " ({:.1} ms)", self.elapsed.as_secs_f64() * 1e3)
+        // A node that fails without any I/O would otherwise show "timed out (0.0 ms)".
+        if self.elapsed >= Duration::from_micros(50) {
+            write!(f, " ({:.1} ms)", self.elapsed.as_secs_f64() * 1e3)?;
+        }
+        Ok(())
     }
 }
 
-/// The class of a [`Fault`]; it decides what a vote means and whether trying again can help.
+/// The category of a [`Fault`]. It determines how the node's vote is counted and whether a retry can help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FaultClass {
-    /// No connection could be made (refused, name not found, no route).
+    /// The client could not connect: the connection was refused, the name did not resolve, or there was no route.
     Unreachable,
-    /// The connection ended before the reply came.
+    /// The connection closed before the reply arrived.
     Disconnected,
-    /// No reply within the node timeout.
+    /// The node did not reply within the node timeout.
     Timeout,
-    /// The connection has an older command unanswered; nothing more is sent until it moves.
+    /// The command was not sent, because an earlier command on the connection is overdue.
     Stalled,
-    /// The server asks to come back later (`LOADING`, `BUSY`, `TRYAGAIN`, too many clients …).
+    /// The server is temporarily unavailable, for example `LOADING`, `BUSY`, `TRYAGAIN` or too many clients.
     Transient,
-    /// An operator must act (`OOM`, `MISCONF`, `NOREPLICAS`, `READONLY`).
+    /// The server needs an operator's attention, for example `OOM`, `MISCONF`, `NOREPLICAS` or `READONLY`.
     Operator,
-    /// Authentication or access rights; permanent until somebody changes them.
+    /// Authentication failed, or the user lacks an ACL permission.
     Permission,
-    /// The node is a cluster member or was told a key of another slot.
+    /// The server's cluster role does not fit the request, for example because it does not own the key's slot.
     Topology,
-    /// The server lacks a command that is needed, or is not allowed to use it.
+    /// A required command is missing or disabled on the server.
     Unsupported,
-    /// The key holds a value of another type: a foreign lock format. Never deleted.
+    /// The key holds a Redis type that Quorlock does not use for it. Quorlock never deletes such a key.
     ForeignFormat,
-    /// Not a reply to the command: wrong type, garbage, oversized.
+    /// The reply was malformed, too large or of the wrong type.
     Protocol,
     /// The TLS handshake failed.
     Tls,
-    /// An error reply of a kind this version does not know.
+    /// The server returned an error that this version does not recognize.
     Unknown,
     /// The client was closed.
     Closed,
-    /// The node lost data or may have, and does not vote yet.
+    /// The restart guard excludes the node from voting, because it may have lost data.
     Guarded,
 }
 
 impl FaultClass {
     words! {
-        /// The class in one stable lower-case word, as logs and metrics show it.
+        /// Returns the stable lowercase name of the class, as used in logs and metrics.
         self;
         FaultClass::Unreachable => "unreachable",
         FaultClass::Disconnected => "disconnected",
@@ -154,7 +159,7 @@ impl FaultClass {
         FaultClass::Guarded => "guarded",
     }
 
-    /// True where waiting cannot help: a majority of these ends a call at once.
+    /// Returns whether retrying cannot help. A call fails immediately if a majority of nodes has such a fault.
     pub const fn is_permanent(self) -> bool {
         matches!(
             self,
@@ -163,24 +168,24 @@ impl FaultClass {
     }
 }
 
-/// One node's failure to serve a command.
+/// The reason why one node could not run a command.
 ///
-/// The detail is written by Quorlock or is a reply's first word from a known list: server text is
-/// never passed on, because servers echo arguments, and an argument can be a password or a token.
+/// The detail never repeats a server's error message, only a known error prefix such as `NOAUTH`. Servers echo
+/// arguments in their messages, and an argument can be a password or a token.
 ///
-/// Closed: programs make it and take it apart, so it gets no further field. What is new is a [`FaultClass`].
+/// This struct is exhaustive and will not get new fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// What kind of failure.
+    /// The category of the failure.
     pub class: FaultClass,
-    /// A few words for a human; never server text, never a secret.
+    /// A short description for people. It contains no secret.
     pub detail: Cow<'static, str>,
-    /// False only where the command certainly did not run: never sent, or refused by the server.
+    /// Whether the command may have run. This is `false` only if it was never sent or the server rejected it.
     pub may_have_run: bool,
 }
 
 impl Fault {
-    /// A fault of a command that certainly had no effect.
+    /// Creates a fault for a command that certainly had no effect.
     pub fn refused(class: FaultClass, detail: impl Into<Cow<'static, str>>) -> Self {
         Fault {
             class,
@@ -189,7 +194,7 @@ impl Fault {
         }
     }
 
-    /// A fault of a command that may have run: it was sent, and no definite reply came.
+    /// Creates a fault for a command that was sent but got no definite reply, and so may have run.
     pub fn unresolved(class: FaultClass, detail: impl Into<Cow<'static, str>>) -> Self {
         Fault {
             class,

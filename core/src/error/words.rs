@@ -1,10 +1,10 @@
-//! Stable words for the values of an enum.
+//! A macro that gives each variant of a public enum a stable name, for logs, JSON and the bindings.
 
-/// Declares `name()` and `NAMES` of an enum in one place: the match is exhaustive, so no word can be missing
-/// from the list that bindings and `tests/vectors` are held against.
+/// Declares `name()` and `NAMES` inside the `impl` of an enum. The match is exhaustive, so `NAMES` is always complete.
+/// Tests compare `NAMES` with the bindings through `tests/vectors`.
 macro_rules! words {
     ($(#[$doc:meta])* &$me:ident; $($value:pat => $word:literal,)*) => {
-        /// Every word that `name` can say.
+        /// All values that `name` can return.
         pub const NAMES: &'static [&'static str] = &[$($word),*];
 
         $(#[$doc])*
@@ -13,7 +13,7 @@ macro_rules! words {
         }
     };
     ($(#[$doc:meta])* $me:ident; $($value:pat => $word:literal,)*) => {
-        /// Every word that `name` can say.
+        /// All values that `name` can return.
         pub const NAMES: &'static [&'static str] = &[$($word),*];
 
         $(#[$doc])*
