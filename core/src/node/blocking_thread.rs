@@ -18,14 +18,14 @@ pub(crate) async fn run_on_thread<T: Send + 'static>(
     if !HAS_THREADS {
         return Some(work());
     }
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let work = move || {
         // The receiver is gone if the caller timed out or the client was closed.
-        let _ = tell.send(work());
+        let _ = sender.send(work());
     };
     let thread = thread::Builder::new()
         .name(name.into())
         .stack_size(stack_bytes);
     spawn_without_signals(thread, work).ok()?;
-    told.await.ok()
+    receiver.await.ok()
 }

@@ -67,8 +67,8 @@ pub trait Node: Send + Sync + 'static {
 
     /// Returns true if the node is connected and the restart guard has yet to decide whether its votes count.
     fn is_unsettled(&self) -> bool {
-        let standing = self.vote_status();
-        standing.as_ref().is_some_and(VoteStatus::is_unsettled)
+        let vote_status = self.vote_status();
+        vote_status.as_ref().is_some_and(VoteStatus::is_unsettled)
     }
 
     /// Returns the unique id of the server process that the latest connection reached, even if that connection is now
@@ -123,10 +123,7 @@ impl ConnectionState {
     /// Returns the connection's capabilities, or `None` while disconnected.
     pub fn capabilities(&self) -> Option<Capabilities> {
         match self {
-            ConnectionState::Up {
-                capabilities: abilities,
-                ..
-            } => Some(*abilities),
+            ConnectionState::Up { capabilities, .. } => Some(*capabilities),
             ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
@@ -134,10 +131,7 @@ impl ConnectionState {
     /// Returns the vote status, or `None` while disconnected.
     pub fn vote_status(&self) -> Option<&VoteStatus> {
         match self {
-            ConnectionState::Up {
-                vote_status: standing,
-                ..
-            } => Some(standing),
+            ConnectionState::Up { vote_status, .. } => Some(vote_status),
             ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }
@@ -150,10 +144,7 @@ impl ConnectionState {
     /// Returns the problem of a connected node, if it has one.
     pub fn degradation(&self) -> Option<&Degradation> {
         match self {
-            ConnectionState::Up {
-                degradation: trouble,
-                ..
-            } => trouble.as_ref(),
+            ConnectionState::Up { degradation, .. } => degradation.as_ref(),
             ConnectionState::Connecting | ConnectionState::Down(_) => None,
         }
     }

@@ -45,15 +45,15 @@ impl CancelFlag {
 
     /// Cancels the attempt.
     pub fn set(&self) {
-        if let Some(given_up) = &self.0 {
-            given_up.store(true, Ordering::SeqCst);
+        if let Some(flag) = &self.0 {
+            flag.store(true, Ordering::SeqCst);
         }
     }
 
     /// Returns true if the attempt was cancelled.
     pub fn is_set(&self) -> bool {
-        let given_up = self.0.as_ref();
-        given_up.is_some_and(|given_up| given_up.load(Ordering::SeqCst))
+        let flag = self.0.as_ref();
+        flag.is_some_and(|flag| flag.load(Ordering::SeqCst))
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Response {
 /// A receiver of responses. It runs on the node's driver task, so it must not block.
 pub trait Listener: Send + Sync {
     /// Handles one node's response.
-    fn on_response(&self, answered: Response);
+    fn on_response(&self, response: Response);
 }
 
 /// The sender of one response. If it is dropped unused, it responds with a `Closed` fault, so that no caller waits
@@ -134,14 +134,14 @@ impl Mailbox {
     /// Waits for the next response. Never returns if no response is outstanding.
     pub async fn next(&self) -> Response {
         poll_fn(|context| {
-            let mut letters = self.lock();
-            match letters.first.take() {
-                Some(answered) => {
-                    letters.first = letters.later.pop_front();
-                    Poll::Ready(answered)
+            let mut state = self.lock();
+            match state.first.take() {
+                Some(response) => {
+                    state.first = state.later.pop_front();
+                    Poll::Ready(response)
                 }
                 None => {
-                    letters.reader = Some(context.waker().clone());
+                    state.reader = Some(context.waker().clone());
                     Poll::Pending
                 }
             }
@@ -155,14 +155,14 @@ impl Mailbox {
 }
 
 impl Listener for Mailbox {
-    fn on_response(&self, answered: Response) {
-        let mut letters = self.lock();
-        match &letters.first {
-            None => letters.first = Some(answered),
-            Some(_) => letters.later.push_back(answered),
+    fn on_response(&self, response: Response) {
+        let mut state = self.lock();
+        match &state.first {
+            None => state.first = Some(response),
+            Some(_) => state.later.push_back(response),
         }
-        let reader = letters.reader.take();
-        drop(letters);
+        let reader = state.reader.take();
+        drop(state);
         if let Some(reader) = reader {
             reader.wake();
         }
@@ -179,17 +179,17 @@ pub(super) struct Completions {
 }
 
 impl Completions {
-    pub(super) fn add(&mut self, answer: Responder, result: Result<Reply, Fault>) {
+    pub(super) fn add(&mut self, responder: Responder, result: Result<Reply, Fault>) {
         match self.first {
-            None => self.first = Some((answer, result)),
-            Some(_) => self.more.push((answer, result)),
+            None => self.first = Some((responder, result)),
+            Some(_) => self.more.push((responder, result)),
         }
     }
 
     /// Delivers the responses in order.
     pub(super) fn deliver(&mut self) {
-        for (answer, result) in self.first.take().into_iter().chain(self.more.drain(..)) {
-            answer.respond(result);
+        for (responder, result) in self.first.take().into_iter().chain(self.more.drain(..)) {
+            responder.respond(result);
         }
     }
 

@@ -100,9 +100,9 @@ impl VoteStatus {
 
     /// Converts the renewal results of a node that may not vote. A key that survived is still valid evidence. A missing
     /// key proves nothing, so it counts as unconfirmed. Returns the guard's fault if no key was renewed.
-    fn guarded_renewals(&self, mut words: Vec<RenewStatus>) -> Result<Reply, Fault> {
-        for word in &mut words {
-            *word = match word {
+    fn guarded_renewals(&self, mut statuses: Vec<RenewStatus>) -> Result<Reply, Fault> {
+        for status in &mut statuses {
+            *status = match status {
                 RenewStatus::Renewed | RenewStatus::FenceNotRaised | RenewStatus::ExpiresLater => {
                     RenewStatus::RenewedWhileGuarded
                 }
@@ -110,11 +110,11 @@ impl VoteStatus {
             };
         }
         match self.fault() {
-            Some(fault) if !words.contains(&RenewStatus::RenewedWhileGuarded) => Err(Fault {
+            Some(fault) if !statuses.contains(&RenewStatus::RenewedWhileGuarded) => Err(Fault {
                 may_have_run: true,
                 ..fault
             }),
-            _ => Ok(Reply::Extended(words)),
+            _ => Ok(Reply::Extended(statuses)),
         }
     }
 
@@ -134,7 +134,9 @@ impl VoteStatus {
                 may_have_run: true,
                 ..fault
             }),
-            (None, Ok(Reply::Extended(words))) if !self.votes() => self.guarded_renewals(words),
+            (None, Ok(Reply::Extended(statuses))) if !self.votes() => {
+                self.guarded_renewals(statuses)
+            }
             (_, result) => result,
         }
     }
@@ -238,11 +240,11 @@ impl MarkerConfig {
     }
 
     /// Builds a marker update with this client's TTL. The connection fills in the server's identity later.
-    pub fn mark(&self, word: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
+    pub fn mark(&self, status: MarkerOp, entropy: &dyn Entropy) -> MarkerUpdate {
         let ttl = self.ttl_max();
         MarkerUpdate {
             key: Arc::clone(&self.key),
-            op: word,
+            op: status,
             ttl,
             ttl_max: ttl,
             fresh_id: random_hex(entropy)[..16].to_owned(),
@@ -257,14 +259,14 @@ impl MarkerConfig {
     /// A check is due if the last one is too old, or if `command` uses a TTL that the marker has not recorded.
     pub fn check_before(
         &self,
-        watch: &mut LastMarkerCheck,
-        standing: &VoteStatus,
+        last_check: &mut LastMarkerCheck,
+        status: &VoteStatus,
         command: &Command,
         now: Instant,
         entropy: &dyn Entropy,
     ) -> Option<MarkerUpdate> {
-        let marker = standing.marker()?;
-        let may_count = marker.state == MarkerState::Open || standing.renews_while_guarded(command);
+        let marker = status.marker()?;
+        let may_count = marker.state == MarkerState::Open || status.renews_while_guarded(command);
         if !may_count || !command.votes() {
             return None;
         }
@@ -272,11 +274,12 @@ impl MarkerConfig {
         self.record_ttl(ttl, now);
         // Another client may have recorded this TTL already. Announce it anyway, because that record can expire before
         // this client's lease does.
-        let is_told = ttl <= watch.announced_ttl && ttl.as_millis() <= marker.recorded_ttl_ms;
-        if is_told && now.duration_since(watch.sent_at) < MARKER_CHECK_INTERVAL {
+        let is_recorded =
+            ttl <= last_check.announced_ttl && ttl.as_millis() <= marker.recorded_ttl_ms;
+        if is_recorded && now.duration_since(last_check.sent_at) < MARKER_CHECK_INTERVAL {
             return None;
         }
-        *watch = LastMarkerCheck {
+        *last_check = LastMarkerCheck {
             sent_at: now,
             announced_ttl: ttl,
         };
@@ -297,10 +300,10 @@ pub struct LastMarkerCheck {
 
 impl LastMarkerCheck {
     /// Records the handshake's marker check, which was sent no earlier than `sent_at`.
-    pub fn new(terms: &MarkerConfig, asked: Instant) -> Self {
+    pub fn new(config: &MarkerConfig, sent_at: Instant) -> Self {
         LastMarkerCheck {
-            sent_at: asked,
-            announced_ttl: terms.ttl,
+            sent_at,
+            announced_ttl: config.ttl,
         }
     }
 }
@@ -325,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_open_node_votes_and_others_are_not_asked() {
+    fn votes_are_rejected_unless_the_marker_is_open() {
         let unread = Fault::refused(FaultClass::Operator, "READONLY: this is a replica");
         let cases = [
             (VoteStatus::Unguarded, None),
@@ -345,27 +348,27 @@ mod tests {
             leases: Vec::new(),
             restore_for: Some(TicketId::once()),
         };
-        for (standing, class) in cases {
-            assert_eq!(standing.votes(), class.is_none(), "{standing:?}");
-            let refusal = standing.rejection(&extend);
-            assert_eq!(refusal.map(|fault| fault.class), class, "{standing:?}");
+        for (status, class) in cases {
+            assert_eq!(status.votes(), class.is_none(), "{status:?}");
+            let refusal = status.rejection(&extend);
+            assert_eq!(refusal.map(|fault| fault.class), class, "{status:?}");
             assert_eq!(
-                standing.rejection(&Command::Info),
+                status.rejection(&Command::Info),
                 None,
                 "others may be asked"
             );
-            let counted = standing.filter_result(&extend, Ok(Reply::Extended(Vec::new())));
+            let counted = status.filter_result(&extend, Ok(Reply::Extended(Vec::new())));
             match class {
-                None => assert!(counted.is_ok(), "{standing:?}"),
+                None => assert!(counted.is_ok(), "{status:?}"),
                 // The server ran the command, even though the reply does not count.
                 Some(_) => assert!(counted.is_err_and(|fault| fault.may_have_run)),
             }
         }
-        let told = marked(MarkerState::NotVoting)
+        let detail = marked(MarkerState::NotVoting)
             .fault()
             .expect("no vote")
             .detail;
-        assert!(told.contains("2 s"), "{told}");
+        assert!(detail.contains("2 s"), "{detail}");
     }
 
     #[test]
@@ -376,7 +379,8 @@ mod tests {
             restore_for: None,
         };
         for state in [MarkerState::Lost, MarkerState::NotVoting] {
-            let counted = |words| marked(state).filter_result(&extend, Ok(Reply::Extended(words)));
+            let counted =
+                |statuses| marked(state).filter_result(&extend, Ok(Reply::Extended(statuses)));
             assert_eq!(
                 counted(vec![Renewed, Missing, OtherOwner]),
                 Ok(Reply::Extended(vec![
@@ -399,7 +403,7 @@ mod tests {
         }
     }
 
-    fn terms() -> MarkerConfig {
+    fn config() -> MarkerConfig {
         MarkerConfig::new("marker".to_owned(), seconds(10))
     }
 
@@ -408,26 +412,26 @@ mod tests {
     }
 
     #[test]
-    fn a_client_tells_a_ttl_for_as_long_as_such_a_lease_can_live() {
-        let (terms, began) = (terms(), Instant::now());
+    fn long_ttl_is_announced_until_its_lease_expires() {
+        let (config, began) = (config(), Instant::now());
         let after = |seconds| began + Duration::from_secs(seconds);
         for (ttl, at) in [(60, 0), (30, 50), (20, 55), (5, 56)] {
-            terms.record_ttl(seconds(ttl), after(at));
+            config.record_ttl(seconds(ttl), after(at));
         }
         for (at, longest) in [(0, 60), (59, 60), (61, 30), (79, 30), (81, 10)] {
-            assert_eq!(terms.ttl_max_at(after(at)), seconds(longest), "{at} s");
+            assert_eq!(config.ttl_max_at(after(at)), seconds(longest), "{at} s");
         }
         // Many distinct TTLs use bounded memory, and the longest is never forgotten.
         for one in 0..1000 {
-            terms.record_ttl(seconds(4000 - 2 * one), after(100 + one));
-            assert!(terms.longer_ttls.lock().expect("no panic").len() <= LONGER_TTLS_MAX);
+            config.record_ttl(seconds(4000 - 2 * one), after(100 + one));
+            assert!(config.longer_ttls.lock().expect("no panic").len() <= LONGER_TTLS_MAX);
         }
-        assert!(terms.ttl_max_at(after(4099)) >= seconds(4000));
+        assert!(config.ttl_max_at(after(4099)) >= seconds(4000));
     }
 
     #[test]
-    fn a_look_goes_ahead_where_the_last_is_old_or_told_less() {
-        let (terms, began) = (terms(), Instant::now());
+    fn marker_is_checked_if_the_last_check_is_old_or_had_a_shorter_ttl() {
+        let (config, began) = (config(), Instant::now());
         let extend = |ttl| Command::Extend {
             leases: vec![Renewal {
                 keys: Keys::new("", "a").expect("valid"),
@@ -442,17 +446,17 @@ mod tests {
             }],
             restore_for: None,
         };
-        let knows = |told_ms| {
+        let knows = |recorded_ttl_ms| {
             let VoteStatus::Marked(marker) = marked(MarkerState::Open) else {
                 unreachable!()
             };
             let marker = Marker::clone(&marker);
             VoteStatus::Marked(Arc::new(Marker {
-                recorded_ttl_ms: told_ms,
+                recorded_ttl_ms,
                 ..marker
             }))
         };
-        let mut watch = LastMarkerCheck::new(&terms, began);
+        let mut last_check = LastMarkerCheck::new(&config, began);
         let steps = [
             (50, 10, 10_000, None),
             (101, 3, 10_000, Some(10)),
@@ -464,10 +468,16 @@ mod tests {
             // Another client recorded this TTL, but this client must still announce it.
             (301, 60, 60_000, Some(60)),
         ];
-        for (at, ttl, told_ms, expected) in steps {
+        for (at, ttl, recorded_ttl_ms, expected) in steps {
             let at = began + Duration::from_millis(at);
             let entropy = &Zeros;
-            let mark = terms.check_before(&mut watch, &knows(told_ms), &extend(ttl), at, entropy);
+            let mark = config.check_before(
+                &mut last_check,
+                &knows(recorded_ttl_ms),
+                &extend(ttl),
+                at,
+                entropy,
+            );
             assert_eq!(
                 mark.map(|mark| mark.ttl),
                 expected.map(seconds),
@@ -477,7 +487,7 @@ mod tests {
         let guarded = marked(MarkerState::NotVoting);
         let late = began + Duration::from_secs(9);
         let entropy = &Zeros;
-        let mark = terms.check_before(&mut watch, &guarded, &extend(60), late, entropy);
+        let mark = config.check_before(&mut last_check, &guarded, &extend(60), late, entropy);
         assert!(
             mark.is_some(),
             "a guarded node must learn the TTL of a renewal"

@@ -139,13 +139,13 @@ impl Authenticator {
             return Identity::new(login, address, &self.config.settings, &tls);
         };
         sleep(self.logins.pause()).await;
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let request = CredentialsRequest::new(address.to_string(), self.logins.was_rejected());
-        let given = timeout(PROVIDER_TIMEOUT, call_provider(provider, &request)).await;
-        let is_given = matches!(&given, Ok(Some(given)) if given.failure.is_none());
-        self.logins.record_provider_call(is_given);
-        let given = match given {
-            Ok(Some(given)) => given,
+        let provided = timeout(PROVIDER_TIMEOUT, call_provider(provider, &request)).await;
+        let has_credentials = matches!(&provided, Ok(Some(provided)) if provided.failure.is_none());
+        self.logins.record_provider_call(has_credentials);
+        let provided = match provided {
+            Ok(Some(provided)) => provided,
             Ok(None) => {
                 return Err(credentials_unavailable(
                     "credentials: none were given: the function failed, or has none now",
@@ -153,28 +153,30 @@ impl Authenticator {
             }
             Err(_) => return Err(credentials_unavailable("credentials: no answer in 10 s")),
         };
-        if let Some(why) = given.failure {
+        if let Some(why) = provided.failure {
             return Err(credentials_unavailable(format!("credentials: {why}")));
         }
-        if given.login.password.as_deref() == Some("") {
+        if provided.login.password.as_deref() == Some("") {
             return Err(credentials_unavailable(
                 "credentials: an empty password was given",
             ));
         }
-        if given.login.password.is_none() && given.client_certificate.is_none() {
+        if provided.login.password.is_none() && provided.client_certificate.is_none() {
             return Err(credentials_unavailable(
                 "credentials: neither password nor certificate was given",
             ));
         }
-        login.user = given.login.user.or(login.user);
-        login.password = given.login.password.or(login.password);
-        if let Some((cert, key)) = given.client_certificate {
+        login.user = provided.login.user.or(login.user);
+        login.password = provided.login.password.or(login.password);
+        if let Some((cert, key)) = provided.client_certificate {
             (tls.cert_pem, tls.key_pem) = (Some(cert), Some(key));
             check_tls(&tls)
                 .map_err(|error| credentials_unavailable(format!("credentials: {error}")))?;
         }
         Ok(Identity {
-            expires_at: given.valid_for.and_then(|time| asked.checked_add(time)),
+            expires_at: provided
+                .valid_for
+                .and_then(|time| requested_at.checked_add(time)),
             ..Identity::new(login, address, &self.config.settings, &tls)?
         })
     }
@@ -191,7 +193,7 @@ async fn call_provider(
         calls.push(provider.fetch(request.clone()));
         tokio::select! {
             biased;
-            Some(given) = calls.next() => return given,
+            Some(provided) = calls.next() => return provided,
             () = sleep(PROVIDER_RETRY_AFTER) => {}
         }
     }
@@ -209,21 +211,21 @@ pub fn check_identity(
     tls: &TlsSettings,
     nodes: &[NodeAddress],
 ) -> Result<()> {
-    let twice =
+    let conflict =
         |option: &str, other: &str| Error::config(option, format!("give it or {other}, not both"));
     for (pem, file) in PEM_FILES {
-        let is_there = match pem {
+        let is_set = match pem {
             "tls_ca_pem" => tls.ca_pem.is_some(),
             "tls_cert_pem" => tls.cert_pem.is_some(),
             _ => tls.key_pem.is_some(),
         };
-        if is_there && sources.file(file).is_some() {
-            return Err(twice(file, pem));
+        if is_set && sources.file(file).is_some() {
+            return Err(conflict(file, pem));
         }
     }
     for file in ["user_file", "password_file"] {
         if sources.credentials.is_some() && sources.file(file).is_some() {
-            return Err(twice("credentials", file));
+            return Err(conflict("credentials", file));
         }
     }
     check_urls(sources, nodes)?;
@@ -269,10 +271,10 @@ fn apply_files(sources: &SecretSources, login: &mut Login, tls: &mut TlsSettings
     if let Some(file) = sources.file("password_file") {
         login.password = Some(file.line()?);
     }
-    let places = [&mut tls.ca_pem, &mut tls.cert_pem, &mut tls.key_pem];
-    for (place, (_, option)) in places.into_iter().zip(PEM_FILES) {
+    let pems = [&mut tls.ca_pem, &mut tls.cert_pem, &mut tls.key_pem];
+    for (pem, (_, option)) in pems.into_iter().zip(PEM_FILES) {
         if let Some(file) = sources.file(option) {
-            *place = Some(file.text()?);
+            *pem = Some(file.text()?);
         }
     }
     check_tls(tls).map_err(|error| name_file_options(sources, error))
@@ -329,9 +331,9 @@ impl LoginHistory {
     }
 
     /// Records whether a provider call returned credentials.
-    fn record_provider_call(&self, is_given: bool) {
+    fn record_provider_call(&self, has_credentials: bool) {
         self.with_state(|record| {
-            record.provider_failures = if is_given {
+            record.provider_failures = if has_credentials {
                 0
             } else {
                 record.provider_failures + 1
@@ -348,10 +350,10 @@ impl LoginHistory {
     /// treatment only for [`FIRST_LOGIN_GRACE`].
     fn record_login<T>(
         &self,
-        ended: Result<T, Fault>,
+        result: Result<T, Fault>,
         sources: &SecretSources,
     ) -> Result<T, Fault> {
-        let Err(fault) = ended else {
+        let Err(fault) = result else {
             self.with_state(|record| {
                 *record = LoginState {
                     rejected_since: None,
@@ -359,7 +361,7 @@ impl LoginHistory {
                     provider_failures: 0,
                 }
             });
-            return ended;
+            return result;
         };
         if fault.class != FaultClass::Permission || !sources.can_rotate_login() {
             return Err(fault);
@@ -492,13 +494,13 @@ pub(super) struct AuthRefresh {
 impl AuthRefresh {
     /// Schedules the first refresh for credentials that expire at `until`. With `None`, never refreshes.
     pub(super) fn new(auth: &Arc<Authenticator>, until: Option<Instant>) -> Self {
-        let mut relogin = AuthRefresh {
+        let mut refresh = AuthRefresh {
             auth: Arc::clone(auth),
             fetching: None,
             pending_auth: None,
         };
-        relogin.schedule_before(until);
-        relogin
+        refresh.schedule_before(until);
+        refresh
     }
 
     /// Schedules a refresh after three quarters of the remaining lifetime, which leaves time for retries.
@@ -523,19 +525,19 @@ impl AuthRefresh {
         cx: &mut Context<'_>,
         unanswered: usize,
     ) -> Option<Encoded> {
-        let Poll::Ready(given) = self.fetching.as_mut()?.as_mut().poll(cx) else {
+        let Poll::Ready(provided) = self.fetching.as_mut()?.as_mut().poll(cx) else {
             return None;
         };
         self.fetching = None;
-        match given {
+        match provided {
             Ok(identity) => {
-                let words = auth_command(&identity.login);
-                match words {
+                let command = auth_command(&identity.login);
+                match command {
                     Some(_) => self.pending_auth = Some((unanswered, identity.expires_at)),
                     // A client certificate is checked only on connect, so there is nothing to send.
                     None => self.schedule_before(identity.expires_at),
                 }
-                words
+                command
             }
             Err(fault) => {
                 self.failed(&fault);
@@ -558,14 +560,14 @@ impl AuthRefresh {
 
     /// Handles the reply to `AUTH`. After a rejection, the old login stays valid until the server closes the
     /// connection.
-    pub(super) fn on_reply(&mut self, word: &RespValue) {
+    pub(super) fn on_reply(&mut self, reply: &RespValue) {
         let until = self.pending_auth.take().and_then(|(_, until)| until);
-        let ended = match word {
+        let result = match reply {
             RespValue::Error(code, text) => Err(classify(code, text)),
             _ => Ok(()),
         };
 
-        match self.auth.record_login(ended) {
+        match self.auth.record_login(result) {
             Ok(()) => self.schedule_before(until),
             Err(fault) => self.failed(&fault),
         }

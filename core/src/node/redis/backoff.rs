@@ -31,13 +31,13 @@ impl Backoff {
 
     /// Counts an attempt and returns the pause before it.
     pub(super) fn next(&mut self) -> Pause {
-        let dials = self.attempts;
+        let attempts = self.attempts;
         self.attempts = self.attempts.saturating_add(1);
-        match dials {
+        match attempts {
             0 => Pause::Short(FIRST_PAUSE_MAX.mul_f64(self.random_fraction())),
             _ => {
                 let bound = SECOND_PAUSE_MAX
-                    .saturating_mul(1 << (dials - 1).min(16))
+                    .saturating_mul(1 << (attempts - 1).min(16))
                     .min(PAUSE_MAX);
                 Pause::Long(bound.mul_f64(0.5 + 0.5 * self.random_fraction()))
             }

@@ -99,8 +99,8 @@ impl ClientInfo {
         };
         let text = std::str::from_utf8(bytes).ok()?;
         let field = |name: &str| {
-            let mut words = text.split_ascii_whitespace();
-            words.find_map(|word| word.strip_prefix(name))
+            let mut fields = text.split_ascii_whitespace();
+            fields.find_map(|pair| pair.strip_prefix(name))
         };
         let id = field("id=")?.parse().ok()?;
         let age = field("age=").and_then(|seconds| seconds.parse().ok());
@@ -122,11 +122,11 @@ impl ClientInfo {
     pub(super) fn identified(
         mut self,
         evidence: &KillEvidence,
-        own_end: &LocalAddr,
+        local_addr: &LocalAddr,
         is_subscribed: bool,
     ) -> Option<ClientInfo> {
         self.run_id.clone_from(&evidence.run_id);
-        let is_certain = self.run_id.is_some() && own_end.is_seen_as(&self.address);
+        let is_certain = self.run_id.is_some() && local_addr.is_seen_as(&self.address);
         self.is_checked_by_channel = is_subscribed && !is_certain;
         let has_fallback = self.is_checked_by_channel && self.has_tcp_address();
         (self.run_id.is_some() || has_fallback).then_some(self)
@@ -174,9 +174,9 @@ mod tests {
     /// Returns a connection that the server sees at `address`. The client's own end is a Unix socket, so a TCP
     /// address is that of a proxy.
     fn peer(address: &str, run_id: Option<&str>, is_subscribed: bool) -> Option<ClientInfo> {
-        let own_end = LocalAddr::Unix("/run/redis".to_owned());
+        let local_addr = LocalAddr::Unix("/run/redis".to_owned());
         let peer = read(&format!("id=12 addr={address}"))?;
-        peer.identified(&evidence(run_id, None), &own_end, is_subscribed)
+        peer.identified(&evidence(run_id, None), &local_addr, is_subscribed)
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(super) struct Confirmations {
     /// How long the client waits for the reply to `WAIT`.
     replica_timeout: Duration,
     /// The commands to send after each batch. Empty if no check is needed.
-    questions: Vec<Encoded>,
+    commands: Vec<Encoded>,
     /// Whether a command that needs confirmation was sent since the last check.
     is_due: bool,
     /// The number of checks that await replies. The next field is the time at which the latest was sent.
@@ -45,16 +45,19 @@ pub(super) struct Confirmations {
 impl Confirmations {
     /// Creates the state for a new connection. `WAIT` gets half of `node_timeout`, so that the caller sees the
     /// replication error before its own timeout.
-    pub(super) fn new(wanted: u8, node_timeout: Duration, run: &ServerId) -> Self {
+    pub(super) fn new(min_replicas: u8, node_timeout: Duration, server_id: &ServerId) -> Self {
         let ms = u64::try_from(node_timeout.as_millis() / 2).unwrap_or(u64::MAX);
         // `WAIT` with a timeout of 0 would block forever.
         let ms = ms.max(1).to_string();
-        let wait = Encoded::plain(&["WAIT", &wanted.to_string(), &ms]);
-        let wait = (wanted > 0).then_some(wait);
+        let wait = Encoded::plain(&["WAIT", &min_replicas.to_string(), &ms]);
+        let wait = (min_replicas > 0).then_some(wait);
         Confirmations {
-            min_replicas: wanted,
+            min_replicas,
             replica_timeout: node_timeout * 3 / 4,
-            questions: wait.into_iter().chain(run.recheck_commands()).collect(),
+            commands: wait
+                .into_iter()
+                .chain(server_id.recheck_commands())
+                .collect(),
             is_due: false,
             outstanding: 0,
             asked_at: Instant::now(),
@@ -66,17 +69,17 @@ impl Confirmations {
 
     /// Records that `command` was written.
     pub(super) fn record_sent(&mut self, command: &Command) {
-        self.is_due |= !self.questions.is_empty() && needs_confirmation(command);
+        self.is_due |= !self.commands.is_empty() && needs_confirmation(command);
     }
 
     /// Returns the commands to send after the current batch, and counts them as sent. Empty if no check is due.
-    pub(super) fn questions(&mut self) -> &[Encoded] {
+    pub(super) fn take_due_commands(&mut self) -> &[Encoded] {
         if !std::mem::take(&mut self.is_due) {
             return &[];
         }
         self.outstanding += 1;
         self.asked_at = Instant::now();
-        &self.questions
+        &self.commands
     }
 
     /// Completes `submission`, or holds its reply back if the reply needs confirmation.
@@ -84,18 +87,18 @@ impl Confirmations {
         &mut self,
         submission: Submission,
         result: Result<Reply, Fault>,
-        told: &mut Completions,
+        completions: &mut Completions,
     ) {
         match result {
             // A refusal grants nothing, so it needs no confirmation.
             Ok(reply)
-                if !self.questions.is_empty()
+                if !self.commands.is_empty()
                     && needs_confirmation(&submission.command)
                     && !matches!(reply, Reply::Refused(_)) =>
             {
                 self.held.push((submission.responder, reply));
             }
-            result => told.add(submission.responder, result),
+            result => completions.add(submission.responder, result),
         }
     }
 
@@ -123,7 +126,7 @@ impl Confirmations {
     /// Returns a fault if the outstanding `WAIT` has timed out.
     pub(super) fn timeout_fault(&self, now: Instant) -> Option<Fault> {
         self.replica_deadline()
-            .filter(|late_at| *late_at <= now)
+            .filter(|deadline| *deadline <= now)
             .map(|_| {
                 let why = format!(
                     "fewer than {} replicas had it in time (min_replicas)",
@@ -137,33 +140,34 @@ impl Confirmations {
     /// replaced, so that the connection must be closed.
     pub(super) fn on_reply(
         &mut self,
-        word: RespValue,
-        run: &ServerId,
-        told: &mut Completions,
+        value: RespValue,
+        server_id: &ServerId,
+        completions: &mut Completions,
     ) -> Option<Fault> {
-        self.replies.push(word);
-        if self.replies.len() < self.questions.len() {
+        self.replies.push(value);
+        if self.replies.len() < self.commands.len() {
             return None;
         }
         (self.is_next, self.outstanding) = (false, self.outstanding.saturating_sub(1));
-        let mut words = std::mem::take(&mut self.replies);
-        let behind = words.split_off(usize::from(self.min_replicas > 0));
-        let end = (!run.is_unchanged(&behind)).then(replaced);
-        let missing = words.pop().and_then(|word| self.wait_fault(word));
+        let mut replies = std::mem::take(&mut self.replies);
+        let id_replies = replies.split_off(usize::from(self.min_replicas > 0));
+        let end = (!server_id.is_unchanged(&id_replies)).then(replaced);
+        let missing = replies.pop().and_then(|value| self.wait_fault(value));
         let fault = end.clone().or(missing);
-        for (answer, reply) in self.held.drain(..) {
-            told.add(answer, fault.clone().map_or(Ok(reply), Err));
+        for (responder, reply) in self.held.drain(..) {
+            completions.add(responder, fault.clone().map_or(Ok(reply), Err));
         }
         end
     }
 
     /// Returns a fault unless the reply to `WAIT` reports enough replicas.
-    fn wait_fault(&self, word: RespValue) -> Option<Fault> {
-        let wanted = i64::from(self.min_replicas);
-        match word {
-            RespValue::Int(count) if count >= wanted => None,
+    fn wait_fault(&self, value: RespValue) -> Option<Fault> {
+        let min_replicas = i64::from(self.min_replicas);
+        match value {
+            RespValue::Int(count) if count >= min_replicas => None,
             RespValue::Int(count) => {
-                let why = format!("{count} of {wanted} replicas had it in time (min_replicas)");
+                let why =
+                    format!("{count} of {min_replicas} replicas had it in time (min_replicas)");
                 Some(Fault::unresolved(FaultClass::Operator, why))
             }
             RespValue::Error(code, text) => Some(Fault {
@@ -178,9 +182,9 @@ impl Confirmations {
     }
 
     /// Fails all held replies, after a timeout or a disconnect.
-    pub(super) fn fail(&mut self, fault: &Fault, told: &mut Completions) {
-        for (answer, _) in self.held.drain(..) {
-            told.add(answer, Err(fault.clone()));
+    pub(super) fn fail(&mut self, fault: &Fault, completions: &mut Completions) {
+        for (responder, _) in self.held.drain(..) {
+            completions.add(responder, Err(fault.clone()));
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::config::Login;
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::reply_limits::{Scanner, Violation};
-use crate::node::redis::transport::complaint;
+use crate::node::redis::transport::tls_error_message;
 use crate::protocol::{Encoded, Frame, RespValue, classify};
 
 /// A byte stream to a server: TCP, TLS or a Unix socket.
@@ -93,8 +93,8 @@ impl Connection {
             let (user, password) = login.user_and_password();
             hello.extend(["AUTH", user, password]);
         }
-        let answers = self.exchange(&[Encoded::plain(&hello)]).await;
-        match answers.map_err(hello_failed)?.pop() {
+        let replies = self.exchange(&[Encoded::plain(&hello)]).await;
+        match replies.map_err(hello_failed)?.pop() {
             Some(RespValue::Error(code, text)) => {
                 let too_old = code == "ERR" && text.starts_with("unknown command");
                 let is_login = matches!(&*code, "WRONGPASS" | "NOAUTH");
@@ -108,7 +108,7 @@ impl Connection {
                 };
                 Err(fault)
             }
-            answer => Ok(answer.unwrap_or(RespValue::Other)),
+            reply => Ok(reply.unwrap_or(RespValue::Other)),
         }
     }
 
@@ -118,8 +118,8 @@ impl Connection {
     }
 
     /// Appends one command to the write buffer. With `with_source`, a script is sent by `EVAL` instead of `EVALSHA`.
-    pub(super) fn enqueue(&mut self, speech: &Encoded, line: Frame, with_text: bool) {
-        speech.write(line, with_text, &mut self.out);
+    pub(super) fn enqueue(&mut self, encoded: &Encoded, frame: Frame, with_source: bool) {
+        encoded.write(frame, with_source, &mut self.out);
         self.expected_replies += 1;
     }
 
@@ -134,26 +134,23 @@ impl Connection {
     }
 
     /// Sends `commands` and waits for all their replies. No other command may be outstanding.
-    pub(super) async fn exchange(
-        &mut self,
-        questions: &[Encoded],
-    ) -> Result<Vec<RespValue>, Fault> {
+    pub(super) async fn exchange(&mut self, commands: &[Encoded]) -> Result<Vec<RespValue>, Fault> {
         let mut count = 0;
-        for speech in questions {
-            for line in speech.frames() {
-                self.enqueue(speech, line, true);
+        for encoded in commands {
+            for frame in encoded.frames() {
+                self.enqueue(encoded, frame, true);
                 count += 1;
             }
         }
-        let mut answers = Vec::with_capacity(count);
-        while answers.len() < count {
+        let mut replies = Vec::with_capacity(count);
+        while replies.len() < count {
             match self.next_reply() {
-                Some(answer) => answers.push(answer),
+                Some(reply) => replies.push(reply),
                 None => poll_fn(|cx| self.poll_replies(cx)).await?,
             }
         }
         self.subscribing = false;
-        Ok(answers)
+        Ok(replies)
     }
 
     /// Writes as much as possible without blocking. Returns true if the write buffer is now empty.
@@ -209,15 +206,15 @@ impl Connection {
 
     /// Reads once. Returns the number of completed values, or `None` at the end of the stream.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<usize>, Fault>> {
-        let mut room = [std::mem::MaybeUninit::uninit(); READ_BYTES];
-        let mut room = ReadBuf::uninit(&mut room);
-        match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room)) {
-            Ok(()) if room.filled().is_empty() => Poll::Ready(Ok(None)),
+        let mut buf = [std::mem::MaybeUninit::uninit(); READ_BYTES];
+        let mut buf = ReadBuf::uninit(&mut buf);
+        match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buf)) {
+            Ok(()) if buf.filled().is_empty() => Poll::Ready(Ok(None)),
             Ok(()) => {
-                let values = self.consume(room.filled());
+                let values = self.consume(buf.filled());
                 Poll::Ready(values.map(Some).map_err(|_| protocol_violation()))
             }
-            Err(error) => Poll::Ready(Err(match complaint(&error) {
+            Err(error) => Poll::Ready(Err(match tls_error_message(&error) {
                 Some(detail) => Fault::unresolved(FaultClass::Tls, detail),
                 None => disconnected(),
             })),
@@ -228,13 +225,13 @@ impl Connection {
     fn consume(&mut self, mut bytes: &[u8]) -> Result<usize, Violation> {
         let mut values = 0;
         while !bytes.is_empty() {
-            let short = self
+            let common = self
                 .scanner
                 .is_at_reply_start()
                 .then(|| parse_common_reply(bytes))
                 .flatten();
-            if let Some((answer, length)) = short {
-                self.push_reply(answer)?;
+            if let Some((reply, length)) = common {
+                self.push_reply(reply)?;
                 (values, bytes) = (values + 1, &bytes[length..]);
                 continue;
             }
@@ -288,12 +285,12 @@ impl Connection {
         Ok(())
     }
 
-    fn push_reply(&mut self, answer: RespValue) -> Result<(), Violation> {
+    fn push_reply(&mut self, reply: RespValue) -> Result<(), Violation> {
         self.expected_replies = self
             .expected_replies
             .checked_sub(1)
             .ok_or(Violation::UNSOLICITED)?;
-        self.replies.push_back(answer);
+        self.replies.push_back(reply);
         Ok(())
     }
 }
@@ -379,7 +376,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_are_the_same_in_whatever_pieces_they_come() {
+    async fn replies_do_not_depend_on_read_boundaries() {
         let text = b"+OK\r\n:1\r\n:12\r\n_\r\n$2\r\nab\r\n*2\r\n:1\r\n_\r\n$-1\r\n:0\r\n";
         let bytes = || RespValue::Bytes(b"ab".to_vec());
         let list = || RespValue::List(vec![RespValue::Int(1), RespValue::Nil]);
@@ -402,8 +399,8 @@ mod tests {
                 nil,
                 int(0),
             ];
-            let told: Vec<RespValue> = std::iter::from_fn(|| connection.next_reply()).collect();
-            assert_eq!(told, expected, "in pieces of {piece}");
+            let received: Vec<RespValue> = std::iter::from_fn(|| connection.next_reply()).collect();
+            assert_eq!(received, expected, "in pieces of {piece}");
             far.write_all(b":1\r\n").await.expect("room");
             let unasked = poll_fn(|cx| connection.poll_replies(cx)).await;
             assert_eq!(unasked, Err(protocol_violation()), "nobody asked for it");

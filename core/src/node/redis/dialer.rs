@@ -58,19 +58,20 @@ impl Dialer {
         &self,
         identity: &Identity,
     ) -> Result<(Box<dyn Stream>, LocalAddr, Option<Primary>), Fault> {
-        let bound = self.config.settings.connect_timeout;
+        let limit = self.config.settings.connect_timeout;
         let tls = identity.tls.as_ref();
-        let (stream, own_end) = match &self.config.address.target {
+        let (stream, local_addr) = match &self.config.address.target {
             Target::Tcp { at, .. } => self.connect_to(at, tls).await?,
             Target::Sentinel { .. } => {
-                let primary = self.sentinels.find_primary(tls, bound).await?;
+                let primary = self.sentinels.find_primary(tls, limit).await?;
                 let reached = self.connect_to(&primary.at, tls).await;
-                let (stream, own_end) = reached.map_err(|fault| of_primary(&primary.at, fault))?;
-                return Ok((stream, own_end, Some(primary)));
+                let (stream, local_addr) =
+                    reached.map_err(|fault| of_primary(&primary.at, fault))?;
+                return Ok((stream, local_addr, Some(primary)));
             }
             Target::Unix { path } => {
                 let connected = async { connect_to_path(path).await.map_err(|e| unreachable(&e)) };
-                let stream = within(bound, "no connection in time", connected).await?;
+                let stream = within(limit, "no connection in time", connected).await?;
                 (
                     Box::new(stream) as Box<dyn Stream>,
                     LocalAddr::Unix(path.clone()),
@@ -83,7 +84,7 @@ impl Dialer {
                 ));
             }
         };
-        Ok((stream, own_end, None))
+        Ok((stream, local_addr, None))
     }
 
     /// Connects to `at`, with TLS if `tls` is given. Returns the stream and its local address.
@@ -92,26 +93,26 @@ impl Dialer {
         at: &Endpoint,
         tls: Option<&Tls>,
     ) -> Result<(Box<dyn Stream>, LocalAddr), Fault> {
-        let bound = self.config.settings.connect_timeout;
+        let limit = self.config.settings.connect_timeout;
         let stream = self.connect_tcp(at).await?;
-        let own_end = LocalAddr::Tcp(stream.local_addr().ok());
+        let local_addr = LocalAddr::Tcp(stream.local_addr().ok());
         let Some(tls) = tls else {
-            return Ok((Box::new(stream), own_end));
+            return Ok((Box::new(stream), local_addr));
         };
         let name = self.config.address.tls_name(at);
-        let late = "no end of the TLS handshake in time";
-        let mut handshake = pin!(within(bound, late, tls.handshake(name, stream)));
+        let message = "no end of the TLS handshake in time";
+        let mut handshake = pin!(within(limit, message, tls.handshake(name, stream)));
         // A plain-text server may read the TLS hello as an incomplete command and never reply. Probe for that if the
         // handshake is slow.
-        let secured = match timeout(bound / 4, &mut handshake).await {
-            Ok(secured) => secured,
+        let tls_stream = match timeout(limit / 4, &mut handshake).await {
+            Ok(tls_stream) => tls_stream,
             Err(_) => match self.probe_for_plain_text(at).await {
                 Some(fault) => Err(fault),
                 None => handshake.await,
             },
         };
-        match secured {
-            Ok(secured) => Ok((Box::new(secured), own_end)),
+        match tls_stream {
+            Ok(tls_stream) => Ok((Box::new(tls_stream), local_addr)),
             Err(fault) if fault.detail == TlsFailure::NoTls.message() => {
                 Err(self.probe_for_plain_text(at).await.unwrap_or(fault))
             }
@@ -158,24 +159,24 @@ impl Dialer {
         at: &Endpoint,
         tls: Option<&Tls>,
         login: &Login,
-        question: &Encoded,
+        command: &Encoded,
     ) -> Result<RespValue, Fault> {
         let (stream, _) = self.connect_to(at, tls).await?;
         let mut connection = Connection::new(stream, String::new(), Box::new(|_| {}));
-        let asked = async {
+        let check = async {
             connection.log_in(login).await?;
-            let mut answers = connection.exchange(std::slice::from_ref(question)).await?;
-            Ok(answers.pop().unwrap_or(RespValue::Other))
+            let mut exchange = connection.exchange(std::slice::from_ref(command)).await?;
+            Ok(exchange.pop().unwrap_or(RespValue::Other))
         };
-        let answer = within(
+        let reply = within(
             self.config.settings.connect_timeout,
             "no answer in time",
-            asked,
+            check,
         )
         .await;
-        match answer {
+        match reply {
             Err(fault) if tls.is_none() => Err(self.probe_for_tls(at, fault).await),
-            answer => answer,
+            reply => reply,
         }
     }
 
@@ -196,17 +197,17 @@ impl Dialer {
 
     /// Returns a fault that names the correct scheme if the port replies in plain text. Call this when TLS fails or hangs.
     async fn probe_for_plain_text(&self, at: &Endpoint) -> Option<Fault> {
-        let answers = async {
+        let exchange = async {
             let mut stream = self.connect_tcp(at).await.ok()?;
             // Every server replies to `PING`, at least with `NOAUTH`.
             stream.write_all(b"*1\r\n$4\r\nPING\r\n").await.ok()?;
             stream.read_u8().await.ok()
         };
-        let asked = async {
-            let first = timeout(self.config.settings.connect_timeout, answers).await;
+        let check = async {
+            let first = timeout(self.config.settings.connect_timeout, exchange).await;
             matches!(first, Ok(Some(b'+' | b'-')))
         };
-        let is_wrong = self.tls_probe.is_wrong(asked).await;
+        let is_wrong = self.tls_probe.is_wrong(check).await;
         is_wrong.then(|| {
             wrong_scheme(
                 "the port speaks no TLS",
@@ -223,7 +224,7 @@ impl Dialer {
         if !matches!(fault.class, FaultClass::Disconnected | FaultClass::Protocol) {
             return fault;
         }
-        let answers = async {
+        let exchange = async {
             // No data is sent over this connection, so the certificate need not be verified.
             let settings = TlsSettings {
                 verify: false,
@@ -231,14 +232,14 @@ impl Dialer {
             };
             let tls = Tls::new(&settings, &self.config.settings.sources.machine_cas, &[]);
             tls.ok()?
-                .is_spoken(&at.host, self.connect_tcp(at).await.ok()?)
+                .uses_tls(&at.host, self.connect_tcp(at).await.ok()?)
                 .await
         };
-        let asked = async {
-            let spoken = timeout(self.config.settings.connect_timeout, answers).await;
+        let check = async {
+            let spoken = timeout(self.config.settings.connect_timeout, exchange).await;
             matches!(spoken, Ok(Some(true)))
         };
-        match self.tls_probe.is_wrong(asked).await {
+        match self.tls_probe.is_wrong(check).await {
             true => wrong_scheme("the port speaks TLS", &self.config.address.target, at, true),
             false => fault,
         }
@@ -296,13 +297,13 @@ impl LocalAddr {
 
 /// Runs one phase of connecting. Fails with the message `late` if the phase takes longer than `bound`.
 pub(super) async fn within<T>(
-    bound: Duration,
-    late: &'static str,
+    limit: Duration,
+    message: &'static str,
     phase: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
-    match timeout(bound, phase).await {
+    match timeout(limit, phase).await {
         Ok(result) => result,
-        Err(_) => Err(Fault::refused(FaultClass::Timeout, late)),
+        Err(_) => Err(Fault::refused(FaultClass::Timeout, message)),
     }
 }
 
@@ -333,10 +334,10 @@ struct TlsProbe {
 impl TlsProbe {
     /// Counts a failure and returns whether the scheme is wrong. Runs `probe` only on the 1st, 2nd, 4th, 8th...
     /// failure, so that probing does not double the connection attempts to a server that is down.
-    async fn is_wrong(&self, ask: impl Future<Output = bool>) -> bool {
+    async fn is_wrong(&self, probe: impl Future<Output = bool>) -> bool {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
         if failures.is_power_of_two() {
-            self.is_wrong.store(ask.await, Ordering::Relaxed);
+            self.is_wrong.store(probe.await, Ordering::Relaxed);
         }
         self.is_wrong.load(Ordering::Relaxed)
     }
@@ -369,7 +370,7 @@ mod tests {
     use crate::types::Entropy;
 
     #[test]
-    fn a_connection_is_direct_where_the_server_sees_our_own_end() {
+    fn connection_is_direct_if_the_server_reports_our_local_address() {
         let tcp = |own: &str| LocalAddr::Tcp(own.parse().ok());
         let cases = [
             (tcp("10.0.0.1:5000"), "10.0.0.1:5000", true),

@@ -250,18 +250,18 @@ impl Driver {
         }
         self.epoch += 1;
         self.previous.clone_from(&session.handshake.peer);
-        let facts = &session.handshake.info;
+        let info = &session.handshake.info;
         tracing::info!(
             target: "quorlock::node", node = %self.dialer.config.display_address, epoch = self.epoch,
-            server = facts.server.as_deref().unwrap_or_default(),
-            version = facts.version.as_deref().unwrap_or_default(), "connected"
+            server = info.server.as_deref().unwrap_or_default(),
+            version = info.version.as_deref().unwrap_or_default(), "connected"
         );
         self.publish_state(&session.handshake);
     }
 
     /// Sleeps until the next connection attempt. Meanwhile, commands fail immediately with the last attempt's `fault`.
     async fn wait_to_reconnect(&mut self, pause: Duration, fault: &Fault) {
-        let mut over = std::pin::pin!(sleep(pause));
+        let mut timer = std::pin::pin!(sleep(pause));
         loop {
             self.reject_all(fault);
             if self.close_deadline.is_some() {
@@ -270,15 +270,15 @@ impl Driver {
             tokio::select! {
                 biased;
                 _ = self.wait_for_submissions() => {}
-                () = &mut over => return,
+                () = &mut timer => return,
             }
         }
     }
 
     /// Fails the queued commands whose connect deadline has passed. Returns the earliest remaining deadline.
     fn reject_expired(&mut self) -> Option<Instant> {
-        let (now, mut told) = (Instant::now(), Completions::default());
-        let late = || match &*self.state.borrow() {
+        let (now, mut completions) = (Instant::now(), Completions::default());
+        let expired_fault = || match &*self.state.borrow() {
             // The previous attempt's error is more useful than "still connecting".
             ConnectionState::Down(fault) => fault.clone(),
             _ => self.dialer.still_connecting(),
@@ -286,7 +286,7 @@ impl Driver {
         let mut send_queue = self.send_queue.lock();
         for submission in std::mem::take(&mut send_queue.queue) {
             if submission.connect_by <= now {
-                told.add(submission.responder, Err(late()));
+                completions.add(submission.responder, Err(expired_fault()));
             } else {
                 send_queue.queue.push_back(submission);
             }
@@ -300,49 +300,49 @@ impl Driver {
 
     /// Fails all queued commands with `fault`.
     fn reject_all(&self, fault: &Fault) {
-        let mut told = Completions::default();
+        let mut completions = Completions::default();
         for submission in self.send_queue.lock().queue.drain(..) {
-            told.add(submission.responder, Err(fault.clone()));
+            completions.add(submission.responder, Err(fault.clone()));
         }
     }
 
     /// Waits until a command is submitted or the node is closed, and returns the number of new commands. Once the node
     /// is closed this returns immediately, so do not call it in a loop then.
     async fn wait_for_submissions(&mut self) -> usize {
-        let fresh = poll_fn(|cx| self.send_queue.lock().poll_unseen(cx)).await;
+        let unseen = poll_fn(|cx| self.send_queue.lock().poll_unseen(cx)).await;
         let is_closed = self.send_queue.lock().is_closed;
         self.begin_closing(is_closed);
-        fresh
+        unseen
     }
 
     /// Sets the close deadline if the node has just been closed. Returns true if it set the deadline.
     fn begin_closing(&mut self, is_closed: bool) -> bool {
-        let is_news = is_closed && self.close_deadline.is_none();
-        if is_news {
+        let has_changed = is_closed && self.close_deadline.is_none();
+        if has_changed {
             self.close_deadline =
                 Some(Instant::now() + self.dialer.config.settings.connect_timeout);
         }
-        is_news
+        has_changed
     }
 
     /// Runs one connection until it ends. Returns the cause, or `None` if the node was closed.
     async fn serve(&mut self, session: Session) -> Option<Fault> {
         let send_queue = Arc::clone(&self.send_queue);
         send_queue.lock().in_flight = Some(InFlight::new(session, &self.dialer));
-        let mut alarm = std::pin::pin!(sleep_until(Instant::now()));
+        let mut timer = std::pin::pin!(sleep_until(Instant::now()));
         // Declared outside the closure to reuse its allocation across polls.
-        let mut told = Completions::default();
+        let mut completions = Completions::default();
         poll_fn(|cx| {
             let mut state = send_queue.lock();
-            let end = self.poll_serve(&mut state, alarm.as_mut(), cx, &mut told);
+            let end = self.poll_serve(&mut state, timer.as_mut(), cx, &mut completions);
             if let Poll::Ready(end) = &end {
-                if let Some(pipe) = &state.in_flight {
-                    self.late_renewals.record(pipe, self.epoch);
+                if let Some(in_flight) = &state.in_flight {
+                    self.late_renewals.record(in_flight, self.epoch);
                 }
-                state.end_connection(end, &mut told);
+                state.end_connection(end, &mut completions);
             }
             drop(state);
-            told.deliver();
+            completions.deliver();
             end
         })
         .await
@@ -353,33 +353,33 @@ impl Driver {
     fn poll_serve(
         &mut self,
         state: &mut QueueState,
-        mut alarm: Pin<&mut Sleep>,
+        mut timer: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
-        told: &mut Completions,
+        completions: &mut Completions,
     ) -> Poll<Option<Fault>> {
         state.register_waker(cx);
-        state.take_rejected(told);
+        state.take_rejected(completions);
         if self.begin_closing(state.is_closed) {
-            alarm.as_mut().reset(Instant::now());
+            timer.as_mut().reset(Instant::now());
         }
-        let (queue, fresh) = match state.is_batched {
+        let (queue, unseen) = match state.is_batched {
             true => (&mut VecDeque::new(), 0),
             false => (&mut state.queue, std::mem::take(&mut state.unseen)),
         };
-        let Some(pipe) = &mut state.in_flight else {
+        let Some(in_flight) = &mut state.in_flight else {
             return Poll::Ready(None);
         };
-        if let Some(ear) = &mut pipe.subscriber
-            && ear.poll(cx)
+        if let Some(subscriber) = &mut in_flight.subscriber
+            && subscriber.poll(cx)
         {
-            pipe.handshake.capabilities.wake = ear.is_listening();
-            self.publish_state(&pipe.handshake);
+            in_flight.handshake.capabilities.wake = subscriber.is_listening();
+            self.publish_state(&in_flight.handshake);
         }
-        if pipe.stalled {
-            reject_stalled(queue, fresh, pipe, told);
+        if in_flight.stalled {
+            reject_stalled(queue, unseen, in_flight, completions);
         }
         loop {
-            if let Some(primary) = &pipe.primary {
+            if let Some(primary) = &in_flight.primary {
                 // Replies that are still unread must not count, so the connection is not drained.
                 if let Err(fault) = self.dialer.sentinels.check(primary) {
                     return Poll::Ready(Some(fault));
@@ -388,64 +388,76 @@ impl Driver {
                     return Poll::Pending;
                 }
             }
-            pipe.refresh_auth(cx);
-            pipe.fill(queue, &self.dialer.config, told);
-            if pipe.is_drained() && (pipe.outdated.is_some() || self.close_deadline.is_some()) {
+            in_flight.refresh_auth(cx);
+            in_flight.fill(queue, &self.dialer.config, completions);
+            if in_flight.is_drained()
+                && (in_flight.outdated.is_some() || self.close_deadline.is_some())
+            {
                 // Queued commands stay queued for the next connection, even if the node is closing.
-                return Poll::Ready(pipe.outdated.take());
+                return Poll::Ready(in_flight.outdated.take());
             }
-            if let Poll::Ready(replies) = pipe.connection.poll_replies(cx) {
-                let end = replies.err().or_else(|| self.process_replies(pipe, told));
+            if let Poll::Ready(replies) = in_flight.connection.poll_replies(cx) {
+                let end = replies
+                    .err()
+                    .or_else(|| self.process_replies(in_flight, completions));
                 if end.is_some() {
                     return Poll::Ready(end);
                 }
                 continue;
             }
-            let looks = pipe.is_timer_armed || !pipe.is_drained() || self.close_deadline.is_some();
-            if !looks && self.latency.poll_ping(cx, pipe.last_reply).is_ready() {
+            let needs_timer = in_flight.is_timer_armed
+                || !in_flight.is_drained()
+                || self.close_deadline.is_some();
+            if !needs_timer && self.latency.poll_ping(cx, in_flight.last_reply).is_ready() {
                 queue.push_back(ping(&self.dialer.config));
                 continue;
             }
-            if !looks || alarm.as_mut().poll(cx).is_pending() {
-                pipe.is_timer_armed = looks;
+            if !needs_timer || timer.as_mut().poll(cx).is_pending() {
+                in_flight.is_timer_armed = needs_timer;
                 return Poll::Pending;
             }
             if self.close_deadline.is_some_and(|end| end <= Instant::now()) {
                 return Poll::Ready(None);
             }
-            let was_stalled = pipe.stalled;
-            match self.check_timeouts(pipe, told) {
-                Some(next) => alarm.as_mut().reset(next),
+            let was_stalled = in_flight.stalled;
+            match self.check_timeouts(in_flight, completions) {
+                Some(next) => timer.as_mut().reset(next),
                 None => return Poll::Ready(Some(unresponsive())),
             }
-            if pipe.stalled && !was_stalled {
+            if in_flight.stalled && !was_stalled {
                 let all = queue.len();
-                reject_stalled(queue, all, pipe, told);
+                reject_stalled(queue, all, in_flight, completions);
             }
         }
     }
 
     /// Matches the received replies to their commands. Returns a fault if the connection must be closed.
-    fn process_replies(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
-        pipe.last_reply = Instant::now();
-        pipe.stalled = false;
+    fn process_replies(
+        &mut self,
+        in_flight: &mut InFlight,
+        completions: &mut Completions,
+    ) -> Option<Fault> {
+        in_flight.last_reply = Instant::now();
+        in_flight.stalled = false;
         let mut end = None;
-        while let Some(word) = pipe.next_reply() {
-            if pipe.confirmations.is_next {
-                let outdated = pipe
-                    .confirmations
-                    .on_reply(word, &pipe.handshake.server_id, told);
-                pipe.outdated = pipe.outdated.take().or(outdated);
+        while let Some(reply) = in_flight.next_reply() {
+            if in_flight.confirmations.is_next {
+                let outdated = in_flight.confirmations.on_reply(
+                    reply,
+                    &in_flight.handshake.server_id,
+                    completions,
+                );
+                in_flight.outdated = in_flight.outdated.take().or(outdated);
                 continue;
             }
-            if pipe.auth_refresh.is_next() {
-                pipe.auth_refresh.on_reply(&word);
+            if in_flight.auth_refresh.is_next() {
+                in_flight.auth_refresh.on_reply(&reply);
                 continue;
             }
-            pipe.replies.push(word);
-            let oldest = pipe.sent.front().map(|entry| entry.reply_count);
-            if oldest.is_some_and(|replies| pipe.replies.len() >= replies) {
-                let fault = self.complete_oldest(pipe, told);
+            in_flight.replies.push(reply);
+            let oldest = in_flight.sent.front().map(|entry| entry.reply_count);
+            if oldest.is_some_and(|replies| in_flight.replies.len() >= replies) {
+                let fault = self.complete_oldest(in_flight, completions);
                 end = end.or(fault);
             }
         }
@@ -454,18 +466,22 @@ impl Driver {
 
     /// Completes the oldest command, whose replies have all arrived. After `NOSCRIPT`, queues the command to be sent
     /// once more with the script's source. Returns a fault if the connection must be closed.
-    fn complete_oldest(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Fault> {
-        let entry = pipe.sent.pop_front()?;
-        pipe.auth_refresh.on_command_completed();
-        pipe.confirmations.is_next = entry.precedes_confirmation;
-        let lost =
-            |word: &RespValue| matches!(word, RespValue::Error(code, _) if code == "NOSCRIPT");
-        if !entry.resend_script && pipe.replies.iter().any(lost) {
-            pipe.replies.clear();
+    fn complete_oldest(
+        &mut self,
+        in_flight: &mut InFlight,
+        completions: &mut Completions,
+    ) -> Option<Fault> {
+        let entry = in_flight.sent.pop_front()?;
+        in_flight.auth_refresh.on_command_completed();
+        in_flight.confirmations.is_next = entry.precedes_confirmation;
+        let is_noscript =
+            |reply: &RespValue| matches!(reply, RespValue::Error(code, _) if code == "NOSCRIPT");
+        if !entry.resend_script && in_flight.replies.iter().any(is_noscript) {
+            in_flight.replies.clear();
             if is_cancelled(&entry.submission) {
-                told.add(entry.submission.responder, Err(cancelled()));
+                completions.add(entry.submission.responder, Err(cancelled()));
             } else {
-                pipe.retries.push_back(Entry {
+                in_flight.retries.push_back(Entry {
                     resend_script: true,
                     precedes_confirmation: false,
                     batch_size: 0,
@@ -475,27 +491,30 @@ impl Driver {
             return None;
         }
         let command = &entry.submission.command;
-        let took = pipe.last_reply.duration_since(entry.sent_at);
-        if self.latency.record(command, took, pipe.last_reply) {
-            self.publish_state(&pipe.handshake);
+        let took = in_flight.last_reply.duration_since(entry.sent_at);
+        if self.latency.record(command, took, in_flight.last_reply) {
+            self.publish_state(&in_flight.handshake);
         }
-        if command.is_asking() && !pipe.replies.is_empty() {
-            pipe.replies.remove(0);
+        if command.is_asking() && !in_flight.replies.is_empty() {
+            in_flight.replies.remove(0);
         }
         let redirect = entry
             .capabilities
             .sharded
-            .then(|| Redirect::parse(command, &pipe.replies));
+            .then(|| Redirect::parse(command, &in_flight.replies));
         if let Some(redirect) = redirect.flatten() {
-            pipe.replies.clear();
-            told.add(entry.submission.responder, redirect.map(Reply::Redirected));
+            in_flight.replies.clear();
+            completions.add(entry.submission.responder, redirect.map(Reply::Redirected));
             return None;
         }
-        let result = parse(command, &entry.capabilities, pipe.replies.drain(..));
-        let result = with_info_fallback(result, command, &pipe.handshake);
-        let outdated = self.apply_marker_reply(&mut pipe.handshake, command, &result);
-        pipe.outdated = pipe.outdated.take().or(outdated);
-        let mut result = pipe.handshake.vote_status.filter_result(command, result);
+        let result = parse(command, &entry.capabilities, in_flight.replies.drain(..));
+        let result = with_info_fallback(result, command, &in_flight.handshake);
+        let outdated = self.apply_marker_reply(&mut in_flight.handshake, command, &result);
+        in_flight.outdated = in_flight.outdated.take().or(outdated);
+        let mut result = in_flight
+            .handshake
+            .vote_status
+            .filter_result(command, result);
         self.late_renewals.discount(command, &mut result);
         let end = match &result {
             Ok(_) => {
@@ -504,49 +523,57 @@ impl Driver {
             }
             Err(fault) => ends_connection(fault).then(|| fault.clone()),
         };
-        pipe.confirmations
-            .complete_or_hold(entry.submission, result, told);
+        in_flight
+            .confirmations
+            .complete_or_hold(entry.submission, result, completions);
         end
     }
 
     /// Updates the stall and replica timeouts. Returns the time of the next check, or `None` if the server has been
     /// silent for so long that the connection must be closed.
-    fn check_timeouts(&mut self, pipe: &mut InFlight, told: &mut Completions) -> Option<Instant> {
+    fn check_timeouts(
+        &mut self,
+        in_flight: &mut InFlight,
+        completions: &mut Completions,
+    ) -> Option<Instant> {
         let now = Instant::now();
         let stall_after = self.dialer.config.settings.stall_after.max(STALL_MIN);
-        let was_used = std::mem::take(&mut pipe.was_used);
-        let oldest = pipe.sent.front().map(|entry| entry.sent_at);
-        let look_every = pipe.confirmations.check_interval().unwrap_or(stall_after);
-        let Some(oldest) = oldest.or(pipe.confirmations.asked_at()) else {
+        let was_used = std::mem::take(&mut in_flight.was_used);
+        let oldest = in_flight.sent.front().map(|entry| entry.sent_at);
+        let check_interval = in_flight
+            .confirmations
+            .check_interval()
+            .unwrap_or(stall_after);
+        let Some(oldest) = oldest.or(in_flight.confirmations.asked_at()) else {
             // Keep the timer armed after recent traffic, so that the next caller can write without waking the driver.
-            pipe.is_timer_armed = was_used;
-            return Some(self.close_deadline.unwrap_or(now + look_every));
+            in_flight.is_timer_armed = was_used;
+            return Some(self.close_deadline.unwrap_or(now + check_interval));
         };
-        if let Some(fault) = pipe.confirmations.timeout_fault(now) {
-            pipe.confirmations.fail(&fault, told);
-            pipe.stalled = true;
+        if let Some(fault) = in_flight.confirmations.timeout_fault(now) {
+            in_flight.confirmations.fail(&fault, completions);
+            in_flight.stalled = true;
         }
-        let quiet_since = oldest.max(pipe.last_reply);
-        let give_up = quiet_since + DISCONNECT_AFTER_MIN.max(4 * stall_after);
-        if give_up <= now {
+        let quiet_since = oldest.max(in_flight.last_reply);
+        let disconnect_at = quiet_since + DISCONNECT_AFTER_MIN.max(4 * stall_after);
+        if disconnect_at <= now {
             return None;
         }
         let stall = quiet_since + stall_after;
-        if !pipe.stalled && stall <= now {
-            pipe.stalled = true;
+        if !in_flight.stalled && stall <= now {
+            in_flight.stalled = true;
         }
         // Check again within `stall_after`: a reply may end the stall, and the next stall must be noticed in time.
-        let next = if pipe.stalled {
-            give_up.min(now + stall_after)
+        let next = if in_flight.stalled {
+            disconnect_at.min(now + stall_after)
         } else {
             stall
         };
-        let late_at = pipe
+        let replica_deadline = in_flight
             .confirmations
             .replica_deadline()
-            .filter(|late_at| *late_at > now);
-        let next = late_at.map_or(next, |late_at| late_at.min(next));
-        let next = next.min(now + look_every);
+            .filter(|replica_deadline| *replica_deadline > now);
+        let next = replica_deadline.map_or(next, |replica_deadline| replica_deadline.min(next));
+        let next = next.min(now + check_interval);
         Some(self.close_deadline.map_or(next, |end| end.min(next)))
     }
 
@@ -578,9 +605,9 @@ impl Driver {
         None
     }
 
-    fn set_vote_status(&mut self, handshake: &mut Handshake, standing: VoteStatus) {
-        if handshake.vote_status != standing {
-            handshake.vote_status = standing;
+    fn set_vote_status(&mut self, handshake: &mut Handshake, status: VoteStatus) {
+        if handshake.vote_status != status {
+            handshake.vote_status = status;
             self.publish_state(handshake);
         }
     }
@@ -599,11 +626,11 @@ impl Driver {
 impl Drop for Driver {
     /// Fails all remaining commands and publishes the closed state. This also runs if the runtime shuts down.
     fn drop(&mut self) {
-        let mut told = Completions::default();
+        let mut completions = Completions::default();
         let mut send_queue = self.send_queue.lock();
         send_queue.is_closed = true;
-        send_queue.take_rejected(&mut told);
-        send_queue.end_connection(&None, &mut told);
+        send_queue.take_rejected(&mut completions);
+        send_queue.end_connection(&None, &mut completions);
         drop(send_queue);
         self.reject_all(&closed());
         self.state.send_replace(ConnectionState::Down(closed()));
@@ -614,18 +641,18 @@ impl Drop for Driver {
 /// them long after their callers have timed out.
 fn reject_stalled(
     queue: &mut VecDeque<Submission>,
-    fresh: usize,
-    pipe: &InFlight,
-    told: &mut Completions,
+    unseen: usize,
+    in_flight: &InFlight,
+    completions: &mut Completions,
 ) {
-    let lateness = pipe.confirmations.timeout_fault(Instant::now());
-    let fault = lateness.map_or_else(stalled, |fault| Fault {
+    let replica_timeout = in_flight.confirmations.timeout_fault(Instant::now());
+    let fault = replica_timeout.map_or_else(stalled, |fault| Fault {
         may_have_run: false,
         ..fault
     });
-    for submission in queue.split_off(queue.len().saturating_sub(fresh)) {
+    for submission in queue.split_off(queue.len().saturating_sub(unseen)) {
         if submission.command.leaves_state() {
-            told.add(submission.responder, Err(fault.clone()));
+            completions.add(submission.responder, Err(fault.clone()));
         } else {
             queue.push_back(submission);
         }

@@ -77,11 +77,11 @@ pub(super) async fn run_handshake(
     dialer: &Dialer,
     login: &RespValue,
     mut previous: Option<ClientInfo>,
-    own_end: &LocalAddr,
+    local_addr: &LocalAddr,
 ) -> Result<HandshakeOutcome, Fault> {
     let config = &*dialer.config;
-    let (facts, tag) = (parse_hello(login)?, config.settings.tag());
-    match facts.mode.as_deref() {
+    let (hello_info, tag) = (parse_hello(login)?, config.settings.tag());
+    match hello_info.mode.as_deref() {
         Some("sentinel") => {
             let why =
                 "the server is a sentinel: name its primary by redis+sentinel://host,host/name";
@@ -95,22 +95,22 @@ pub(super) async fn run_handshake(
         _ => {}
     }
     let (key, channel) = (config.probe_key(), &config.settings.wake_channel);
-    let mut questions = Vec::new();
+    let mut commands = Vec::new();
     if config.address.db != 0 {
-        questions.push(Encoded::plain(&["SELECT", &config.address.db.to_string()]));
+        commands.push(Encoded::plain(&["SELECT", &config.address.db.to_string()]));
     }
     let mut probe = Encoded::new();
     probe.call_script(&PROBE, [&key].into_iter());
     probe.arg(channel.as_bytes());
     // Detect shards behind a single endpoint, which reject a script whose keys are in different slots. The first and
     // the last slot are never on the same shard.
-    let mut across = Encoded::new();
+    let mut cross_slot = Encoded::new();
     let ends = FIRST_AND_LAST_SLOT_TAGS.map(|tag| tagged_key(&key, Some(tag)));
-    across.call_script(&DELETE, ends.iter());
-    across.arg(b"x");
-    questions.push(probe);
-    questions.extend(tag.is_none().then_some(across));
-    questions.extend([
+    cross_slot.call_script(&DELETE, ends.iter());
+    cross_slot.arg(b"x");
+    commands.push(probe);
+    commands.extend(tag.is_none().then_some(cross_slot));
+    commands.extend([
         // Pass a key, because some servers reject scripts without one.
         Encoded::plain(&["EVALSHA", UNKNOWN_DIGEST, "1", &key]),
         Encoded::plain(&["CLIENT", "INFO"]),
@@ -128,32 +128,32 @@ pub(super) async fn run_handshake(
         Encoded::plain(&["TIME"]),
     ]);
     if config.settings.restart_guard.is_some() {
-        questions.extend(ServerId::COMMANDS.map(Encoded::plain));
+        commands.extend(ServerId::COMMANDS.map(Encoded::plain));
     } else {
-        questions.push(Encoded::plain(&["INFO", "server"]));
+        commands.push(Encoded::plain(&["INFO", "server"]));
     }
-    questions.extend(KillEvidence::commands(previous.as_ref(), channel));
+    commands.extend(KillEvidence::commands(previous.as_ref(), channel));
     // Subscribe last, then repeat a command. Some servers reject other commands on a subscribed connection.
-    questions.push(Encoded::plain(&["SUBSCRIBE", channel]));
-    questions.push(Encoded::plain(&["EXISTS", &key]));
-    let asked = Instant::now();
+    commands.push(Encoded::plain(&["SUBSCRIBE", channel]));
+    commands.push(Encoded::plain(&["EXISTS", &key]));
+    let sent_at = Instant::now();
     connection.expect_subscription();
-    let mut answers = connection.exchange(&questions).await?.into_iter();
-    let mut next = || answers.next().unwrap_or(RespValue::Other);
-    let chosen = (config.address.db != 0).then(&mut next);
-    chosen.as_ref().map_or(Ok(()), check_select)?;
-    let probed = parse_probe(&next());
+    let mut replies = connection.exchange(&commands).await?.into_iter();
+    let mut next = || replies.next().unwrap_or(RespValue::Other);
+    let select_reply = (config.address.db != 0).then(&mut next);
+    select_reply.as_ref().map_or(Ok(()), check_select)?;
+    let probe_result = parse_probe(&next());
     let hides_shards = tag.is_none() && is_rejected_permanently(&next());
-    let knows_digests = matches!(next(), RespValue::Error(code, _) if code == "NOSCRIPT");
+    let supports_evalsha = matches!(next(), RespValue::Error(code, _) if code == "NOSCRIPT");
     let peer = ClientInfo::read(&next(), login, config.settings.connect_timeout);
     let compare_delete = match (is_allowed(next()), is_allowed(next())) {
         (true, _) => Some(CompareDelete::DelIfEq),
         (false, true) => Some(CompareDelete::DelEx),
         (false, false) => None,
     };
-    let (counts, looks) = (is_allowed(next()), is_allowed(next()));
-    let in_words = counts && looks;
-    let mut abilities = match probed {
+    let (allows_zadd, allows_exists) = (is_allowed(next()), is_allowed(next()));
+    let allows_plain = allows_zadd && allows_exists;
+    let mut capabilities = match probe_result {
         // A cluster whose `HELLO` reply does not report cluster mode.
         Err(fault) if tag.is_none() && fault.detail.starts_with("MOVED") => {
             return Ok(HandshakeOutcome::Cluster(ClusterKind::of_cluster(
@@ -161,30 +161,33 @@ pub(super) async fn run_handshake(
             )));
         }
         // `EXISTS` works, so the server only rejects scripts, with an error that is not recognized.
-        Err(fault) if fault.class == FaultClass::Unknown && looks => Capabilities::default(),
+        Err(fault) if fault.class == FaultClass::Unknown && allows_exists => {
+            Capabilities::default()
+        }
         found => found?,
     };
-    if hides_shards && abilities.scripts {
+    if hides_shards && capabilities.scripts {
         return Ok(HandshakeOutcome::Cluster(ClusterKind::SingleEndpoint));
     }
-    if !knows_digests {
+    if !supports_evalsha {
         // Without `EVALSHA`, no feature that needs a script is available.
-        abilities = Capabilities::default();
+        capabilities = Capabilities::default();
     }
-    abilities.sharded = tag.is_some();
-    abilities.compare_delete = compare_delete;
-    abilities.msetex = is_allowed(next());
+    capabilities.sharded = tag.is_some();
+    capabilities.compare_delete = compare_delete;
+    capabilities.msetex = is_allowed(next());
     // A server that currently rejects all writes does not report the invalid expiry. Every server with a
     // compare-and-delete command also supports `NX` with `GET`.
-    let says_so = matches!(next(), RespValue::Error(_, text) if text.contains("expire"));
-    abilities.set_nx_get = says_so || compare_delete.is_some();
-    let (lengthens, reads_many) = (is_allowed(next()), matches!(next(), RespValue::List(_)));
-    abilities.mget_in_scripts = abilities.scripts && reads_many;
+    let accepts_nx_get = matches!(next(), RespValue::Error(_, text) if text.contains("expire"));
+    capabilities.set_nx_get = accepts_nx_get || compare_delete.is_some();
+    let (allows_pexpire_gt, allows_mget) =
+        (is_allowed(next()), matches!(next(), RespValue::List(_)));
+    capabilities.mget_in_scripts = capabilities.scripts && allows_mget;
     let time = next();
-    let clock = parse_time(&time, asked);
-    let is_direct = |peer: &ClientInfo| own_end.is_seen_as(&peer.address);
+    let clock = parse_time(&time, sent_at);
+    let is_direct = |peer: &ClientInfo| local_addr.is_seen_as(&peer.address);
     let is_direct = peer.as_ref().is_some_and(is_direct);
-    let mut run = if config.settings.restart_guard.is_some() {
+    let mut server_id = if config.settings.restart_guard.is_some() {
         ServerId::read(ServerId::COMMANDS.map(|_| next()), &time, is_direct)
     } else {
         ServerId::default()
@@ -192,83 +195,83 @@ pub(super) async fn run_handshake(
     let info = config.settings.restart_guard.is_none().then(&mut next);
     dialer
         .last_server_id
-        .send_replace(run.unique_id(info.as_ref()));
-    run.tag = tag;
-    run.hides_shards = tag.is_some() && facts.mode.as_deref() != Some("cluster");
+        .send_replace(server_id.unique_id(info.as_ref()));
+    server_id.tag = tag;
+    server_id.hides_shards = tag.is_some() && hello_info.mode.as_deref() != Some("cluster");
     let evidence = KillEvidence::read(previous.as_ref(), &mut next);
     let subscribed = !matches!(next(), RespValue::Error(..));
-    let is_shut = subscribed && looks && !is_allowed(next());
-    let may_listen = abilities.queue && abilities.publish && subscribed;
-    abilities.dedicated_subscriber = may_listen && is_shut;
-    abilities.wake = may_listen && !is_shut;
+    let is_subscribe_only = subscribed && allows_exists && !is_allowed(next());
+    let can_receive_wakeups = capabilities.queue && capabilities.publish && subscribed;
+    capabilities.dedicated_subscriber = can_receive_wakeups && is_subscribe_only;
+    capabilities.wake = can_receive_wakeups && !is_subscribe_only;
 
     // Commands that are still buffered on the old connection must not run after commands on this one. A plain-command
     // acquire does not check for a tombstone (the key that blocks a late acquire), so it is enabled only if the next
     // connection can kill this one.
-    let peer = peer.and_then(|peer| peer.identified(&evidence, own_end, abilities.wake));
-    let end_old = evidence.kill_command(&mut previous);
-    let mark = first_mark(config, &run, &abilities);
+    let peer = peer.and_then(|peer| peer.identified(&evidence, local_addr, capabilities.wake));
+    let kill_previous = evidence.kill_command(&mut previous);
+    let mark = first_marker_check(config, &server_id, &capabilities);
     let fence = fence_key(&config.settings.key_prefix);
-    let mut questions = Vec::new();
-    if is_shut {
+    let mut commands = Vec::new();
+    if is_subscribe_only {
         connection.expect_subscription();
-        questions.push(Encoded::plain(&["UNSUBSCRIBE", channel]));
+        commands.push(Encoded::plain(&["UNSUBSCRIBE", channel]));
     }
     // Only an optimization, so the reply is ignored. A cluster has few counters in each slot and does not need it.
     if tag.is_none() {
-        questions.push(Encoded::plain(&["ZADD", &fence, "NX", "1", LONG_MEMBER]));
+        commands.push(Encoded::plain(&["ZADD", &fence, "NX", "1", LONG_MEMBER]));
     }
-    let routing_from = questions.len();
-    if tag.is_none() && abilities.scripts && !is_direct {
-        questions.extend(routing_probe(&key, &fence, LONG_MEMBER));
+    let routing_from = commands.len();
+    if tag.is_none() && capabilities.scripts && !is_direct {
+        commands.extend(routing_probe(&key, &fence, LONG_MEMBER));
     }
-    let unread = questions.len();
-    questions.push(end_old);
-    questions.extend(mark.iter().map(encode_mark));
+    let routing_end = commands.len();
+    commands.push(kill_previous);
+    commands.extend(mark.iter().map(encode_mark));
     // Confirm that the marker was read from the same server process as the id in the first round trip.
-    questions.extend(run.recheck_commands());
-    let mut ended = connection.exchange(&questions).await?;
-    if is_shut && matches!(ended.first(), Some(RespValue::Error(..))) {
+    commands.extend(server_id.recheck_commands());
+    let mut second_replies = connection.exchange(&commands).await?;
+    if is_subscribe_only && matches!(second_replies.first(), Some(RespValue::Error(..))) {
         let why = "the server takes nothing else on a subscribed connection, and the user may not leave the channel: add \
                    +unsubscribe to its rules";
         return Err(Fault::refused(FaultClass::Permission, why));
     }
-    check_routing(&ended[routing_from..unread])?;
-    ended.drain(..unread);
-    let behind = ended.split_off(1 + usize::from(mark.is_some()));
-    if !behind.is_empty() && !run.is_unchanged(&behind) {
+    check_routing(&second_replies[routing_from..routing_end])?;
+    second_replies.drain(..routing_end);
+    let id_replies = second_replies.split_off(1 + usize::from(mark.is_some()));
+    if !id_replies.is_empty() && !server_id.is_unchanged(&id_replies) {
         return Err(replaced());
     }
-    let standing = match &mark {
-        Some(mark) => parse_vote_status(mark, &run, &abilities, ended.pop()),
+    let vote_status = match &mark {
+        Some(mark) => parse_vote_status(mark, &server_id, &capabilities, second_replies.pop()),
         None if config.settings.restart_guard.is_some() => VoteStatus::MarkerDenied,
         None => VoteStatus::Unguarded,
     };
-    abilities.plain = config.settings.plain_claims
-        && abilities.scripts
-        && abilities.fencing
-        && in_words
+    capabilities.plain = config.settings.plain_claims
+        && capabilities.scripts
+        && capabilities.fencing
+        && allows_plain
         && peer.is_some()
         && clock.is_some()
-        && matches!(ended[..], [RespValue::Int(_)]);
+        && matches!(second_replies[..], [RespValue::Int(_)]);
     // A renewal by `PEXPIRE` takes several commands. It is safe only if no command from an earlier connection can run
     // between them.
-    abilities.pexpire_gt = abilities.plain && lengthens && reads_many;
+    capabilities.pexpire_gt = capabilities.plain && allows_pexpire_gt && allows_mget;
     Ok(HandshakeOutcome::Server(Box::new(Handshake {
-        capabilities: abilities,
-        info: facts,
+        capabilities,
+        info: hello_info,
         peer,
         clock,
-        vote_status: standing,
-        server_id: run,
-        killed_previous: previous.is_some() && matches!(ended[..], [RespValue::Int(_)]),
+        vote_status,
+        server_id,
+        killed_previous: previous.is_some() && matches!(second_replies[..], [RespValue::Int(_)]),
     })))
 }
 
 /// Returns true for an error that is not temporary and not about permissions. Servers word their cross-slot errors
 /// differently, so the text cannot be matched.
-fn is_rejected_permanently(answer: &RespValue) -> bool {
-    match answer {
+fn is_rejected_permanently(reply: &RespValue) -> bool {
+    match reply {
         RespValue::Error(code, text) => {
             use FaultClass::{Operator, Permission, Transient};
             !matches!(
@@ -282,8 +285,8 @@ fn is_rejected_permanently(answer: &RespValue) -> bool {
 
 /// Returns true if `reply` shows that the probed command is supported and permitted. Errors such as `OOM` and
 /// `READONLY` count as permitted, because the server checks the ACL first.
-fn is_allowed(answer: RespValue) -> bool {
-    match answer {
+fn is_allowed(reply: RespValue) -> bool {
+    match reply {
         RespValue::Int(_) => true,
         RespValue::Error(code, text) => classify(&code, &text).class == FaultClass::Operator,
         _ => false,
@@ -291,8 +294,8 @@ fn is_allowed(answer: RespValue) -> bool {
 }
 
 /// Parses the reply to a `TIME` command that was sent at `sent_at`.
-fn parse_time(answer: &RespValue, asked: Instant) -> Option<ServerClock> {
-    let RespValue::List(parts) = answer else {
+fn parse_time(reply: &RespValue, sent_at: Instant) -> Option<ServerClock> {
+    let RespValue::List(parts) = reply else {
         return None;
     };
     let [RespValue::Bytes(seconds), RespValue::Bytes(micros)] = &parts[..] else {
@@ -302,32 +305,29 @@ fn parse_time(answer: &RespValue, asked: Instant) -> Option<ServerClock> {
     let micros = number(seconds)?
         .checked_mul(1_000_000)?
         .checked_add(number(micros)?)?;
-    Some(ServerClock {
-        sent_at: asked,
-        micros,
-    })
+    Some(ServerClock { sent_at, micros })
 }
 
 impl Handshake {
     /// Returns a time that is no later than the handshake's marker check.
     pub(super) fn started_at(&self) -> Instant {
-        let asked = self.clock.as_ref().map(|clock| clock.sent_at);
-        asked.unwrap_or_else(Instant::now)
+        let sent_at = self.clock.as_ref().map(|clock| clock.sent_at);
+        sent_at.unwrap_or_else(Instant::now)
     }
 
     /// Returns the capabilities to encode `command` with. An acquire whose proposed fencing token is too far ahead of
     /// the server's clock must use the script, which caps the token.
     pub(super) fn capabilities_for(&self, command: &Command) -> Capabilities {
-        let mut can = self.capabilities;
+        let mut capabilities = self.capabilities;
         if let Command::Acquire(Claim {
             proposal: Some(proposal),
             ..
         }) = command
         {
             let bound = self.clock.as_ref().map_or(0, ServerClock::proposals_max);
-            can.plain &= *proposal <= bound;
+            capabilities.plain &= *proposal <= bound;
         }
-        can
+        capabilities
     }
 }
 
@@ -339,8 +339,8 @@ impl ServerClock {
     }
 }
 
-fn check_select(answer: &RespValue) -> Result<(), Fault> {
-    match answer {
+fn check_select(reply: &RespValue) -> Result<(), Fault> {
+    match reply {
         RespValue::Okay => Ok(()),
         RespValue::Error(code, _) if code == "NOPERM" => {
             let why = "NOPERM: the URL names a database, which takes +select in the user's rules";
@@ -352,8 +352,8 @@ fn check_select(answer: &RespValue) -> Result<(), Fault> {
 }
 
 /// Parses the reply to `HELLO`. Keeps only printable characters, because the values appear in logs.
-fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
-    let list = match answer {
+fn parse_hello(reply: &RespValue) -> Result<ServerInfo, Fault> {
+    let list = match reply {
         RespValue::List(list) => list,
         RespValue::Error(code, text) => return Err(never_ran(classify(code, text))),
         _ => return Err(invalid_reply()),
@@ -385,8 +385,8 @@ fn parse_hello(answer: &RespValue) -> Result<ServerInfo, Fault> {
 
 /// Parses the reply to the probe script. A server that denies scripts has no script capabilities, which is not an
 /// error.
-fn parse_probe(answer: &RespValue) -> Result<Capabilities, Fault> {
-    match answer {
+fn parse_probe(reply: &RespValue) -> Result<Capabilities, Fault> {
+    match reply {
         RespValue::List(flags) => {
             let [
                 RespValue::Int(time),
@@ -442,34 +442,39 @@ fn invalid_reply() -> Fault {
 
 /// Returns the handshake's check of the restart marker, or `None` if the restart guard is off or the ACL user cannot
 /// run the marker script.
-fn first_mark(config: &NodeConfig, run: &ServerId, can: &Capabilities) -> Option<MarkerUpdate> {
-    let terms = config.settings.restart_guard.as_ref()?;
-    let mark = terms.mark(MarkerOp::Refresh, &*config.settings.entropy);
-    (can.scripts && can.time).then(|| run.apply_to(mark))
+fn first_marker_check(
+    config: &NodeConfig,
+    server_id: &ServerId,
+    capabilities: &Capabilities,
+) -> Option<MarkerUpdate> {
+    let guard = config.settings.restart_guard.as_ref()?;
+    let mark = guard.mark(MarkerOp::Refresh, &*config.settings.entropy);
+    (capabilities.scripts && capabilities.time).then(|| server_id.apply_to(mark))
 }
 
 /// Encodes a marker update as a script call.
 fn encode_mark(mark: &MarkerUpdate) -> Encoded {
-    let can = Capabilities {
+    let capabilities = Capabilities {
         scripts: true,
         time: true,
         ..Capabilities::default()
     };
     // Encoding cannot fail with these capabilities.
-    let said = Request::from(Command::Marker(mark.clone())).encode(&can, Encoded::clone);
-    said.unwrap_or_default()
+    let encoded =
+        Request::from(Command::Marker(mark.clone())).encode(&capabilities, Encoded::clone);
+    encoded.unwrap_or_default()
 }
 
 /// Derives the node's vote status from the reply to the handshake's marker check.
 fn parse_vote_status(
     mark: &MarkerUpdate,
-    run: &ServerId,
-    can: &Capabilities,
-    answer: Option<RespValue>,
+    server_id: &ServerId,
+    capabilities: &Capabilities,
+    reply: Option<RespValue>,
 ) -> VoteStatus {
-    let is_error = matches!(answer, Some(RespValue::Error(..)));
-    match parse(&Command::Marker(mark.clone()), can, answer) {
-        Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::new(run.adjust_marker(*marker))),
+    let is_error = matches!(reply, Some(RespValue::Error(..)));
+    match parse(&Command::Marker(mark.clone()), capabilities, reply) {
+        Ok(Reply::Marker(marker)) => VoteStatus::Marked(Arc::new(server_id.adjust_marker(*marker))),
         // The ACL denies a command that the marker script needs.
         Err(fault)
             if is_error && fault.class.is_permanent() && fault.class != FaultClass::Topology =>
@@ -488,16 +493,16 @@ fn parse_vote_status(
 /// instead of through a lost lock.
 pub(super) async fn check_wait_allowed(
     connection: &mut Connection,
-    wanted: u8,
+    min_replicas: u8,
 ) -> Result<(), Fault> {
-    if wanted == 0 {
+    if min_replicas == 0 {
         return Ok(());
     }
     // Waiting for 0 replicas returns immediately.
-    let mut answers = connection
+    let mut replies = connection
         .exchange(&[Encoded::plain(&["WAIT", "0", "1"])])
         .await?;
-    let Some(RespValue::Error(code, text)) = answers.pop() else {
+    let Some(RespValue::Error(code, text)) = replies.pop() else {
         return Ok(());
     };
     let fault = classify(&code, &text);
@@ -571,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_script_is_an_ability_that_is_missing_and_a_busy_server_is_not() {
+    fn denied_scripts_are_a_missing_capability_but_a_busy_server_is_a_fault() {
         let cases = [
             (
                 error(
@@ -607,24 +612,29 @@ mod tests {
                 Some(FaultClass::Protocol),
             ),
         ];
-        for (answer, class) in cases {
-            match (parse_probe(&answer), class) {
-                (Ok(can), None) => assert_eq!(can, Capabilities::default()),
+        for (reply, class) in cases {
+            match (parse_probe(&reply), class) {
+                (Ok(capabilities), None) => assert_eq!(capabilities, Capabilities::default()),
                 (Err(fault), Some(class)) => {
                     assert_eq!((fault.class, fault.may_have_run), (class, false));
                 }
-                (got, _) => panic!("{answer:?}: {got:?}"),
+                (got, _) => panic!("{reply:?}: {got:?}"),
             }
         }
         let flags = [1, 1, 0, 1, 1].map(RespValue::Int);
-        let can = parse_probe(&RespValue::List(flags.to_vec())).expect("well formed");
-        assert!(can.scripts && can.time && can.fencing && !can.queue);
+        let capabilities = parse_probe(&RespValue::List(flags.to_vec())).expect("well formed");
+        assert!(
+            capabilities.scripts
+                && capabilities.time
+                && capabilities.fencing
+                && !capabilities.queue
+        );
     }
 
     #[test]
-    fn reads_what_servers_tell_and_keeps_nothing_unprintable() {
+    fn hello_fields_are_parsed_without_control_characters() {
         let bytes = |text: &str| RespValue::Bytes(text.as_bytes().to_vec());
-        let facts = parse_hello(&RespValue::List(vec![
+        let info = parse_hello(&RespValue::List(vec![
             bytes("server"),
             bytes("valkey"),
             bytes("version"),
@@ -634,10 +644,10 @@ mod tests {
             bytes("role"),
             bytes("replica"),
         ]));
-        let facts = facts.expect("well formed");
-        assert_eq!(facts.server.as_deref(), Some("valkey"));
-        assert_eq!(facts.version.as_deref(), Some("9.1[2J"));
-        assert_eq!(facts.role.as_deref(), Some("slave"));
+        let info = info.expect("well formed");
+        assert_eq!(info.server.as_deref(), Some("valkey"));
+        assert_eq!(info.version.as_deref(), Some("9.1[2J"));
+        assert_eq!(info.role.as_deref(), Some("slave"));
     }
 
     #[test]

@@ -35,9 +35,9 @@ pub(super) struct LatencyTracker {
 }
 
 impl LatencyTracker {
-    pub(super) fn new(bound: Duration) -> Self {
+    pub(super) fn new(threshold: Duration) -> Self {
         LatencyTracker {
-            threshold: bound,
+            threshold,
             late: None,
             streak: None,
             ping_timer: None,
@@ -61,9 +61,9 @@ impl LatencyTracker {
             self.streak = None;
             return false;
         }
-        let (since, answers) = self.streak.get_or_insert((now, 0));
-        *answers += 1;
-        if *answers < STREAK_REPLIES_MIN || now.duration_since(*since) < STREAK_DURATION_MIN {
+        let (since, replies) = self.streak.get_or_insert((now, 0));
+        *replies += 1;
+        if *replies < STREAK_REPLIES_MIN || now.duration_since(*since) < STREAK_DURATION_MIN {
             return false;
         }
         self.streak = None;
@@ -79,17 +79,17 @@ impl LatencyTracker {
         };
         loop {
             let due = last + pause;
-            let alarm = self
+            let timer = self
                 .ping_timer
                 .get_or_insert_with(|| Box::pin(sleep_until(due)));
-            ready!(alarm.as_mut().poll(cx));
+            ready!(timer.as_mut().poll(cx));
             let now = Instant::now();
             if due <= now {
-                alarm.as_mut().reset(now + PING_INTERVAL_FAST);
+                timer.as_mut().reset(now + PING_INTERVAL_FAST);
                 return Poll::Ready(());
             }
             // A reply has arrived since the timer was set.
-            alarm.as_mut().reset(due);
+            timer.as_mut().reset(due);
         }
     }
 }
@@ -99,14 +99,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_is_late_again_and_again_is_slow() {
-        let (bound, began) = (Duration::from_millis(50), Instant::now());
-        let mut pace = LatencyTracker::new(bound);
+    async fn only_repeatedly_late_replies_mark_a_server_as_slow() {
+        let (threshold, began) = (Duration::from_millis(50), Instant::now());
+        let mut tracker = LatencyTracker::new(threshold);
         let ping = Command::Ping { key: "a".into() };
-        let mut note = |took_ms, at_ms| {
+        let mut record = |took_ms, at_ms| {
             let (took, at) = (Duration::from_millis(took_ms), Duration::from_millis(at_ms));
-            let is_news = pace.record(&ping, took, began + at);
-            is_news.then(|| pace.late().is_some())
+            let has_changed = tracker.record(&ping, took, began + at);
+            has_changed.then(|| tracker.late().is_some())
         };
         // A burst of late replies is not enough, and one timely reply resets the streak.
         for (took_ms, at_ms, expected) in [
@@ -125,12 +125,12 @@ mod tests {
             (9, 10_003, Some(false)),
             (9, 10_004, None),
         ] {
-            assert_eq!(note(took_ms, at_ms), expected, "{took_ms} ms at {at_ms}");
+            assert_eq!(record(took_ms, at_ms), expected, "{took_ms} ms at {at_ms}");
         }
         let late = Duration::from_secs(1);
         for at in 0..9 {
             let at = began + Duration::from_secs(20 + at);
-            assert!(!pace.record(&Command::Info, late, at), "it has no vote");
+            assert!(!tracker.record(&Command::Info, late, at), "it has no vote");
         }
     }
 }

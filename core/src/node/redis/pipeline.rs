@@ -88,15 +88,15 @@ pub(super) struct InFlight {
 impl InFlight {
     pub(super) fn new(session: Session, dialer: &Dialer) -> Self {
         let config = &*dialer.config;
-        let (settings, run) = (&config.settings, &session.handshake.server_id);
-        let looked_at = session.handshake.started_at();
-        let watch = settings.restart_guard.as_ref();
-        let watch = watch.map(|terms| LastMarkerCheck::new(terms, looked_at));
+        let (settings, server_id) = (&config.settings, &session.handshake.server_id);
+        let checked_at = session.handshake.started_at();
+        let last_check = settings.restart_guard.as_ref();
+        let last_check = last_check.map(|guard| LastMarkerCheck::new(guard, checked_at));
         InFlight {
             confirmations: Confirmations::new(
                 config.address.min_replicas,
                 settings.stall_after,
-                run,
+                server_id,
             ),
             connection: session.connection,
             handshake: session.handshake,
@@ -109,7 +109,7 @@ impl InFlight {
             loaded_scripts: Vec::new(),
             last_reply: Instant::now(),
             stalled: false,
-            last_marker_check: watch,
+            last_marker_check: last_check,
             outdated: None,
             auth_refresh: AuthRefresh::new(&dialer.auth, session.credentials_expire_at),
             is_timer_armed: false,
@@ -124,9 +124,9 @@ impl InFlight {
 
     /// Returns true if nothing is waiting to be written and the connection accepts more commands.
     pub(super) fn is_ready_to_write(&self) -> bool {
-        let is_said = self.retries.is_empty() && self.connection.unsent_bytes() == 0;
-        let goes_on = self.outdated.is_none() && !self.confirmations.is_blocking();
-        is_said && goes_on
+        let is_written = self.retries.is_empty() && self.connection.unsent_bytes() == 0;
+        let is_accepting = self.outdated.is_none() && !self.confirmations.is_blocking();
+        is_written && is_accepting
     }
 
     /// Returns true if few commands are unanswered.
@@ -136,9 +136,9 @@ impl InFlight {
 
     /// Sends `AUTH` if refreshed credentials are ready.
     pub(super) fn refresh_auth(&mut self, cx: &mut Context<'_>) {
-        if let Some(words) = self.auth_refresh.poll_command(cx, self.sent.len()) {
-            for line in words.frames() {
-                self.connection.enqueue(&words, line, false);
+        if let Some(encoded_list) = self.auth_refresh.poll_command(cx, self.sent.len()) {
+            for frame in encoded_list.frames() {
+                self.connection.enqueue(&encoded_list, frame, false);
             }
         }
     }
@@ -148,14 +148,14 @@ impl InFlight {
         &mut self,
         queue: &mut VecDeque<Submission>,
         config: &NodeConfig,
-        told: &mut Completions,
+        completions: &mut Completions,
     ) {
-        let most = config.pipeline.commands_max.max(1);
+        let limit = config.pipeline.commands_max.max(1);
         let mut clock = None;
         // `WAIT` blocks the connection. Hold commands back meanwhile, so that they share the next `WAIT`.
         while self.outdated.is_none()
             && !self.confirmations.is_blocking()
-            && self.sent.len() < most
+            && self.sent.len() < limit
             && self.connection.unsent_bytes() < UNSENT_BYTES_MAX
         {
             if self.retries.is_empty() && queue.is_empty() {
@@ -163,29 +163,29 @@ impl InFlight {
             }
             let at = *clock.get_or_insert_with(Instant::now);
             if self.retries.is_empty()
-                && self.write_release_batch(queue, most - self.sent.len(), at)
+                && self.write_release_batch(queue, limit - self.sent.len(), at)
             {
                 continue;
             }
-            let again = self.retries.pop_front().map(|entry| Entry {
+            let retries = self.retries.pop_front().map(|entry| Entry {
                 sent_at: at,
                 ..entry
             });
             let fresh = || queue.pop_front().map(|one| Entry::new(one, at));
-            if let Some(entry) = again.or_else(fresh) {
+            if let Some(entry) = retries.or_else(fresh) {
                 let command = &entry.submission.command;
                 // The marker check goes first, so that its result is known when the command's reply arrives.
-                if let Some(look) = due_marker_check(
+                if let Some(check) = due_marker_check(
                     config,
                     &mut self.last_marker_check,
                     &self.handshake,
                     command,
                     at,
-                ) && let Some(look) = self.write_entry(Entry::new(look, at), told)
+                ) && let Some(check) = self.write_entry(Entry::new(check, at), completions)
                 {
-                    self.sent.push_back(look);
+                    self.sent.push_back(check);
                 }
-                if let Some(entry) = self.write_entry(entry, told) {
+                if let Some(entry) = self.write_entry(entry, completions) {
                     self.was_used = true;
                     self.confirmations.record_sent(&entry.submission.command);
                     self.sent.push_back(entry);
@@ -196,9 +196,9 @@ impl InFlight {
         let Some(last) = self.sent.back_mut() else {
             return;
         };
-        for question in self.confirmations.questions() {
-            for line in question.frames() {
-                self.connection.enqueue(question, line, false);
+        for check in self.confirmations.take_due_commands() {
+            for frame in check.frames() {
+                self.connection.enqueue(check, frame, false);
             }
             last.precedes_confirmation = true;
         }
@@ -209,29 +209,29 @@ impl InFlight {
     fn write_release_batch(
         &mut self,
         queue: &mut VecDeque<Submission>,
-        most: usize,
+        limit: usize,
         at: Instant,
     ) -> bool {
-        let can = self.handshake.capabilities;
-        let commands = queue.iter().take(most).map(|one| &**one.command);
-        let Some((call, count)) = release_batch::merge(commands, &can) else {
+        let capabilities = self.handshake.capabilities;
+        let commands = queue.iter().take(limit).map(|one| &**one.command);
+        let Some((call, count)) = release_batch::merge(commands, &capabilities) else {
             return false;
         };
-        for line in call.frames() {
-            let with_text = needs_source(line, &mut self.loaded_scripts);
-            self.connection.enqueue(&call, line, with_text);
+        for frame in call.frames() {
+            let with_source = needs_source(frame, &mut self.loaded_scripts);
+            self.connection.enqueue(&call, frame, with_source);
         }
         for (index, submission) in queue.drain(..count).enumerate() {
-            let said = submission.command.encode(&can, |speech| {
-                for line in speech.frames().skip(1) {
-                    self.connection.enqueue(speech, line, false);
+            let frame_count = submission.command.encode(&capabilities, |encoded| {
+                for frame in encoded.frames().skip(1) {
+                    self.connection.enqueue(encoded, frame, false);
                 }
-                speech.frames().len()
+                encoded.frames().len()
             });
             self.confirmations.record_sent(&submission.command);
             self.sent.push_back(Entry {
-                reply_count: said.unwrap_or(1),
-                capabilities: can,
+                reply_count: frame_count.unwrap_or(1),
+                capabilities,
                 batch_size: if index == 0 { count } else { 0 },
                 ..Entry::new(submission, at)
             });
@@ -255,7 +255,7 @@ impl InFlight {
     }
 
     /// Encodes `entry` into the write buffer. If it must not be sent, fails it and returns `None`.
-    fn write_entry(&mut self, mut entry: Entry, told: &mut Completions) -> Option<Entry> {
+    fn write_entry(&mut self, mut entry: Entry, completions: &mut Completions) -> Option<Entry> {
         let submission = &entry.submission;
         let fault = if is_cancelled(submission) {
             cancelled()
@@ -264,47 +264,52 @@ impl InFlight {
         } else if let Some(fault) = self.handshake.vote_status.rejection(&submission.command) {
             fault
         } else {
-            let can = self.handshake.capabilities_for(&submission.command);
+            let capabilities = self.handshake.capabilities_for(&submission.command);
             let completed = self.handshake.server_id.specialize(&submission.command);
             let request = completed.as_ref().unwrap_or(&submission.command);
-            let said = request.encode(&can, |speech| {
-                for line in speech.frames() {
-                    let with_text =
-                        entry.resend_script || needs_source(line, &mut self.loaded_scripts);
-                    self.connection.enqueue(speech, line, with_text);
+            let frame_count = request.encode(&capabilities, |encoded| {
+                for frame in encoded.frames() {
+                    let with_source =
+                        entry.resend_script || needs_source(frame, &mut self.loaded_scripts);
+                    self.connection.enqueue(encoded, frame, with_source);
                 }
-                speech.frames().len()
+                encoded.frames().len()
             });
-            match said {
+            match frame_count {
                 Ok(replies) => {
-                    (entry.reply_count, entry.capabilities) = (replies, can);
+                    (entry.reply_count, entry.capabilities) = (replies, capabilities);
                     return Some(entry);
                 }
                 Err(fault) => fault,
             }
         };
         let result = with_info_fallback(Err(fault), &submission.command, &self.handshake);
-        told.add(entry.submission.responder, result);
+        completions.add(entry.submission.responder, result);
         None
     }
 
     /// Closes the connection because of `end`. Unanswered commands fail with an unknown outcome. Commands that got
     /// `NOSCRIPT` did not run, so they return to `queue` for the next connection.
-    pub(super) fn end(self, end: &Fault, queue: &mut VecDeque<Submission>, told: &mut Completions) {
+    pub(super) fn end(
+        self,
+        end: &Fault,
+        queue: &mut VecDeque<Submission>,
+        completions: &mut Completions,
+    ) {
         let InFlight {
             connection,
-            confirmations: mut promises,
+            mut confirmations,
             sent,
-            retries: again,
+            retries,
             ..
         } = self;
         // Close the socket first, so that no buffered command is sent after its caller has seen it fail.
         drop(connection);
-        promises.fail(&in_flight(end), told);
+        confirmations.fail(&in_flight(end), completions);
         for entry in sent {
-            told.add(entry.submission.responder, Err(in_flight(end)));
+            completions.add(entry.submission.responder, Err(in_flight(end)));
         }
-        for entry in again.into_iter().rev() {
+        for entry in retries.into_iter().rev() {
             queue.push_front(entry.submission);
         }
     }
@@ -325,14 +330,14 @@ impl Entry {
 }
 
 /// Returns true if `frame` calls a script that this connection has not sent yet, and records the script as sent.
-fn needs_source(line: Frame, taught: &mut Vec<&'static str>) -> bool {
-    let Some(script) = line
+fn needs_source(frame: Frame, loaded: &mut Vec<&'static str>) -> bool {
+    let Some(script) = frame
         .script
-        .filter(|script| !taught.contains(&script.name()))
+        .filter(|script| !loaded.contains(&script.name()))
     else {
         return false;
     };
-    taught.push(script.name());
+    loaded.push(script.name());
     true
 }
 
@@ -362,14 +367,18 @@ pub(super) fn is_cancelled(submission: &Submission) -> bool {
 /// switches servers, loses data while the connection stays open. The marker is therefore read again periodically.
 fn due_marker_check(
     config: &NodeConfig,
-    watch: &mut Option<LastMarkerCheck>,
+    last_check: &mut Option<LastMarkerCheck>,
     handshake: &Handshake,
     command: &Command,
     now: Instant,
 ) -> Option<Submission> {
-    let (terms, watch) = config.settings.restart_guard.as_ref().zip(watch.as_mut())?;
+    let (guard, last_check) = config
+        .settings
+        .restart_guard
+        .as_ref()
+        .zip(last_check.as_mut())?;
     let entropy = &*config.settings.entropy;
-    let mark = terms.check_before(watch, &handshake.vote_status, command, now, entropy)?;
+    let mark = guard.check_before(last_check, &handshake.vote_status, command, now, entropy)?;
     Some(internal_submission(Command::Marker(mark), now))
 }
 
@@ -413,8 +422,12 @@ struct Unanswered {
 
 impl LateRenewals {
     /// Records the renewals that are still unanswered when the connection numbered `epoch` closes.
-    pub(super) fn record(&mut self, pipe: &InFlight, epoch: u64) {
-        for entry in pipe.sent.iter().filter(|entry| !entry.capabilities.scripts) {
+    pub(super) fn record(&mut self, in_flight: &InFlight, epoch: u64) {
+        for entry in in_flight
+            .sent
+            .iter()
+            .filter(|entry| !entry.capabilities.scripts)
+        {
             if let Command::Extend { leases, .. } = &**entry.submission.command {
                 self.0.extend(leases.iter().map(|lease| Unanswered {
                     owner: lease.token.clone(),
@@ -437,12 +450,12 @@ impl LateRenewals {
         }
         match (command, result) {
             (Command::Release(release), _) => self.0.retain(|late| late.owner != release.token),
-            (Command::Extend { leases, .. }, Ok(Reply::Extended(words))) => {
-                for (lease, word) in leases.iter().zip(words) {
+            (Command::Extend { leases, .. }, Ok(Reply::Extended(encoded_list))) => {
+                for (lease, status) in leases.iter().zip(encoded_list) {
                     let shortens =
                         |late: &Unanswered| late.owner == lease.token && late.ttl < lease.ttl;
                     if self.0.iter().any(shortens) {
-                        *word = RenewStatus::Unconfirmed;
+                        *status = RenewStatus::Unconfirmed;
                     }
                 }
             }

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_is_followed_whole_and_byte_by_byte() {
+    fn every_type_is_scanned_whole_and_byte_by_byte() {
         let cases: &[(&[u8], usize)] = &[
             (b"+OK\r\n", 1),
             (b"-ERR no\r\n:12\r\n$5\r\nhe\r\nl\r\n", 3),
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_before_it_is_read() {
+    fn invalid_input_is_rejected_before_parsing() {
         let deep = b"*1\r\n".repeat(DEPTH_MAX + 1);
         let wide = format!("*{}\r\n", ELEMENTS_MAX + 1);
         let sum = format!(
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_themselves_are_allowed() {
+    fn values_at_the_limits_are_accepted() {
         let mut bulk = format!("${BULK_BYTES_MAX}\r\n").into_bytes();
         bulk.resize(bulk.len() + BULK_BYTES_MAX, b'x');
         bulk.extend(b"\r\n");

@@ -86,14 +86,14 @@ impl SendQueue {
 
     /// Queues a command, and writes it or arranges for it to be written.
     pub(super) fn submit(self: &Arc<Self>, submission: Submission) {
-        let mut told = Completions::default();
+        let mut completions = Completions::default();
         let mut state = self.lock();
         if let Some(successor) = self.successor() {
             drop(state);
             return successor.submit(submission);
         }
         if state.is_closed {
-            told.add(submission.responder, Err(closed()));
+            completions.add(submission.responder, Err(closed()));
             return;
         }
         state.queue.push_back(submission);
@@ -101,7 +101,9 @@ impl SendQueue {
         match Batch::size_max() {
             // With a batch size of 1, the caller has already checked for closed file descriptors, once for all nodes.
             Some(1) => self.send(state, true),
-            Some(most) if state.unseen >= most => self.send(state, !were_descriptors_closed()),
+            Some(size_max) if state.unseen >= size_max => {
+                self.send(state, !were_descriptors_closed())
+            }
             Some(_) if state.unseen == 1 => {
                 state.is_batched = state.in_flight.is_some() && state.queue.len() == 1;
                 Batch::add(self);
@@ -128,15 +130,15 @@ impl SendQueue {
 
     /// Writes the queued commands on this thread if `directly` is set and the connection is ready. Wakes the driver if
     /// any work remains.
-    fn send(&self, mut state: MutexGuard<'_, QueueState>, here: bool) {
+    fn send(&self, mut state: MutexGuard<'_, QueueState>, directly: bool) {
         state.is_batched = false;
-        if here && state.write_now(&self.config) {
+        if directly && state.write_now(&self.config) {
             return;
         }
-        let owner = state.driver_waker.take();
+        let driver = state.driver_waker.take();
         drop(state);
-        if let Some(owner) = owner {
-            owner.wake();
+        if let Some(driver) = driver {
+            driver.wake();
         }
     }
 
@@ -144,13 +146,13 @@ impl SendQueue {
     pub(super) fn close(&self) {
         let mut state = self.lock();
         (state.is_closed, state.is_batched) = (true, false);
-        let owner = state.driver_waker.take();
+        let driver = state.driver_waker.take();
         drop(state);
         if let Some(successor) = self.successor() {
             successor.close();
         }
-        if let Some(owner) = owner {
-            owner.wake();
+        if let Some(driver) = driver {
+            driver.wake();
         }
     }
 }
@@ -168,7 +170,7 @@ impl QueueState {
     /// Registers the driver's waker for new commands and for `close`.
     pub(super) fn register_waker(&mut self, cx: &Context<'_>) {
         let known = self.driver_waker.as_ref();
-        if !known.is_some_and(|owner| owner.will_wake(cx.waker())) {
+        if !known.is_some_and(|driver| driver.will_wake(cx.waker())) {
             self.driver_waker = Some(cx.waker().clone());
         }
     }
@@ -176,33 +178,37 @@ impl QueueState {
     /// Writes the queued commands if the connection is ready. Returns true if the driver can sleep until a reply
     /// arrives.
     fn write_now(&mut self, config: &NodeConfig) -> bool {
-        let (Some(pipe), Some(owner)) = (&mut self.in_flight, &self.driver_waker) else {
+        let (Some(in_flight), Some(driver)) = (&mut self.in_flight, &self.driver_waker) else {
             return false;
         };
-        if !pipe.is_ready_to_write() {
+        if !in_flight.is_ready_to_write() {
             return false;
         }
-        pipe.fill(&mut self.queue, config, &mut self.rejected);
+        in_flight.fill(&mut self.queue, config, &mut self.rejected);
         self.unseen = self.unseen.min(self.queue.len());
-        let is_sent = pipe.connection.flush(&mut Context::from_waker(owner));
-        is_sent && pipe.is_timer_armed && self.queue.is_empty() && self.rejected.is_empty()
+        let is_sent = in_flight.connection.flush(&mut Context::from_waker(driver));
+        is_sent && in_flight.is_timer_armed && self.queue.is_empty() && self.rejected.is_empty()
     }
 
     /// Closes the connection and fails its unanswered commands. `end` is the cause, or `None` if the node was closed.
-    pub(super) fn end_connection(&mut self, end: &Option<Fault>, told: &mut Completions) {
+    pub(super) fn end_connection(&mut self, end: &Option<Fault>, completions: &mut Completions) {
         let closed = || {
             let why = "the client was closed before the reply";
             Fault::unresolved(FaultClass::Closed, why)
         };
         self.is_batched = false;
-        if let Some(pipe) = self.in_flight.take() {
-            pipe.end(&end.clone().unwrap_or_else(closed), &mut self.queue, told);
+        if let Some(in_flight) = self.in_flight.take() {
+            in_flight.end(
+                &end.clone().unwrap_or_else(closed),
+                &mut self.queue,
+                completions,
+            );
         }
     }
 
     /// Moves the failures of directly written commands to `completions`.
-    pub(super) fn take_rejected(&mut self, told: &mut Completions) {
-        told.append(&mut self.rejected);
+    pub(super) fn take_rejected(&mut self, completions: &mut Completions) {
+        completions.append(&mut self.rejected);
     }
 }
 

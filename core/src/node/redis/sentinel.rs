@@ -258,8 +258,8 @@ pub(super) enum Event {
 impl Event {
     /// Parses a message from one of [`CHANNELS`]. Returns `None` if it is not about the primary called `name`.
     pub(super) fn read(payload: &[u8], name: &str) -> Option<Event> {
-        let words: Vec<&[u8]> = payload.split(|byte| *byte == b' ').collect();
-        match words[..] {
+        let fields: Vec<&[u8]> = payload.split(|byte| *byte == b' ').collect();
+        match fields[..] {
             [_, of, host, port] if of == name.as_bytes() => {
                 parse_endpoint(host, port).map(Event::Started)
             }
@@ -293,9 +293,9 @@ impl Progress {
 }
 
 /// Parses the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
-pub(super) fn endpoint(answer: &RespValue) -> Result<Endpoint, Fault> {
-    match answer {
-        RespValue::List(words) => match &words[..] {
+pub(super) fn endpoint(reply: &RespValue) -> Result<Endpoint, Fault> {
+    match reply {
+        RespValue::List(fields) => match &fields[..] {
             [RespValue::Bytes(host), RespValue::Bytes(port)] => parse_endpoint(host, port)
                 .ok_or_else(|| fault(FaultClass::Protocol, "it names no address")),
             _ => Err(fault(FaultClass::Protocol, "it names no address")),
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sentinel_names_an_address_or_says_why_not() {
+    fn address_reply_is_parsed_or_classified() {
         let named =
             endpoint(&RespValue::List(vec![bytes("::1"), bytes("7000")])).expect("an address");
         assert_eq!(named.to_string(), "[::1]:7000");
@@ -470,11 +470,11 @@ mod tests {
                 FaultClass::Permission,
             ),
         ];
-        for (answer, class) in cases {
+        for (reply, class) in cases {
             assert_eq!(
-                endpoint(&answer).expect_err("none").class,
+                endpoint(&reply).expect_err("none").class,
                 class,
-                "{answer:?}"
+                "{reply:?}"
             );
         }
     }

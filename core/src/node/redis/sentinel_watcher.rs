@@ -102,7 +102,7 @@ impl<'a> Watcher<'a> {
     /// Uses one connection until it fails.
     async fn watch(&mut self, tls: Option<&Tls>) -> Result<Infallible, Fault> {
         let (mut connection, is_subscribed) = self.connect(tls).await?;
-        let mut questions = vec![
+        let mut commands = vec![
             // In this order: if the promotion happens between the two, the failover still counts as in progress.
             Encoded::plain(&["SENTINEL", "MASTER", self.name]),
             Encoded::plain(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name]),
@@ -110,23 +110,23 @@ impl<'a> Watcher<'a> {
         let since = Instant::now();
         loop {
             self.was_notified.store(false, Ordering::Relaxed);
-            let asked = Instant::now();
-            let (mut replies, is_prompt) = self.poll(&mut connection, &questions).await?;
+            let sent_at = Instant::now();
+            let (mut replies, is_prompt) = self.poll(&mut connection, &commands).await?;
             let at = endpoint(&replies.pop().unwrap_or(RespValue::Other))?;
             let progress = replies.pop().as_ref().and_then(Progress::read);
-            if progress.is_none() && questions.len() > 1 {
-                questions.remove(0);
+            if progress.is_none() && commands.len() > 1 {
+                commands.remove(0);
             }
-            let (now, mut next) = (Instant::now(), asked + POLL_FAST);
+            let (now, mut next) = (Instant::now(), sent_at + POLL_FAST);
             let is_overtaken = self.was_notified.load(Ordering::Relaxed);
             self.update(|sentinel| {
                 sentinel.report(at, progress, is_overtaken, now);
                 if is_subscribed && sentinel.replacing(now).is_none() {
-                    next = asked + POLL_SUBSCRIBED;
+                    next = sent_at + POLL_SUBSCRIBED;
                 }
                 sentinel.fresh_until = is_prompt.then_some(next + REPLY_WAIT);
             });
-            if asked >= since + POLL_SUBSCRIBED {
+            if sent_at >= since + POLL_SUBSCRIBED {
                 self.backoff.reset();
             }
             while !self.was_notified.load(Ordering::Relaxed) && Instant::now() < next {
@@ -177,9 +177,9 @@ impl<'a> Watcher<'a> {
     async fn poll(
         &self,
         connection: &mut Connection,
-        questions: &[Encoded],
+        commands: &[Encoded],
     ) -> Result<(Vec<RespValue>, bool), Fault> {
-        let mut exchange = pin!(connection.exchange(questions));
+        let mut exchange = pin!(connection.exchange(commands));
         if let Ok(replies) = timeout(REPLY_WAIT, &mut exchange).await {
             return Ok((replies?, true));
         }

@@ -47,10 +47,10 @@ impl IdSource {
 
     /// Returns the source of `id`, by its prefix.
     fn of(id: &str) -> Self {
-        let is_called =
-            |sign: &IdSource| !sign.prefix().is_empty() && id.starts_with(sign.prefix());
-        let sign = IdSource::ALL.into_iter().find(is_called);
-        sign.unwrap_or(IdSource::RunId)
+        let has_prefix =
+            |source: &IdSource| !source.prefix().is_empty() && id.starts_with(source.prefix());
+        let source = IdSource::ALL.into_iter().find(has_prefix);
+        source.unwrap_or(IdSource::RunId)
     }
 
     /// Returns the prefix that keeps ids from different sources distinct. A `run_id` has none, for compatibility with
@@ -73,8 +73,8 @@ impl IdSource {
     }
 
     /// Builds the id from the replies to [`IdSource::commands`].
-    fn read(self, answers: &[&RespValue]) -> Option<Arc<str>> {
-        let word = match (self, answers) {
+    fn read(self, replies: &[&RespValue]) -> Option<Arc<str>> {
+        let value = match (self, replies) {
             (IdSource::RunId, [server]) => run_id(server)?.to_owned(),
             (IdSource::ReplicationId, [replication]) => {
                 unless_zeroed(info_field(replication, "master_replid")?)?.to_owned()
@@ -89,7 +89,7 @@ impl IdSource {
             }
             _ => return None,
         };
-        Some(format!("{}{word}", self.prefix()).into())
+        Some(format!("{}{value}", self.prefix()).into())
     }
 }
 
@@ -99,8 +99,8 @@ pub(super) fn run_id(info: &RespValue) -> Option<&str> {
 }
 
 /// Returns `None` for an id of only zeros, which some services return instead of the real id.
-fn unless_zeroed(word: &str) -> Option<&str> {
-    word.bytes().any(|byte| byte != b'0').then_some(word)
+fn unless_zeroed(value: &str) -> Option<&str> {
+    value.bytes().any(|byte| byte != b'0').then_some(value)
 }
 
 impl ServerId {
@@ -136,7 +136,7 @@ impl ServerId {
             .map(|synced| {
                 synced && config_value(&config, "no-appendfsync-on-rewrite") != Some("yes")
             });
-        let keeps = alone.zip(synced).map(|(alone, synced)| alone && synced);
+        let is_durable = alone.zip(synced).map(|(alone, synced)| alone && synced);
         // Only a `run_id` is constant for the lifetime of a process.
         let lasts = is_direct
             && id
@@ -145,7 +145,7 @@ impl ServerId {
         ServerId {
             may_change: id.is_some() && !lasts,
             id,
-            is_durable: keeps,
+            is_durable,
             tag: None,
             hides_shards: false,
         }
@@ -174,30 +174,28 @@ impl ServerId {
     /// Returns the commands that read the id again. Empty if the id is unknown or cannot change.
     pub(super) fn recheck_commands(&self) -> Vec<Encoded> {
         let id = self.id.as_deref().filter(|_| self.may_change);
-        let questions = id.map_or(&[][..], |id| IdSource::of(id).commands());
-        questions
-            .iter()
-            .map(|words| Encoded::plain(words))
-            .collect()
+        let commands = id.map_or(&[][..], |id| IdSource::of(id).commands());
+        commands.iter().map(|args| Encoded::plain(args)).collect()
     }
 
     /// Returns true if the replies to [`ServerId::recheck_commands`] show the same process, or if no check is needed.
-    pub(super) fn is_unchanged(&self, answers: &[RespValue]) -> bool {
-        let answers: Vec<&RespValue> = answers.iter().collect();
+    pub(super) fn is_unchanged(&self, replies: &[RespValue]) -> bool {
+        let replies: Vec<&RespValue> = replies.iter().collect();
         let same = |id: &str| {
-            let now = IdSource::of(id).read(&answers);
+            let now = IdSource::of(id).read(&replies);
             now.is_some_and(|now| is_same_run(id, &now))
         };
-        let asked = self.id.as_deref().filter(|_| self.may_change);
-        asked.is_none_or(same)
+        let expected = self.id.as_deref().filter(|_| self.may_change);
+        expected.is_none_or(same)
     }
 
     /// Returns true if another client has stored a different server id in `marker` since this connection's handshake.
     pub(super) fn is_outdated_by(&self, marker: &Marker) -> bool {
         let is_other = |id: &str| {
-            let run = marker.run.as_ref();
+            let server_id = marker.run.as_ref();
             // A start time may be that of a proxy, so it can differ between clients.
-            IdSource::of(id) != IdSource::StartTime && run.is_some_and(|run| !is_same_run(run, id))
+            IdSource::of(id) != IdSource::StartTime
+                && server_id.is_some_and(|server_id| !is_same_run(server_id, id))
         };
         self.may_change && self.id.as_deref().is_some_and(is_other)
     }
@@ -239,17 +237,17 @@ impl ServerId {
 }
 
 /// Returns the value of a field in a reply to `INFO`.
-fn info_field<'a>(answer: &'a RespValue, name: &str) -> Option<&'a str> {
-    let RespValue::Bytes(bytes) = answer else {
+fn info_field<'a>(reply: &'a RespValue, name: &str) -> Option<&'a str> {
+    let RespValue::Bytes(bytes) = reply else {
         return None;
     };
     let mut lines = std::str::from_utf8(bytes).ok()?.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     // The value is stored in the marker, so it must be short and contain no separator.
-    let is_word = !value.is_empty()
+    let is_valid = !value.is_empty()
         && value.len() <= 64
         && value.bytes().all(|b| b.is_ascii_graphic() && b != b',');
-    is_word.then_some(value)
+    is_valid.then_some(value)
 }
 
 #[cfg(test)]
@@ -264,7 +262,7 @@ mod tests {
         RespValue::List([seconds, "17"].map(bytes).to_vec())
     }
 
-    fn answers(server: &str, replication: &str, fsync: &str) -> [RespValue; 3] {
+    fn replies(server: &str, replication: &str, fsync: &str) -> [RespValue; 3] {
         let config = ["appendonly", "yes", "appendfsync", fsync];
         [
             bytes(server),
@@ -276,7 +274,7 @@ mod tests {
     const SERVER: &str = "# Server\r\nrun_id:abc\r\nuptime_in_seconds:40\r\ntcp_port:1\r\n";
 
     #[test]
-    fn a_server_keeps_its_data_only_where_nothing_speaks_against_it() {
+    fn server_is_durable_only_with_fsync_always_and_no_replication() {
         let alone = "role:master\r\nconnected_slaves:0\r\nsecond_repl_offset:-1\r\n";
         let cases = [
             (alone, "always", Some(true)),
@@ -297,21 +295,22 @@ mod tests {
                 Some(false),
             ),
         ];
-        for (replication, fsync, keeps) in cases {
-            let run = ServerId::read(answers(SERVER, replication, fsync), &RespValue::Nil, true);
-            assert_eq!(run.is_durable, keeps, "{replication} {fsync}");
-            assert_eq!(run.id.as_deref(), Some("abc"));
+        for (replication, fsync, is_durable) in cases {
+            let server_id =
+                ServerId::read(replies(SERVER, replication, fsync), &RespValue::Nil, true);
+            assert_eq!(server_id.is_durable, is_durable, "{replication} {fsync}");
+            assert_eq!(server_id.id.as_deref(), Some("abc"));
         }
         let refused = || RespValue::Error("NOPERM".to_owned(), String::new());
-        let run = ServerId::read([refused(), refused(), refused()], &at("140"), false);
-        assert_eq!(run, ServerId::default());
-        let [server, replication, _] = answers(SERVER, alone, "always");
-        let run = ServerId::read([server, replication, refused()], &RespValue::Nil, true);
-        assert_eq!(run.is_durable, None, "not known");
+        let server_id = ServerId::read([refused(), refused(), refused()], &at("140"), false);
+        assert_eq!(server_id, ServerId::default());
+        let [server, replication, _] = replies(SERVER, alone, "always");
+        let server_id = ServerId::read([server, replication, refused()], &RespValue::Nil, true);
+        assert_eq!(server_id.is_durable, None, "not known");
     }
 
     #[test]
-    fn a_run_is_known_by_the_best_that_the_server_tells() {
+    fn id_comes_from_the_best_available_source() {
         let hidden = "run_id:0000000000\r\nuptime_in_seconds:40\r\n";
         let replid = "role:master\r\nmaster_replid:abc\r\n";
         let cases = [
@@ -324,29 +323,29 @@ mod tests {
         for (server, replication, time, id) in cases {
             let time = at(time);
             for is_direct in [true, false] {
-                let all = answers(server, replication, "no");
-                let run = ServerId::read(all.clone(), &time, is_direct);
-                assert_eq!(run.id.as_deref(), id, "{server} {replication}");
+                let all = replies(server, replication, "no");
+                let server_id = ServerId::read(all.clone(), &time, is_direct);
+                assert_eq!(server_id.id.as_deref(), id, "{server} {replication}");
                 let is_sure = id.is_none() || is_direct && id == Some("abc");
-                assert_eq!(run.recheck_commands().is_empty(), is_sure, "{server}");
+                assert_eq!(server_id.recheck_commands().is_empty(), is_sure, "{server}");
             }
         }
     }
 
     #[test]
-    fn another_run_behind_the_connection_is_seen() {
-        let run = |server, replication| {
-            ServerId::read(answers(server, replication, "no"), &at("140"), false)
+    fn replaced_server_is_detected() {
+        let server_id = |server, replication| {
+            ServerId::read(replies(server, replication, "no"), &at("140"), false)
         };
-        let by_id = run(SERVER, "");
+        let by_id = server_id(SERVER, "");
         assert!(by_id.is_unchanged(&[bytes(SERVER)]));
         assert!(!by_id.is_unchanged(&[bytes("run_id:abd\r\n")]));
         let refused = RespValue::Error("NOPERM".to_owned(), String::new());
         assert!(!by_id.is_unchanged(&[refused]), "nobody says that it is");
-        let by_replication = run("", "master_replid:abc\r\n");
+        let by_replication = server_id("", "master_replid:abc\r\n");
         assert!(by_replication.is_unchanged(&[bytes("master_replid:abc\r\n")]));
         assert!(!by_replication.is_unchanged(&[bytes("master_replid:f\r\n")]));
-        let by_start = run("uptime_in_seconds:40\r\n", "");
+        let by_start = server_id("uptime_in_seconds:40\r\n", "");
         for (uptime, now, is_same) in [
             ("49", "150", true),
             ("50", "148", true),

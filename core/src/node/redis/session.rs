@@ -47,11 +47,11 @@ pub(super) async fn open_session(
     previous: Option<ClientInfo>,
 ) -> Result<Opened, Fault> {
     let identity = dialer.auth.identity(&dialer.config.address).await?;
-    let (stream, own_end, primary) = dialer.connect_to_node(&identity).await?;
+    let (stream, local_addr, primary) = dialer.connect_to_node(&identity).await?;
     let is_first = previous.is_none();
-    let late = "timed out waiting for the replies to HELLO 3 and the handshake";
-    let logged_in = establish(dialer, stream, previous, &own_end, &identity, primary);
-    let session = within(dialer.config.settings.connect_timeout, late, logged_in).await;
+    let message = "timed out waiting for the replies to HELLO 3 and the handshake";
+    let logged_in = establish(dialer, stream, previous, &local_addr, &identity, primary);
+    let session = within(dialer.config.settings.connect_timeout, message, logged_in).await;
     match (session, &dialer.config.address.target) {
         // Suspect a wrong URL scheme only if no earlier connection is on record. Otherwise the server is just down.
         (Err(fault), Target::Tcp { at, tls: false }) if is_first => {
@@ -60,9 +60,9 @@ pub(super) async fn open_session(
         (Ok(Opened::Server(mut session)), _)
             if session.handshake.capabilities.dedicated_subscriber =>
         {
-            let ear = Subscriber::open(dialer).await;
-            session.handshake.capabilities.wake = ear.is_listening();
-            session.subscriber = Some(ear);
+            let subscriber = Subscriber::open(dialer).await;
+            session.handshake.capabilities.wake = subscriber.is_listening();
+            session.subscriber = Some(subscriber);
             Ok(Opened::Server(session))
         }
         (session, _) => session,
@@ -74,15 +74,15 @@ async fn establish(
     dialer: &Dialer,
     stream: Box<dyn Stream>,
     previous: Option<ClientInfo>,
-    own_end: &LocalAddr,
+    local_addr: &LocalAddr,
     identity: &Identity,
     primary: Option<Primary>,
 ) -> Result<Opened, Fault> {
     let mut connection = dialer.new_connection(stream);
     let outcome = async {
         let logged_in = connection.log_in(&identity.login).await;
-        let told = dialer.auth.record_login(logged_in)?;
-        let outcome = run_handshake(&mut connection, dialer, &told, previous, own_end).await?;
+        let hello = dialer.auth.record_login(logged_in)?;
+        let outcome = run_handshake(&mut connection, dialer, &hello, previous, local_addr).await?;
         // During a failover, the sentinels or the cluster may still name a server that has been demoted.
         if let HandshakeOutcome::Server(handshake) = &outcome
             && dialer.config.address.is_group()
@@ -113,6 +113,6 @@ async fn establish(
                 primary,
             }))
         }
-        HandshakeOutcome::Cluster(grouping) => Opened::Cluster(grouping),
+        HandshakeOutcome::Cluster(kind) => Opened::Cluster(kind),
     })
 }

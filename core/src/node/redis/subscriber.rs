@@ -31,29 +31,29 @@ pub(super) struct Subscriber {
 
 enum State {
     Listening(Box<Connection>),
-    Connecting(Dialling),
+    Connecting(ConnectAttempt),
 }
 
-type Dialling = Pin<Box<dyn Future<Output = Result<Connection, Fault>> + Send>>;
+type ConnectAttempt = Pin<Box<dyn Future<Output = Result<Connection, Fault>> + Send>>;
 
 impl Subscriber {
     /// Starts connecting, and waits up to a quarter of `connect_timeout` for the result. The first waiters then usually
     /// know whether they will be notified or have to poll.
     pub(super) async fn open(dialer: &Arc<Dialer>) -> Self {
         let mut first = connect_after(dialer, Duration::ZERO);
-        let heard = timeout(dialer.config.settings.connect_timeout / 4, &mut first).await;
-        let mut ear = Subscriber {
+        let result = timeout(dialer.config.settings.connect_timeout / 4, &mut first).await;
+        let mut subscriber = Subscriber {
             dialer: Arc::clone(dialer),
             state: State::Connecting(first),
             connected_at: Instant::now(),
             backoff: Backoff::new(Arc::clone(&dialer.config.settings.entropy)),
         };
-        match heard {
-            Ok(Ok(connection)) => ear.state = State::Listening(Box::new(connection)),
-            Ok(Err(_)) => ear.state = ear.reconnect(),
+        match result {
+            Ok(Ok(connection)) => subscriber.state = State::Listening(Box::new(connection)),
+            Ok(Err(_)) => subscriber.state = subscriber.reconnect(),
             Err(_) => {}
         }
-        ear
+        subscriber
     }
 
     /// Returns true while the subscription is active.
@@ -71,7 +71,7 @@ impl Subscriber {
                     Poll::Ready(Err(_)) => self.reconnect(),
                     Poll::Pending => break,
                 },
-                State::Connecting(dialling) => match dialling.as_mut().poll(cx) {
+                State::Connecting(attempt) => match attempt.as_mut().poll(cx) {
                     Poll::Ready(Ok(connection)) => {
                         self.connected_at = Instant::now();
                         State::Listening(Box::new(connection))
@@ -94,7 +94,7 @@ impl Subscriber {
     }
 }
 
-fn connect_after(dialer: &Arc<Dialer>, pause: Duration) -> Dialling {
+fn connect_after(dialer: &Arc<Dialer>, pause: Duration) -> ConnectAttempt {
     let dialer = Arc::clone(dialer);
     Box::pin(async move {
         sleep(pause).await;
@@ -116,6 +116,6 @@ async fn subscribe(dialer: &Dialer) -> Result<Connection, Fault> {
             _ => Ok(connection),
         }
     };
-    let late = "no subscription in time";
-    within(dialer.config.settings.connect_timeout, late, subscribed).await
+    let message = "no subscription in time";
+    within(dialer.config.settings.connect_timeout, message, subscribed).await
 }

@@ -27,12 +27,12 @@ struct FanInState {
 
 impl FanIn {
     /// Creates a listener for `count` parts. If `count` is 0, responds with a fault immediately.
-    pub(super) fn new(count: usize, answer: Responder, merge: Merge) -> Arc<Self> {
-        let mut end = Some((answer, merge));
+    pub(super) fn new(count: usize, responder: Responder, merge: Merge) -> Arc<Self> {
+        let mut end = Some((responder, merge));
         if count == 0
-            && let Some((answer, _)) = end.take()
+            && let Some((responder, _)) = end.take()
         {
-            answer.respond(Err(slots_unknown()));
+            responder.respond(Err(slots_unknown()));
         }
         Arc::new(FanIn(Mutex::new(FanInState {
             parts: vec![None; count],
@@ -42,17 +42,17 @@ impl FanIn {
 }
 
 impl Listener for FanIn {
-    fn on_response(&self, answered: Response) {
+    fn on_response(&self, response: Response) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.parts[answered.node] = Some(answered.result);
+        state.parts[response.node] = Some(response.result);
         if state.parts.iter().any(Option::is_none) {
             return;
         }
-        let answers = state.parts.iter_mut().filter_map(Option::take).collect();
+        let results = state.parts.iter_mut().filter_map(Option::take).collect();
         let end = state.end.take();
         drop(state);
-        if let Some((answer, merge)) = end {
-            answer.respond(merge(answers));
+        if let Some((responder, merge)) = end {
+            responder.respond(merge(results));
         }
     }
 }
@@ -61,16 +61,16 @@ impl Listener for FanIn {
 /// failed part leaves only its own leases unconfirmed.
 pub(super) fn merge_renewals(
     count: usize,
-    places: &[Vec<usize>],
-    answers: Results,
+    indexes: &[Vec<usize>],
+    results: Results,
 ) -> Result<Reply, Fault> {
-    let mut words = vec![RenewStatus::Unconfirmed; count];
+    let mut statuses = vec![RenewStatus::Unconfirmed; count];
     let mut fault = None;
-    for (places, answer) in places.iter().zip(answers) {
-        match answer {
-            Ok(Reply::Extended(said)) => {
-                for (&place, word) in places.iter().zip(said) {
-                    words[place] = word;
+    for (indexes, responder) in indexes.iter().zip(results) {
+        match responder {
+            Ok(Reply::Extended(part)) => {
+                for (&index, op) in indexes.iter().zip(part) {
+                    statuses[index] = op;
                 }
             }
             Ok(_) => {}
@@ -78,17 +78,17 @@ pub(super) fn merge_renewals(
         }
     }
     match fault {
-        Some(fault) if words.iter().all(|word| *word == RenewStatus::Unconfirmed) => Err(fault),
-        _ => Ok(Reply::Extended(words)),
+        Some(fault) if statuses.iter().all(|op| *op == RenewStatus::Unconfirmed) => Err(fault),
+        _ => Ok(Reply::Extended(statuses)),
     }
 }
 
 /// Merges the restart markers of the shards that replied.
-pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
-    let mut markers = Vec::with_capacity(answers.len());
+pub(super) fn merge_markers(results: Results) -> Result<Reply, Fault> {
+    let mut markers = Vec::with_capacity(results.len());
     let mut fault = None;
-    for answer in answers {
-        match answer {
+    for responder in results {
+        match responder {
             Ok(Reply::Marker(marker)) => markers.push(Arc::from(marker)),
             Ok(_) => {}
             // Skip this shard. When it reconnects, its marker is evaluated together with the others.
@@ -102,31 +102,32 @@ pub(super) fn merge_markers(answers: Results) -> Result<Reply, Fault> {
 }
 
 /// Merges the results of the health check's trial write, which must succeed on every shard.
-pub(super) fn merge_trials(answers: Results) -> Result<Reply, Fault> {
-    for answer in answers {
-        answer?;
+pub(super) fn merge_trials(results: Results) -> Result<Reply, Fault> {
+    for responder in results {
+        responder?;
     }
     Ok(Reply::Ok)
 }
 
 /// Merges the shards' server information, keeping the worst value of each field.
-pub(super) fn merge_info(answers: Results) -> Result<Reply, Fault> {
+pub(super) fn merge_info(results: Results) -> Result<Reply, Fault> {
     let mut all: Option<ServerInfo> = None;
-    for answer in answers {
-        let Reply::Info(one) = answer? else { continue };
+    for responder in results {
+        let Reply::Info(one) = responder? else {
+            continue;
+        };
         all = Some(match all {
             None => *one,
             Some(all) => worst_of(all, *one),
         });
     }
-    all.map(|facts| Reply::Info(Box::new(facts)))
+    all.map(|info| Reply::Info(Box::new(info)))
         .ok_or_else(slots_unknown)
 }
 
 fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
-    let evicts = |facts: &ServerInfo| {
-        facts
-            .eviction
+    let evicts = |info: &ServerInfo| {
+        info.eviction
             .as_deref()
             .is_some_and(|policy| policy != "noeviction")
     };
@@ -162,57 +163,62 @@ const ID_SEPARATOR: char = '+';
 /// Combines the shards' connection states. The cluster is up while any shard is up. Before it is up for the first time,
 /// all shards must finish their first attempt, so that the restart guard sees a new cluster as a whole.
 pub(super) fn combine_states(
-    links: &[ConnectionState],
+    states: &[ConnectionState],
     epoch: u64,
-    has_begun: bool,
+    was_up: bool,
 ) -> ConnectionState {
-    let connecting = links.contains(&ConnectionState::Connecting);
-    let up: Vec<(&Capabilities, &VoteStatus)> = links
+    let connecting = states.contains(&ConnectionState::Connecting);
+    let up: Vec<(&Capabilities, &VoteStatus)> = states
         .iter()
-        .filter_map(|link| match link {
+        .filter_map(|state| match state {
             ConnectionState::Up {
-                capabilities: abilities,
-                vote_status: standing,
+                capabilities,
+                vote_status: status,
                 ..
-            } => Some((abilities, standing)),
+            } => Some((capabilities, status)),
             ConnectionState::Connecting | ConnectionState::Down(_) => None,
         })
         .collect();
-    let Some((first, _)) = up.first().filter(|_| has_begun || !connecting) else {
-        let down = links
+    let Some((first, _)) = up.first().filter(|_| was_up || !connecting) else {
+        let down = states
             .iter()
-            .find(|link| matches!(link, ConnectionState::Down(_)));
+            .find(|state| matches!(state, ConnectionState::Down(_)));
         return down
             .filter(|_| !connecting)
             .cloned()
             .unwrap_or(ConnectionState::Connecting);
     };
-    let abilities = up.iter().fold(**first, |all, (one, _)| all.intersect(one));
-    let standings: Vec<&VoteStatus> = up.iter().map(|(_, standing)| *standing).collect();
+    let capabilities = up.iter().fold(**first, |all, (one, _)| all.intersect(one));
+    let statuses: Vec<&VoteStatus> = up.iter().map(|(_, status)| *status).collect();
     ConnectionState::Up {
         epoch,
-        capabilities: abilities,
-        vote_status: combine_vote_status(&standings),
-        degradation: combine_degradation(links),
+        capabilities,
+        vote_status: combine_vote_status(&statuses),
+        degradation: combine_degradation(states),
     }
 }
 
 /// Returns the cluster's most serious problem: a shard that is down, or else a slow shard.
-fn combine_degradation(links: &[ConnectionState]) -> Option<Degradation> {
-    let away = links.iter().find_map(|link| match link {
+fn combine_degradation(states: &[ConnectionState]) -> Option<Degradation> {
+    let shard_down = states.iter().find_map(|state| match state {
         ConnectionState::Down(fault) if fault.class != FaultClass::Closed => Some(fault.clone()),
         _ => None,
     });
-    let late = || links.iter().find_map(ConnectionState::degradation).cloned();
-    away.map(Degradation::ShardDown).or_else(late)
+    let late = || {
+        states
+            .iter()
+            .find_map(ConnectionState::degradation)
+            .cloned()
+    };
+    shard_down.map(Degradation::ShardDown).or_else(late)
 }
 
 fn combine_vote_status(all: &[&VoteStatus]) -> VoteStatus {
     let markers: Vec<Arc<Marker>> = all
         .iter()
-        .filter_map(|standing| standing.marker().cloned())
+        .filter_map(|status| status.marker().cloned())
         .collect();
-    let is_unread = |standing: &&&VoteStatus| matches!(standing, VoteStatus::MarkerUnreadable(_));
+    let is_unread = |status: &&&VoteStatus| matches!(status, VoteStatus::MarkerUnreadable(_));
     match (combine_markers(&markers), all.iter().find(is_unread)) {
         // The cluster's status is unknown while any marker is unreadable.
         (_, Some(unread)) => (**unread).clone(),
@@ -239,17 +245,17 @@ pub(super) fn combine_markers(markers: &[Arc<Marker>]) -> Option<Marker> {
     let whole = [New, Blank, Lost, NotVoting, Open]
         .into_iter()
         .find(|state| any(*state))?;
-    let meant = markers
+    let affected = markers
         .iter()
         .filter(|marker| contributes_to(whole, state(marker)));
-    let ids: Vec<&str> = meant.clone().map(|marker| marker.id.as_str()).collect();
+    let ids: Vec<&str> = affected.clone().map(|marker| marker.id.as_str()).collect();
     Some(Marker {
         state: whole,
         id: ids.join(&ID_SEPARATOR.to_string()),
-        left_ms: meant.clone().map(|marker| marker.left_ms).max()?,
+        left_ms: affected.clone().map(|marker| marker.left_ms).max()?,
         ttl_max_ms: markers.iter().map(|marker| marker.ttl_max_ms).max()?,
         recorded_ttl_ms: markers.iter().map(|marker| marker.recorded_ttl_ms).min()?,
-        opened_with: meant
+        opened_with: affected
             .map(|marker| marker.opened_with.clone())
             .max_by_key(Vec::len)?,
         // The first shard's id represents the cluster, provided that every shard has an id.
@@ -267,21 +273,21 @@ fn contributes_to(whole: MarkerState, state: MarkerState) -> bool {
 }
 
 /// Returns the id of a shard's marker, or an empty string if it has none.
-pub(super) fn marker_id(standing: Option<&VoteStatus>) -> String {
-    let marker = standing.and_then(VoteStatus::marker);
+pub(super) fn marker_id(status: Option<&VoteStatus>) -> String {
+    let marker = status.and_then(VoteStatus::marker);
     marker.map_or_else(String::new, |marker| marker.id.clone())
 }
 
 /// Translates an operation on the combined marker for the shard whose marker id is `own`. A shard that the operation
 /// does not list only refreshes its marker.
-pub(super) fn op_for_shard(word: &MarkerOp, own: &str) -> MarkerOp {
-    let is_meant = |id: &str| id.split(ID_SEPARATOR).any(|one| one == own);
-    match word {
-        MarkerOp::Open { id, with } if is_meant(id) => MarkerOp::Open {
+pub(super) fn op_for_shard(op: &MarkerOp, own: &str) -> MarkerOp {
+    let is_listed = |id: &str| id.split(ID_SEPARATOR).any(|one| one == own);
+    match op {
+        MarkerOp::Open { id, with } if is_listed(id) => MarkerOp::Open {
             id: own.to_owned(),
             with: with.clone(),
         },
-        MarkerOp::NotVoting { id, in_use } if is_meant(id) => MarkerOp::NotVoting {
+        MarkerOp::NotVoting { id, in_use } if is_listed(id) => MarkerOp::NotVoting {
             id: own.to_owned(),
             in_use: *in_use,
         },
@@ -295,18 +301,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_is_away_costs_only_its_own_leases() {
+    fn failed_shard_leaves_only_its_own_leases_unconfirmed() {
         use RenewStatus::{Missing, Renewed, Unconfirmed};
-        let away = || Err(Fault::refused(FaultClass::Unreachable, "gone"));
-        let said = Ok(Reply::Extended(vec![Renewed, Missing]));
-        let places = [vec![0, 2], vec![1]];
-        let merged = merge_renewals(3, &places, vec![said, away()]).expect("two are known");
+        let shard_down = || Err(Fault::refused(FaultClass::Unreachable, "gone"));
+        let part = Ok(Reply::Extended(vec![Renewed, Missing]));
+        let indexes = [vec![0, 2], vec![1]];
+        let merged = merge_renewals(3, &indexes, vec![part, shard_down()]).expect("two are known");
         assert_eq!(merged, Reply::Extended(vec![Renewed, Unconfirmed, Missing]));
-        assert!(merge_renewals(3, &places, vec![away(), away()]).is_err());
+        assert!(merge_renewals(3, &indexes, vec![shard_down(), shard_down()]).is_err());
     }
 
     #[test]
-    fn of_each_fact_the_least_good_is_told() {
+    fn merged_info_has_the_worst_value_of_each_field() {
         let facts_of = |eviction: &str, append_only, replicas, run_id: &str| {
             Ok(Reply::Info(Box::new(ServerInfo {
                 eviction: Some(eviction.to_owned()),
@@ -321,8 +327,8 @@ mod tests {
             facts_of("allkeys-lru", false, Some(1), "a"),
             facts_of("noeviction", true, Some(3), "c"),
         ];
-        let told = facts_of("allkeys-lru", false, Some(1), "a");
-        assert_eq!(merge_info(all), told);
+        let expected = facts_of("allkeys-lru", false, Some(1), "a");
+        assert_eq!(merge_info(all), expected);
         assert!(merge_info(Vec::new()).is_err());
     }
 
@@ -346,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_new_only_as_a_whole() {
+    fn cluster_is_new_only_if_every_shard_is() {
         let cases: [(&[MarkerState], MarkerState, &str); 8] = [
             (&[New, New, New], New, "s0+s1+s2"),
             (&[Blank, New, Blank], New, "s0+s1+s2"),
@@ -366,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_reaches_the_servers_it_is_about() {
+    fn marker_op_applies_only_to_the_listed_shards() {
         let not_voting = |id: &str| MarkerOp::NotVoting {
             id: id.to_owned(),
             in_use: true,
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_up_while_one_server_is() {
+    fn cluster_is_up_while_any_shard_is_up() {
         let up = |queue| ConnectionState::Up {
             epoch: 1,
             capabilities: Capabilities {
@@ -398,8 +404,8 @@ mod tests {
             Some(7)
         );
         let both = combine_states(&[up(true), up(false), down()], 7, false);
-        let can = both.capabilities().expect("up");
-        assert!(can.scripts && !can.queue);
+        let capabilities = both.capabilities().expect("up");
+        assert!(capabilities.scripts && !capabilities.queue);
         assert_eq!(both.degradation(), None, "it was let go");
         let silent = ConnectionState::Down(unresponsive());
         let half = combine_states(&[up(true), silent], 7, true);

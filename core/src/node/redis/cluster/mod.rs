@@ -48,33 +48,33 @@ impl ClusterNode {
         settings: RedisSettings,
         wake: mpsc::UnboundedSender<u64>,
     ) -> (ClusterNode, impl Future<Output = ()> + Send + 'static) {
-        let (link, _) = watch::channel(ConnectionState::Connecting);
-        ClusterNode::discovered(address, ClusterKind::Announced, settings, wake, link)
+        let (state, _) = watch::channel(ConnectionState::Connecting);
+        ClusterNode::discovered(address, ClusterKind::Announced, settings, wake, state)
     }
 
     /// Creates a node for a cluster that was detected on connect. It publishes its connection state to `state_tx`.
     pub(super) fn discovered(
         address: NodeAddress,
-        grouping: ClusterKind,
+        kind: ClusterKind,
         settings: RedisSettings,
         wake: mpsc::UnboundedSender<u64>,
-        link_tx: watch::Sender<ConnectionState>,
+        state_tx: watch::Sender<ConnectionState>,
     ) -> (ClusterNode, impl Future<Output = ()> + Send + 'static) {
         let shown = address.to_string();
-        let (news, inbox) = mpsc::unbounded_channel();
-        let link = link_tx.subscribe();
+        let (events, inbox) = mpsc::unbounded_channel();
+        let state = state_tx.subscribe();
         let dialer = Dialer::new(NodeConfig::new(
             address,
             settings,
             wake,
             RedisPipeline::default(),
         ));
-        let shards = Arc::new(Shards::new(dialer, grouping, news));
-        let driver = drive(Arc::clone(&shards), inbox, link_tx);
+        let shards = Arc::new(Shards::new(dialer, kind, events));
+        let driver = drive(Arc::clone(&shards), inbox, state_tx);
         let node = ClusterNode {
             display_address: shown,
             shards,
-            state: link,
+            state,
         };
         (node, driver)
     }
@@ -119,15 +119,15 @@ impl ClusterNode {
             return;
         };
         let count = leases.len();
-        let (slots, places): (Vec<_>, Vec<_>) = by_slot.into_iter().unzip();
-        let commands: Vec<Command> = places
+        let (slots, indexes): (Vec<_>, Vec<_>) = by_slot.into_iter().unzip();
+        let commands: Vec<Command> = indexes
             .iter()
-            .map(|places| Command::Extend {
-                leases: places.iter().map(|&place| leases[place].clone()).collect(),
+            .map(|indexes| Command::Extend {
+                leases: indexes.iter().map(|&index| leases[index].clone()).collect(),
                 restore_for: fill_in.clone(),
             })
             .collect();
-        let merge = Box::new(move |answers| merge_renewals(count, &places, answers));
+        let merge = Box::new(move |results| merge_renewals(count, &indexes, results));
         let parts = FanIn::new(slots.len(), submission.responder, merge);
         for (part, (slot, command)) in slots.into_iter().zip(commands).enumerate() {
             let submission = Submission {
@@ -201,11 +201,11 @@ impl Drop for ClusterNode {
 /// Groups the indexes of `leases` by slot. `None` collects the leases whose keys are not in a single slot.
 fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
     let mut by_slot = BTreeMap::<_, Vec<usize>>::new();
-    for (place, lease) in leases.iter().enumerate() {
+    for (index, lease) in leases.iter().enumerate() {
         by_slot
             .entry(lease.keys.cluster_slot())
             .or_default()
-            .push(place);
+            .push(index);
     }
     by_slot
 }
@@ -223,26 +223,26 @@ fn cross_slot() -> Fault {
 async fn drive(
     shards: Arc<Shards>,
     mut inbox: mpsc::UnboundedReceiver<DriverEvent>,
-    link: watch::Sender<ConnectionState>,
+    state: watch::Sender<ConnectionState>,
 ) {
     let mut tasks: FuturesUnordered<Task> = FuturesUnordered::new();
     let mut backoff = Backoff::new(Arc::clone(&shards.dialer.config.settings.entropy));
-    let (mut servers, mut is_asking, mut has_begun) = (0_usize, false, false);
-    let mut ask_at = Some(Instant::now());
-    let (mut unknown, mut turn) = (None, 0);
+    let (mut servers, mut is_querying, mut was_up) = (0_usize, false, false);
+    let mut query_at = Some(Instant::now());
+    let (mut query_error, mut turn) = (None, 0);
     while servers > 0 || !shards.is_closed() {
-        let (mut is_moved, due) = (false, ask_at.filter(|_| !is_asking));
+        let (mut is_moved, due) = (false, query_at.filter(|_| !is_querying));
         tokio::select! {
             biased;
             Some(done) = tasks.next(), if !tasks.is_empty() => match done {
                 TaskOutput::ServerClosed => servers -= 1,
                 TaskOutput::Slots(slots) => {
-                    is_asking = false;
-                    unknown = slots.map(|slots| shards.update_slots(slots)).err();
-                    unknown.iter().for_each(|fault| shards.record_failure(fault));
+                    is_querying = false;
+                    query_error = slots.map(|slots| shards.update_slots(slots)).err();
+                    query_error.iter().for_each(|fault| shards.record_failure(fault));
                 }
             },
-            Some(news) = inbox.recv() => match news {
+            Some(events) = inbox.recv() => match events {
                 DriverEvent::NewServer(task) => {
                     servers += 1;
                     tasks.push(task);
@@ -251,34 +251,34 @@ async fn drive(
                 DriverEvent::StateChanged | DriverEvent::Closed => {}
             },
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                (ask_at, is_asking) = (None, true);
+                (query_at, is_querying) = (None, true);
                 let (shards, this_turn) = (Arc::clone(&shards), turn);
                 turn += 1;
                 tasks.push(Box::pin(async move { TaskOutput::Slots(shards.query_slots(this_turn).await) }));
             }
         }
-        let links = shards.states();
-        let whole = match &unknown {
-            Some(fault) if links.is_empty() => ConnectionState::Down(fault.clone()),
-            _ => combine_states(&links, shards.epoch().unwrap_or(0), has_begun),
+        let states = shards.states();
+        let combined = match &query_error {
+            Some(fault) if states.is_empty() => ConnectionState::Down(fault.clone()),
+            _ => combine_states(&states, shards.epoch().unwrap_or(0), was_up),
         };
-        has_begun |= matches!(whole, ConnectionState::Up { .. });
+        was_up |= matches!(combined, ConnectionState::Up { .. });
         // If a shard is down, a replica may have taken over its slots. Keep refreshing the map, with backoff.
-        let is_whole = unknown.is_none()
-            && !links
+        let is_healthy = query_error.is_none()
+            && !states
                 .iter()
-                .any(|link| matches!(link, ConnectionState::Down(_)));
-        if ask_at.is_none() && (is_moved || !is_whole && !is_asking) {
+                .any(|state| matches!(state, ConnectionState::Down(_)));
+        if query_at.is_none() && (is_moved || !is_healthy && !is_querying) {
             let (Pause::Short(pause) | Pause::Long(pause)) = backoff.next();
-            ask_at = Some(Instant::now() + pause);
-        } else if is_whole && ask_at.is_none() && !is_asking {
+            query_at = Some(Instant::now() + pause);
+        } else if is_healthy && query_at.is_none() && !is_querying {
             backoff.reset();
         }
-        link.send_if_modified(|known| {
-            let is_news = *known != whole;
-            *known = whole;
-            is_news
+        state.send_if_modified(|published| {
+            let has_changed = *published != combined;
+            *published = combined;
+            has_changed
         });
     }
-    link.send_replace(ConnectionState::Down(closed()));
+    state.send_replace(ConnectionState::Down(closed()));
 }

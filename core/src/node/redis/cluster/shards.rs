@@ -55,7 +55,7 @@ pub(super) struct Shards {
     kind: ClusterKind,
     is_closed: AtomicBool,
     events: mpsc::UnboundedSender<DriverEvent>,
-    known: Mutex<Topology>,
+    topology: Mutex<Topology>,
 }
 
 struct Topology {
@@ -78,29 +78,29 @@ struct Server {
 impl Shards {
     pub(super) fn new(
         dialer: Dialer,
-        grouping: ClusterKind,
-        news: mpsc::UnboundedSender<DriverEvent>,
+        kind: ClusterKind,
+        events: mpsc::UnboundedSender<DriverEvent>,
     ) -> Self {
-        let known = Topology {
+        let topology = Topology {
             routes: vec![None; usize::from(CLUSTER_SLOTS)],
             servers: Vec::new(),
             fault: None,
         };
         Shards {
             dialer,
-            kind: grouping,
+            kind,
             is_closed: AtomicBool::new(false),
-            events: news,
-            known: Mutex::new(known),
+            events,
+            topology: Mutex::new(topology),
         }
     }
 
     /// Submits a command to the shard that owns `slot`.
     pub(super) fn send(self: &Arc<Self>, submission: Submission, slot: u16) {
-        let found = self.known().server_for_slot(slot);
+        let found = self.topology().server_for_slot(slot);
         match found {
-            Some((place, node)) => {
-                node.submit(RoutedCommand::new(self, submission, slot, place).into_submission());
+            Some((index, node)) => {
+                node.submit(RoutedCommand::new(self, submission, slot, index).into_submission());
             }
             None => submission.responder.respond(Err(self.no_route())),
         }
@@ -110,12 +110,12 @@ impl Shards {
     pub(super) fn no_route(&self) -> Fault {
         let why = "no server of the cluster is known for the key's slot";
         let unknown = || Fault::refused(FaultClass::Unreachable, why);
-        self.known().fault.clone().unwrap_or_else(unknown)
+        self.topology().fault.clone().unwrap_or_else(unknown)
     }
 
     /// Records that the slot map could not be fetched.
     pub(super) fn record_failure(&self, fault: &Fault) {
-        self.known().fault = Some(Fault {
+        self.topology().fault = Some(Fault {
             may_have_run: false,
             ..fault.clone()
         });
@@ -128,7 +128,7 @@ impl Shards {
     fn redirect(self: &Arc<Self>, routed: &RoutedCommand, to: Redirect) {
         let there = self.redirect_target(routed, to.target, to.is_ask);
         let next =
-            there.and_then(|(place, node)| Some((node, routed.redirected(place, to.is_ask)?)));
+            there.and_then(|(index, node)| Some((node, routed.redirected(index, to.is_ask)?)));
         match next {
             Some((node, next)) => node.submit(next.into_submission()),
             None => {
@@ -143,35 +143,35 @@ impl Shards {
         self: &Arc<Self>,
         routed: &RoutedCommand,
         mut at: Endpoint,
-        once: bool,
+        is_ask: bool,
     ) -> Option<(usize, Arc<RedisNode>)> {
-        let mut known = self.known();
+        let mut topology = self.topology();
         if at.host.is_empty() {
-            at.host.clone_from(&known.servers[routed.server].at.host);
+            at.host.clone_from(&topology.servers[routed.server].at.host);
         }
         if at.host == "?" {
             // The target has no host name. Use the known shard with that port, if there is exactly one.
             let _ = self.events.send(DriverEvent::Moved);
-            let meant = |(place, server): &(usize, &Server)| {
-                server.node.is_some() && server.at.port == at.port && *place != routed.server
+            let is_candidate = |(index, server): &(usize, &Server)| {
+                server.node.is_some() && server.at.port == at.port && *index != routed.server
             };
-            let mut others = known.servers.iter().enumerate().filter(meant);
+            let mut others = topology.servers.iter().enumerate().filter(is_candidate);
             at = match (others.next(), others.next()) {
                 (Some((_, server)), None) => server.at.clone(),
                 _ => return None,
             };
         }
-        let place = match known.find(&at) {
-            Some(place) => place,
+        let index = match topology.find(&at) {
+            Some(index) => index,
             // A server that owns no slot yet cannot complete the handshake, so this `ASK` cannot be followed.
-            None if once => return None,
-            None => self.add(&mut known, at, routed.slot),
+            None if is_ask => return None,
+            None => self.add(&mut topology, at, routed.slot),
         };
-        if !once {
-            known.routes[usize::from(routed.slot)] = Some(place);
+        if !is_ask {
+            topology.routes[usize::from(routed.slot)] = Some(index);
             let _ = self.events.send(DriverEvent::Moved);
         }
-        known.server(place)
+        topology.server(index)
     }
 
     /// Fetches the slot map. `turn` rotates through the servers to query.
@@ -192,18 +192,18 @@ impl Shards {
     /// Substitutes the URL's address if a single-shard cluster announces an unreachable one, as it does behind Docker
     /// port mapping or a tunnel.
     async fn fall_back_to_seed(&self, mut ranges: Vec<SlotRange>) -> Vec<SlotRange> {
-        let [asked] = self.dialer.config.address.target.seeds() else {
+        let [seed] = self.dialer.config.address.target.seeds() else {
             return ranges;
         };
-        let named = ranges.first().map(|range| range.at.clone());
-        let Some(named) = named.filter(|at| at != asked) else {
+        let announced = ranges.first().map(|range| range.at.clone());
+        let Some(announced) = announced.filter(|at| at != seed) else {
             return ranges;
         };
-        if ranges.iter().all(|range| range.at == named)
-            && self.dialer.connect_tcp(&named).await.is_err()
+        if ranges.iter().all(|range| range.at == announced)
+            && self.dialer.connect_tcp(&announced).await.is_err()
         {
             for range in &mut ranges {
-                range.at = asked.clone();
+                range.at = seed.clone();
             }
         }
         ranges
@@ -211,25 +211,25 @@ impl Shards {
 
     /// Replaces the slot map. Connects to new shards and closes those that no longer own a slot.
     pub(super) fn update_slots(self: &Arc<Self>, ranges: Vec<SlotRange>) {
-        let mut known = self.known();
+        let mut topology = self.topology();
         let mut routes = vec![None; usize::from(CLUSTER_SLOTS)];
         for range in ranges {
-            let place = known.find(&range.at);
-            let place = place.unwrap_or_else(|| self.add(&mut known, range.at, range.first));
+            let index = topology.find(&range.at);
+            let index = index.unwrap_or_else(|| self.add(&mut topology, range.at, range.first));
             if let Some(slots) = routes.get_mut(usize::from(range.first)..=usize::from(range.last))
             {
-                slots.fill(Some(place));
+                slots.fill(Some(index));
             }
         }
         // Use each shard's smallest tag, so that all clients choose the same name for its per-server keys.
-        let mut tags = vec![u32::MAX; known.servers.len()];
-        for (slot, place) in (0..CLUSTER_SLOTS).zip(&routes) {
-            if let Some(place) = place {
-                tags[*place] = tags[*place].min(tag_for_slot(slot));
+        let mut tags = vec![u32::MAX; topology.servers.len()];
+        for (slot, index) in (0..CLUSTER_SLOTS).zip(&routes) {
+            if let Some(index) = index {
+                tags[*index] = tags[*index].min(tag_for_slot(slot));
             }
         }
-        (known.routes, known.fault) = (routes, None);
-        for (server, tag) in known.servers.iter_mut().zip(tags) {
+        (topology.routes, topology.fault) = (routes, None);
+        for (server, tag) in topology.servers.iter_mut().zip(tags) {
             if tag != u32::MAX {
                 server.tag.store(tag, Ordering::Relaxed);
             } else if let Some(node) = server.node.take() {
@@ -239,7 +239,7 @@ impl Shards {
     }
 
     /// Starts a connection to a shard that owns `slot`, and returns the shard's index.
-    fn add(self: &Arc<Self>, known: &mut Topology, at: Endpoint, slot: u16) -> usize {
+    fn add(self: &Arc<Self>, topology: &mut Topology, at: Endpoint, slot: u16) -> usize {
         let config = &self.dialer.config;
         let tag = Arc::new(AtomicU32::new(tag_for_slot(slot)));
         let settings = RedisSettings {
@@ -254,10 +254,10 @@ impl Shards {
         let address = config.address.member_address(at.clone());
         let shard = NodeConfig::new(address, settings, config.wake.clone(), config.pipeline);
         let (driver, node) = Driver::with_node(shard);
-        let (mut link, news) = (node.connection_state(), self.events.clone());
+        let (mut state, events) = (node.connection_state(), self.events.clone());
         let watch = async move {
-            while link.changed().await.is_ok() {
-                let _ = news.send(DriverEvent::StateChanged);
+            while state.changed().await.is_ok() {
+                let _ = events.send(DriverEvent::StateChanged);
             }
         };
         let both = async move {
@@ -270,24 +270,24 @@ impl Shards {
             node.close();
         }
         let node = Some(Arc::new(node));
-        let old = known.servers.iter().position(|server| server.at == at);
+        let old = topology.servers.iter().position(|server| server.at == at);
         match old {
-            Some(place) => {
-                known.servers[place].tag = tag;
-                known.servers[place].node = node;
-                place
+            Some(index) => {
+                topology.servers[index].tag = tag;
+                topology.servers[index].node = node;
+                index
             }
             None => {
-                known.servers.push(Server { at, tag, node });
-                known.servers.len() - 1
+                topology.servers.push(Server { at, tag, node });
+                topology.servers.len() - 1
             }
         }
     }
 
     /// Returns the shards that own slots.
     pub(super) fn in_use(&self) -> Vec<Arc<RedisNode>> {
-        let known = self.known();
-        known
+        let topology = self.topology();
+        topology
             .servers
             .iter()
             .filter_map(|server| server.node.clone())
@@ -306,8 +306,11 @@ impl Shards {
     /// Returns the servers to query for the slot map: a window of the URL's seeds and the current shards, moved by
     /// `turn`.
     fn endpoints(&self, turn: usize) -> Vec<Endpoint> {
-        let known = self.known();
-        let in_use = known.servers.iter().filter(|server| server.node.is_some());
+        let topology = self.topology();
+        let in_use = topology
+            .servers
+            .iter()
+            .filter(|server| server.node.is_some());
         let mut all: Vec<Endpoint> = self.dialer.config.address.target.seeds().to_vec();
         for server in in_use {
             if !all.contains(&server.at) {
@@ -323,8 +326,8 @@ impl Shards {
     /// Returns a hash of the shards' connection numbers, which changes when any shard reconnects. Returns `None` if no
     /// shard is connected.
     pub(super) fn epoch(&self) -> Option<u64> {
-        let known = self.known();
-        let epochs = known
+        let topology = self.topology();
+        let epochs = topology
             .servers
             .iter()
             .map(|server| server.node.as_ref()?.epoch());
@@ -350,8 +353,8 @@ impl Shards {
         let _ = self.events.send(DriverEvent::Closed);
     }
 
-    fn known(&self) -> MutexGuard<'_, Topology> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn topology(&self) -> MutexGuard<'_, Topology> {
+        self.topology.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -361,8 +364,8 @@ impl Topology {
         self.server(self.routes[usize::from(slot)]?)
     }
 
-    fn server(&self, place: usize) -> Option<(usize, Arc<RedisNode>)> {
-        Some((place, Arc::clone(self.servers[place].node.as_ref()?)))
+    fn server(&self, index: usize) -> Option<(usize, Arc<RedisNode>)> {
+        Some((index, Arc::clone(self.servers[index].node.as_ref()?)))
     }
 
     /// Returns the index of the active shard at `at`.
@@ -404,11 +407,11 @@ impl RoutedCommand {
     }
 
     /// Returns the command for the redirect's target, or `None` if it has completed or was redirected too many times.
-    fn redirected(&self, server: usize, once: bool) -> Option<RoutedCommand> {
+    fn redirected(&self, server: usize, is_ask: bool) -> Option<RoutedCommand> {
         if self.hops == HOPS_MAX {
             return None;
         }
-        let command = Arc::new(self.command.redirected(once));
+        let command = Arc::new(self.command.redirected(is_ask));
         Some(RoutedCommand {
             shards: Arc::clone(&self.shards),
             command,
@@ -432,8 +435,8 @@ impl RoutedCommand {
     }
 
     fn respond(&self, result: Result<Reply, Fault>) {
-        if let Some(answer) = self.take_responder() {
-            answer.respond(result);
+        if let Some(responder) = self.take_responder() {
+            responder.respond(result);
         }
     }
 
@@ -446,8 +449,8 @@ impl RoutedCommand {
 }
 
 impl Listener for RoutedCommand {
-    fn on_response(&self, answered: Response) {
-        match answered.result {
+    fn on_response(&self, response: Response) {
+        match response.result {
             Ok(Reply::Redirected(redirect)) => self.shards.redirect(self, redirect),
             // The shard was closed because it lost its slots. The client is still open, so report a disconnect.
             Err(fault) if fault.class == FaultClass::Closed && !self.shards.is_closed() => {

@@ -48,47 +48,47 @@ pub(super) async fn fetch_slots(
     dialer: &Dialer,
     servers: &[Endpoint],
 ) -> Result<Vec<SlotRange>, Fault> {
-    let question = Encoded::plain(&["CLUSTER", "SLOTS"]);
-    let answers = servers.iter().map(|at| {
-        let question = &question;
+    let command = Encoded::plain(&["CLUSTER", "SLOTS"]);
+    let replies = servers.iter().map(|at| {
+        let command = &command;
         async move {
             let identity = dialer
                 .auth
                 .identity(&dialer.config.address.member_address(at.clone()))
                 .await?;
             let (tls, login) = (identity.tls.as_ref(), &identity.login);
-            let answer = dialer.query(at, tls, login, question).await;
-            let answer = dialer.auth.record_login(answer)?;
-            Ok((parse_slots(&answer)?, at))
+            let reply = dialer.query(at, tls, login, command).await;
+            let reply = dialer.auth.record_login(reply)?;
+            Ok((parse_slots(&reply)?, at))
         }
     });
-    let mut answers: FuturesUnordered<_> = answers.collect();
+    let mut replies: FuturesUnordered<_> = replies.collect();
     let mut last = Fault::refused(FaultClass::Unreachable, "no server of the cluster is known");
-    let mut heard: Vec<(Vec<ReportedRange>, &Endpoint)> = Vec::new();
-    while let Some(answer) = answers.next().await {
-        match answer {
-            Ok(answer) => heard.push(answer),
+    let mut reports: Vec<(Vec<ReportedRange>, &Endpoint)> = Vec::new();
+    while let Some(reply) = replies.next().await {
+        match reply {
+            Ok(reply) => reports.push(reply),
             Err(fault) => last = fault,
         }
-        if let Some(ranges) = resolve_ranges(&heard) {
+        if let Some(ranges) = resolve_ranges(&reports) {
             return Ok(ranges);
         }
     }
     // No reply had the missing address. The shard is most likely on the host that was queried.
-    for (told, _) in &mut heard {
-        let unknown = told
+    for (reported, _) in &mut reports {
+        let unknown = reported
             .iter_mut()
             .filter(|one| one.host == ReportedHost::Unknown);
         unknown.for_each(|one| one.host = ReportedHost::SameAsQueried(None));
     }
-    resolve_ranges(&heard).ok_or(last)
+    resolve_ranges(&reports).ok_or(last)
 }
 
 /// Returns the ranges of the first reply, with missing hosts taken from the other replies. Returns `None` if a host is
 /// still missing.
-fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotRange>> {
-    let (first, asked) = heard.first()?;
-    let address = |one: &ReportedRange, asked: &Endpoint, all: &[ReportedRange]| {
+fn resolve_ranges(reports: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotRange>> {
+    let (first, queried) = reports.first()?;
+    let address = |one: &ReportedRange, queried: &Endpoint, all: &[ReportedRange]| {
         let same = |other: &ReportedRange| {
             other.id != one.id
                 && other.port == one.port
@@ -97,19 +97,19 @@ fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotR
         match &one.host {
             ReportedHost::Known(host) => Some(host.clone()),
             // Two shards cannot have the same host and port.
-            ReportedHost::SameAsQueried(Some(beside)) if all.iter().any(same) => {
-                Some(beside.clone())
+            ReportedHost::SameAsQueried(Some(metadata_host)) if all.iter().any(same) => {
+                Some(metadata_host.clone())
             }
-            ReportedHost::SameAsQueried(_) => Some(asked.host.clone()),
+            ReportedHost::SameAsQueried(_) => Some(queried.host.clone()),
             ReportedHost::Unknown => None,
         }
     };
     let range = |one: &ReportedRange| {
-        let others = heard.iter().flat_map(|(told, asked)| {
-            let alike = told.iter().filter(|other| other.id == one.id);
-            alike.filter_map(|other| address(other, asked, told))
+        let others = reports.iter().flat_map(|(reported, queried)| {
+            let alike = reported.iter().filter(|other| other.id == one.id);
+            alike.filter_map(|other| address(other, queried, reported))
         });
-        let host = address(one, asked, first).or_else(|| others.into_iter().next())?;
+        let host = address(one, queried, first).or_else(|| others.into_iter().next())?;
         Some(SlotRange {
             first: one.first,
             last: one.last,
@@ -123,9 +123,9 @@ fn resolve_ranges(heard: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<SlotR
 }
 
 /// Parses a reply to `CLUSTER SLOTS`.
-fn parse_slots(answer: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
-    let nonsense = || Fault::refused(FaultClass::Protocol, "the reply tells no slots");
-    let list = match answer {
+fn parse_slots(reply: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
+    let invalid = || Fault::refused(FaultClass::Protocol, "the reply tells no slots");
+    let list = match reply {
         RespValue::List(list) => list,
         // Matches "cluster" and Dragonfly's "Cluster".
         RespValue::Error(_, text) if text.contains("luster") && text.contains("disabled") => {
@@ -142,15 +142,15 @@ fn parse_slots(answer: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
             return Err(Fault::refused(FaultClass::Permission, why));
         }
         RespValue::Error(code, text) => return Err(classify(code, text)),
-        _ => return Err(nonsense()),
+        _ => return Err(invalid()),
     };
-    let told: Option<Vec<ReportedRange>> = list.iter().map(parse_range).collect();
-    match told {
-        Some(told) if told.is_empty() => {
+    let reported: Option<Vec<ReportedRange>> = list.iter().map(parse_range).collect();
+    match reported {
+        Some(reported) if reported.is_empty() => {
             let why = "no server of the cluster has slots yet";
             Err(Fault::refused(FaultClass::Transient, why))
         }
-        told => told.ok_or_else(nonsense),
+        reported => reported.ok_or_else(invalid),
     }
 }
 
@@ -177,7 +177,7 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
     };
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).ok().map(str::to_owned);
     // Since Redis 7, the metadata has the `ip` or `hostname` that is not the preferred endpoint.
-    let beside = match more.get(1) {
+    let metadata_host = match more.get(1) {
         Some(RespValue::List(pairs)) => {
             let named = |name: &[u8]| {
                 pairs.chunks_exact(2).find_map(|pair| match pair {
@@ -203,11 +203,11 @@ fn parse_range(entry: &RespValue) -> Option<ReportedRange> {
         host: match host {
             // The cluster prefers host names, but this shard has none.
             RespValue::Bytes(host) if host == b"?" => {
-                beside.map_or(ReportedHost::Unknown, ReportedHost::Known)
+                metadata_host.map_or(ReportedHost::Unknown, ReportedHost::Known)
             }
             RespValue::Bytes(host) if !host.is_empty() => ReportedHost::Known(text(host)?),
             // The shard does not know its own address, or all shards share one host.
-            _ => ReportedHost::SameAsQueried(beside),
+            _ => ReportedHost::SameAsQueried(metadata_host),
         },
         port: u16::try_from(*port).ok()?,
     })
@@ -222,9 +222,16 @@ mod tests {
     }
 
     /// Builds a `CLUSTER SLOTS` entry for the shard `id`.
-    fn slots(first: i64, last: i64, host: RespValue, id: &str, beside: &[&str]) -> RespValue {
-        let beside = RespValue::List(beside.iter().map(|word| bytes(word)).collect());
-        let primary = RespValue::List(vec![host, RespValue::Int(7000), bytes(id), beside]);
+    fn slots(
+        first: i64,
+        last: i64,
+        host: RespValue,
+        id: &str,
+        metadata_host: &[&str],
+    ) -> RespValue {
+        let metadata_host =
+            RespValue::List(metadata_host.iter().map(|field| bytes(field)).collect());
+        let primary = RespValue::List(vec![host, RespValue::Int(7000), bytes(id), metadata_host]);
         let replica = primary.clone();
         RespValue::List(vec![
             RespValue::Int(first),
@@ -235,32 +242,32 @@ mod tests {
     }
 
     /// Returns the host of each range, given the replies of servers named `a`, `b` and so on.
-    fn found(answers: &[&[RespValue]]) -> Option<Vec<String>> {
-        let asked: Vec<Endpoint> = ('a'..='z')
+    fn found(replies: &[&[RespValue]]) -> Option<Vec<String>> {
+        let queried: Vec<Endpoint> = ('a'..='z')
             .map(|name| Endpoint {
                 host: name.to_string(),
                 port: 7000,
             })
             .collect();
-        let heard: Vec<_> = answers
+        let reports: Vec<_> = replies
             .iter()
-            .zip(&asked)
-            .map(|(answer, at)| {
+            .zip(&queried)
+            .map(|(reply, at)| {
                 (
-                    parse_slots(&RespValue::List(answer.to_vec())).expect("slots"),
+                    parse_slots(&RespValue::List(reply.to_vec())).expect("slots"),
                     at,
                 )
             })
             .collect();
-        let ranges = resolve_ranges(&heard)?;
+        let ranges = resolve_ranges(&reports)?;
         Some(ranges.iter().map(|one| one.at.host.clone()).collect())
     }
 
     #[test]
-    fn a_host_that_is_not_told_stands_beside_or_in_other_answers() {
+    fn missing_host_comes_from_metadata_or_another_reply() {
         let named = || slots(0, 99, bytes("n"), "1", &["ip", "10.0.0.1"]);
-        let with = |host: RespValue, beside: &[&str]| {
-            found(&[&[named(), slots(100, 199, host, "2", beside)]])
+        let with = |host: RespValue, metadata_host: &[&str]| {
+            found(&[&[named(), slots(100, 199, host, "2", metadata_host)]])
         };
         let hosts = |host: &str| Some(vec!["n".to_owned(), host.to_owned()]);
         assert_eq!(with(bytes("m"), &["ip", "10.0.0.2"]), hosts("m"));
@@ -297,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tells_no_slots_is_a_fault() {
+    fn reply_without_slots_is_a_fault() {
         let error = |text: &str| RespValue::Error("ERR".to_owned(), text.to_owned());
         let cases = [
             (
@@ -316,11 +323,11 @@ mod tests {
             ),
             (RespValue::Okay, FaultClass::Protocol),
         ];
-        for (answer, class) in cases {
+        for (reply, class) in cases {
             assert_eq!(
-                parse_slots(&answer).expect_err("none").class,
+                parse_slots(&reply).expect_err("none").class,
                 class,
-                "{answer:?}"
+                "{reply:?}"
             );
         }
     }

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{Endpoint, MachineCas, TlsName, TlsSettings, pem_of};
+use crate::config::{Endpoint, MachineCas, TlsName, TlsSettings, normalize_pem};
 use crate::error::{Error, Fault, FaultClass, Result};
 use crate::node::redis::transport::tls_common::{
     TlsFailure, certificates, client_identity, mismatched_key, unsupported_key, unusable,
@@ -59,7 +59,7 @@ pub(in crate::node::redis) fn check_tls(settings: &TlsSettings) -> Result<()> {
 pub(in crate::node::redis) fn preload(_: &MachineCas) {}
 
 fn terms(settings: &TlsSettings, names: &[String]) -> TlsTerms {
-    let text = |pem: &Option<String>| pem.as_deref().map(pem_of);
+    let text = |pem: &Option<String>| pem.as_deref().map(normalize_pem);
     TlsTerms {
         server: String::new(),
         names: names.to_vec(),
@@ -82,8 +82,8 @@ impl Tls {
         _: &MachineCas,
         hosts: &[String],
     ) -> Result<Tls, Fault> {
-        let unfit = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
-        check_tls(settings).map_err(unfit)?;
+        let to_fault = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
+        check_tls(settings).map_err(to_fault)?;
         Ok(Tls(Arc::new(terms(settings, hosts))))
     }
 
@@ -101,7 +101,7 @@ impl Tls {
     }
 
     /// Returns whether the server uses TLS, even if it rejects this client. Returns `None` if that is unknown.
-    pub(in crate::node::redis) async fn is_spoken(
+    pub(in crate::node::redis) async fn uses_tls(
         &self,
         host: &str,
         stream: TcpStream,
@@ -122,7 +122,7 @@ impl Tls {
 }
 
 /// Returns the message for a read error that was caused by TLS, such as a rejected client certificate.
-pub(in crate::node::redis) fn complaint(error: &io::Error) -> Option<&'static str> {
+pub(in crate::node::redis) fn tls_error_message(error: &io::Error) -> Option<&'static str> {
     failure(error).map(TlsFailure::message)
 }
 

@@ -12,9 +12,9 @@ mod tls;
 mod tls_common;
 
 #[cfg(target_family = "wasm")]
-pub(super) use hosted::{Resolver, TcpStream, Tls, check_tls, complaint, connect, preload};
+pub(super) use hosted::{Resolver, TcpStream, Tls, check_tls, connect, preload, tls_error_message};
 #[cfg(not(target_family = "wasm"))]
 pub(super) use tcp::{Resolver, TcpStream, connect};
 #[cfg(not(target_family = "wasm"))]
-pub(super) use tls::{Tls, check_tls, complaint, preload};
+pub(super) use tls::{Tls, check_tls, preload, tls_error_message};
 pub use tls_common::TlsFailure;

@@ -71,18 +71,18 @@ impl Resolver {
         of: &Endpoint,
         lookup: impl Future<Output = Addresses> + Send + 'static,
     ) -> Addresses {
-        let under_way = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let begin = || lookup.boxed().shared();
-        let lookup = under_way().entry(of.clone()).or_insert_with(begin).clone();
+        let lookup = running().entry(of.clone()).or_insert_with(begin).clone();
         let addresses = lookup.await;
-        under_way().remove(of);
+        running().remove(of);
         addresses
     }
 }
 
 async fn system_lookup(of: Endpoint, stack_bytes: usize) -> Addresses {
-    let ask = move || (&*of.host, of.port).to_socket_addrs();
-    match run_on_thread("quorlock-names", stack_bytes, ask).await {
+    let resolve = move || (&*of.host, of.port).to_socket_addrs();
+    match run_on_thread("quorlock-names", stack_bytes, resolve).await {
         Some(Ok(found)) => Ok(found.collect()),
         Some(Err(error)) => Err(describe_lookup_error(&error)),
         None => Err("the system has no thread to look up the host's name"),
@@ -112,17 +112,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_resolver_that_hangs_is_asked_once_and_heard_late() {
-        let (resolver, asked) = (Resolver::default(), Arc::new(AtomicU32::new(0)));
+    async fn slow_lookup_is_shared_and_its_late_result_is_used() {
+        let (resolver, calls) = (Resolver::default(), Arc::new(AtomicU32::new(0)));
         let at = |host: &str| Endpoint {
             host: host.to_owned(),
             port: 6379,
         };
         let address = SocketAddr::from(([127, 0, 0, 1], 6379));
-        let ask = |host| {
-            let asked = Arc::clone(&asked);
+        let resolve = |host| {
+            let calls = Arc::clone(&calls);
             let lookup = async move {
-                asked.fetch_add(1, Ordering::Relaxed);
+                calls.fetch_add(1, Ordering::Relaxed);
                 sleep(Duration::from_secs(20)).await;
                 Ok(vec![address])
             };
@@ -130,17 +130,17 @@ mod tests {
             async move { resolver.shared_lookup(&at(host), lookup).await }
         };
         for _ in 0..10 {
-            let given_up = timeout(Duration::from_secs(1), ask("a")).await;
-            assert!(given_up.is_err());
+            let result = timeout(Duration::from_secs(1), resolve("a")).await;
+            assert!(result.is_err());
         }
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
-        assert_eq!(ask("a").await, Ok(vec![address]));
-        assert_eq!(ask("a").await, Ok(vec![address]));
-        assert_eq!(asked.load(Ordering::Relaxed), 2, "afresh");
+        assert_eq!(calls.load(Ordering::Relaxed), 1);
+        assert_eq!(resolve("a").await, Ok(vec![address]));
+        assert_eq!(resolve("a").await, Ok(vec![address]));
+        assert_eq!(calls.load(Ordering::Relaxed), 2, "afresh");
     }
 
     #[tokio::test]
-    async fn names_and_addresses_are_found_and_a_lack_of_threads_is_told() {
+    async fn resolves_names_and_addresses_and_reports_thread_exhaustion() {
         let at = |host: &str| Endpoint {
             host: host.to_owned(),
             port: 6379,
@@ -154,7 +154,7 @@ mod tests {
         assert!(unknown.is_err());
         // No system can allocate a stack of this size.
         let refused = system_lookup(at("localhost"), usize::MAX / 4).await;
-        let told = "the system has no thread to look up the host's name";
-        assert_eq!(refused, Err(told));
+        let message = "the system has no thread to look up the host's name";
+        assert_eq!(refused, Err(message));
     }
 }

@@ -68,9 +68,9 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|_| fault("TLS 1.2 and 1.3 cannot be used"))?;
-        let unfit = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
-        let mut roots = roots(settings).map_err(unfit)?;
-        let identity = identity(settings, &provider).map_err(unfit)?;
+        let to_fault = |error: Error| Fault::refused(FaultClass::Tls, error.to_string());
+        let mut roots = roots(settings).map_err(to_fault)?;
+        let identity = identity(settings, &provider).map_err(to_fault)?;
         let verifier = if settings.verify {
             let machine = machine_cas(machine);
             // System stores contain old certificates that cannot be parsed.
@@ -79,9 +79,9 @@ impl Tls {
                 .iter()
                 .map(|der| CertificateDer::from(&der[..]));
             roots.add_parsable_certificates(borrowed);
-            let usual =
+            let webpki =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-            let usual = usual
+            let webpki = webpki
                 .build()
                 .map_err(|_| fault("no authority is trusted"))?;
             let names = hosts
@@ -90,10 +90,10 @@ impl Tls {
             let given = settings.ca_pem.as_deref();
             let given = given.map(|text| certificates("tls_ca_pem", text));
             Some(Arc::new(CertVerifier {
-                webpki: usual,
+                webpki,
                 checks_name: true,
                 names: names.collect(),
-                user_cas: given.transpose().map_err(unfit)?.unwrap_or_default(),
+                user_cas: given.transpose().map_err(to_fault)?.unwrap_or_default(),
                 machine,
             }))
         } else {
@@ -151,7 +151,7 @@ impl Tls {
     }
 
     /// Returns whether the server uses TLS, even if it rejects this client. Returns `None` if that is unknown.
-    pub(in crate::node::redis) async fn is_spoken(
+    pub(in crate::node::redis) async fn uses_tls(
         &self,
         host: &str,
         stream: TcpStream,
@@ -173,9 +173,9 @@ impl AsyncRead for NoSigpipe {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, room)
+        Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
@@ -277,7 +277,7 @@ const CA_USED_AS_LEAF: &str = "CaUsedAsEndEntity";
 
 /// Returns the message for a read error that was caused by a TLS alert. In TLS 1.3 a server rejects a client
 /// certificate only after the client has finished the handshake, so the alert arrives instead of the first reply.
-pub(in crate::node::redis) fn complaint(error: &io::Error) -> Option<&'static str> {
+pub(in crate::node::redis) fn tls_error_message(error: &io::Error) -> Option<&'static str> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     match inner {
         rustls::Error::AlertReceived(alert) => Some(alert_failure(*alert).message()),
@@ -327,7 +327,7 @@ impl CertVerifier {
             rustls::Error::InvalidCertificate(CertificateError::Other(why)) if why.to_string() == CA_USED_AS_LEAF
         );
         let mut trusted = self.user_cas.iter().chain(&self.machine.certificates);
-        is_authority && trusted.any(|given| given == certificate)
+        is_authority && trusted.any(|user_cas| user_cas == certificate)
     }
 }
 
@@ -335,21 +335,21 @@ impl ServerCertVerifier for CertVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         server: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verify = |name: &ServerName<'_>| {
-            let usual = self
-                .webpki
-                .verify_server_cert(certificate, between, name, ocsp, now);
-            match usual {
+            let webpki =
+                self.webpki
+                    .verify_server_cert(certificate, intermediates, name, ocsp, now);
+            match webpki {
                 Err(error) if self.is_trusted_ca_as_leaf(certificate, &error) => {
                     let own = ParsedCertificate::try_from(certificate)?;
                     verify_server_name(&own, name).map(|()| ServerCertVerified::assertion())
                 }
-                usual => usual,
+                webpki => webpki,
             }
         };
         let verified = verify(server);
@@ -544,7 +544,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_that_is_gone_raises_no_signal() {
+    async fn write_to_a_closed_peer_raises_no_sigpipe() {
         let raised = Arc::<AtomicBool>::default();
         signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::clone(&raised))
             .expect("a handler");
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_option_is_named_before_any_dial() {
+    fn invalid_option_is_named_before_connecting() {
         const BROKEN: &str = "-----BEGIN CERTIFICATE-----\n????\n-----END CERTIFICATE-----\n";
         const EMPTY: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let cases = [
