@@ -61,7 +61,10 @@ fn invalid_server_names_are_rejected() {
         ("rediss://h?tls_server_name=", "invalid TLS server name"),
         ("rediss://h?tls_server_name=a:1", "invalid TLS server name"),
         ("rediss://h?tls_server_name=*.a", "invalid TLS server name"),
-        ("rediss://h?tls_server_name=a&servername=b", "names two"),
+        (
+            "rediss://h?tls_server_name=a&servername=b",
+            "has two different",
+        ),
         ("redis://h?tls_check_hostname=false", "rediss://"),
         ("rediss://h?tls_check_hostname=flase", "true or false"),
         ("rediss://h?sentinel_tls_server_name=a", "rediss+sentinel"),
