@@ -180,7 +180,7 @@ impl From<&NodeView> for View {
             fencing_counter: view.fencing_counter.map_or(0, FencingToken::get),
             not_voting_ms: known(view.not_voting().map(millis)),
             sharers_waiting: known(view.sharers_waiting),
-            sharers: view.read_sharers.iter().map(Sharer::from).collect(),
+            sharers: view.sharers.iter().map(Sharer::from).collect(),
         }
     }
 }

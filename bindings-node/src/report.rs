@@ -113,11 +113,7 @@ impl From<NodeView> for NodeViewReport {
             waiters: view.waiters.map(|count| count as f64),
             not_voting_ms: view.guarded.map(ms),
             guarded_ms: view.guarded.map(ms),
-            sharers: view
-                .read_sharers
-                .into_iter()
-                .map(SharerReport::from)
-                .collect(),
+            sharers: view.sharers.into_iter().map(SharerReport::from).collect(),
             sharers_waiting: view.sharers_waiting.map(|count| count as f64),
             fault: view.fault.map(FaultReport::from),
         }

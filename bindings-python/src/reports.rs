@@ -81,7 +81,7 @@ fn released(py: Python<'_>, released: &Released) -> PyResult<Py<PyAny>> {
 
 fn inspection(py: Python<'_>, inspection: &Inspection) -> PyResult<Py<PyAny>> {
     let nodes = inspection.nodes.iter().map(|view| {
-        let sharers = view.read_sharers.iter().map(|sharer| {
+        let sharers = view.sharers.iter().map(|sharer| {
             let remaining = sharer.remaining.as_secs_f64();
             (sharer.mode.name(), &sharer.owner, remaining)
         });

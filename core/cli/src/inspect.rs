@@ -41,11 +41,7 @@ fn shown(all: &FullInspection) -> String {
     let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
     let dash = || "-".to_owned();
     for (node, semaphore) in all.lock.nodes.iter().zip(&all.semaphore.nodes) {
-        let shared_for = node
-            .read_sharers
-            .iter()
-            .map(|sharer| sharer.remaining)
-            .max();
+        let shared_for = node.sharers.iter().map(|sharer| sharer.remaining).max();
         let counter = node.fencing_counter.or(semaphore.fencing_counter);
         let queues = [node.waiters, node.sharers_waiting, semaphore.waiters];
         let waiters = queues.into_iter().flatten().reduce(u64::saturating_add);
@@ -89,9 +85,9 @@ fn owners(node: &NodeView, slots: &[HeldSlot]) -> Option<String> {
         more => format!("{owner} ({kind}) and {more} more"),
     };
     let sharer = node
-        .read_sharers
+        .sharers
         .first()
-        .map(|first| first_of(node.read_sharers.len(), &first.owner, first.mode.name()));
+        .map(|first| first_of(node.sharers.len(), &first.owner, first.mode.name()));
     let permit = slots
         .first()
         .map(|first| first_of(slots.len(), &first.holder, "semaphore"));

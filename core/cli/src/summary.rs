@@ -93,9 +93,9 @@ pub(crate) fn sharers(inspection: &Inspection) -> Vec<&SharerView> {
     }
     let voters = || inspection.nodes.iter().filter(|node| node.votes());
     let mut found: Vec<&SharerView> = Vec::new();
-    for sharer in voters().flat_map(|node| &node.read_sharers) {
+    for sharer in voters().flat_map(|node| &node.sharers) {
         let listed = count(found.iter().copied(), sharer);
-        let confirming = voters().filter(|node| count(&node.read_sharers, sharer) > listed);
+        let confirming = voters().filter(|node| count(&node.sharers, sharer) > listed);
         if confirming.count() >= inspection.quorum {
             found.push(sharer);
         }
@@ -141,7 +141,7 @@ fn rwlock(lock: &Inspection) -> Option<String> {
     let in_use = lock
         .nodes
         .iter()
-        .filter(|node| node.votes() && !node.read_sharers.is_empty());
+        .filter(|node| node.votes() && !node.sharers.is_empty());
     match sharers[..] {
         [] if in_use.count() < lock.quorum => None,
         [] => Some("read/write lock in use, with different holders on each node".to_owned()),

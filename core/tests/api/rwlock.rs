@@ -354,17 +354,17 @@ async fn inspect_shows_who_holds_it_and_how() {
     let seen = one.inspect("a").await.expect("the client is open");
     assert!(seen.holder.is_none(), "the mutex of the name is free");
     for node in &seen.nodes {
-        let modes: Vec<Mode> = node.read_sharers.iter().map(|sharer| sharer.mode).collect();
+        let modes: Vec<Mode> = node.sharers.iter().map(|sharer| sharer.mode).collect();
         assert_eq!(modes, [Mode::Upgradeable, Mode::Read]);
         assert_eq!(node.sharers_waiting, Some(0));
         let own = format!("/{}/rust/", std::process::id());
         assert!(
-            node.read_sharers
+            node.sharers
                 .iter()
                 .all(|sharer| sharer.owner.contains(&own))
         );
         assert!(
-            node.read_sharers
+            node.sharers
                 .iter()
                 .all(|sharer| !sharer.remaining.is_zero())
         );

@@ -98,7 +98,7 @@ pub(crate) fn ticket(ticket: &Ticket) -> Value {
 
 pub(crate) fn inspection(seen: &Inspection) -> Value {
     let nodes = seen.nodes.iter().map(|node| {
-        let sharers = node.read_sharers.iter().map(|sharer| {
+        let sharers = node.sharers.iter().map(|sharer| {
             json!({
                 "mode": sharer.mode.name(),
                 "owner": sharer.owner,
