@@ -1,4 +1,4 @@
-//! Tells the linker that Node itself brings the N-API symbols.
+//! Configures the linker to leave the Node-API symbols unresolved. Node.js provides them when it loads the addon.
 
 fn main() {
     if std::env::var("CARGO_CFG_TARGET_FAMILY").as_deref() == Ok("wasm") {
@@ -6,7 +6,7 @@ fn main() {
     }
     napi_build::setup();
     if std::env::var("CARGO_CFG_TARGET_OS").as_deref() == Ok("macos") {
-        // Else the module would hold the path that it was built at, and be another one in each folder.
+        // By default the install name is the build path, which would make the binary differ between checkouts.
         println!("cargo:rustc-cdylib-link-arg=-Wl,-install_name,@rpath/quorlock.node");
     }
 }

@@ -17,16 +17,16 @@ export default tseslint.config(
         'error',
         { allowForKnownSafeCalls: [{ from: 'package', name: ['test'], package: 'node:test' }] },
       ],
-      // What Nest wants of classes: modules without members, arguments that only decorators see.
+      // Nest modules are decorated classes without members.
       '@typescript-eslint/no-extraneous-class': ['error', { allowWithDecorator: true }],
       '@typescript-eslint/no-unsafe-class-instance-assignment': 'off',
       '@typescript-eslint/no-unused-vars': [
         'error',
         { argsIgnorePattern: '^_', varsIgnorePattern: '^_$' },
       ],
-      // Methods are named without their object only to cut an error's stack above them.
+      // Some methods are passed unbound on purpose, such as static helpers and saved originals.
       '@typescript-eslint/unbound-method': 'off',
-      // Numbers in messages are what they look like.
+      // Numbers are safe to interpolate into messages.
       '@typescript-eslint/restrict-template-expressions': ['error', { allowNumber: true }],
     },
   },

@@ -1,4 +1,7 @@
-//! What is delivered to JavaScript, and how it becomes JavaScript values on the environment's thread.
+//! Defines the results and events that are delivered to JavaScript.
+//!
+//! They are queued as Rust values on the engine's thread, and converted on the JavaScript thread, because only that
+//! thread may create JavaScript values.
 
 use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
@@ -10,7 +13,7 @@ use crate::guard::NativeGuard;
 use crate::report::{EventReport, HealthReport, InspectionReport, ReleaseReport};
 use crate::ticket::TicketReport;
 
-/// What a call came to, or what happened to something that JavaScript listens to.
+/// The result of a call, or an event for a listener.
 pub(crate) enum Answer {
     Nothing,
     Yes(bool),
@@ -27,7 +30,7 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
-    /// A lock that may not have been had.
+    /// Converts an optional guard. `None` becomes `undefined`.
     pub(crate) fn maybe(guard: Option<Guard>) -> Self {
         guard.map_or(Answer::Nothing, Answer::Guard)
     }
@@ -37,35 +40,35 @@ impl Answer {
     }
 }
 
-/// An answer and whom it is for.
+/// A result or event, with the id of the call or listener that receives it.
 pub(crate) struct Delivery {
-    word: Word,
+    kind: Kind,
     id: i64,
     answer: Answer,
 }
 
-/// What kind of delivery it is; the numbers are known to `ts/bridge.ts`.
+/// The kind of a delivery. The numbers must match `ts/bridge.ts` and `ts/wasm/session.ts`.
 #[derive(Clone, Copy)]
-enum Word {
+enum Kind {
     Done = 0,
     Failed = 1,
-    News = 2,
+    Event = 2,
 }
 
 impl Delivery {
-    /// The answer to the call `id`.
+    /// Creates the delivery that settles the call `id`.
     pub(crate) fn call(id: i64, answer: Answer) -> Self {
-        let word = match answer {
-            Answer::Failed(_) => Word::Failed,
-            _ => Word::Done,
+        let kind = match answer {
+            Answer::Failed(_) => Kind::Failed,
+            _ => Kind::Done,
         };
-        Delivery { word, id, answer }
+        Delivery { kind, id, answer }
     }
 
-    /// News for the listener `id`; numbers of calls and listeners come from one count.
+    /// Creates an event for the listener `id`. Calls and listeners share one counter, so their ids never collide.
     pub(crate) fn news(id: i64, answer: Answer) -> Self {
         Delivery {
-            word: Word::News,
+            kind: Kind::Event,
             id,
             answer,
         }
@@ -76,7 +79,7 @@ impl Delivery {
     }
 }
 
-/// Deliveries on their way into one call of the dispatcher.
+/// A batch of deliveries. JavaScript receives it as a flat array of (kind, id, value) triples.
 pub struct Answers(pub(crate) Vec<Delivery>);
 
 impl TypeName for Answers {
@@ -92,20 +95,20 @@ impl TypeName for Answers {
 impl ToNapiValue for Answers {
     unsafe fn to_napi_value(env: sys::napi_env, answers: Self) -> Result<sys::napi_value> {
         let mut flat = Vec::with_capacity(answers.0.len() * 3);
-        for Delivery { word, id, answer } in answers.0 {
-            // SAFETY: `env` is the environment whose thread we are on, as the caller promises.
+        for Delivery { kind, id, answer } in answers.0 {
+            // SAFETY: the caller guarantees that `env` belongs to the current thread.
             unsafe {
-                flat.push(ToNapiValue::to_napi_value(env, word as u32)?);
+                flat.push(ToNapiValue::to_napi_value(env, kind as u32)?);
                 flat.push(ToNapiValue::to_napi_value(env, id)?);
                 flat.push(ToNapiValue::to_napi_value(env, answer)?);
             }
         }
-        // SAFETY: as above; the values belong to the scope of this callback.
+        // SAFETY: `env` belongs to the current thread, and the values were created in the current handle scope.
         unsafe { ToNapiValue::to_napi_value(env, flat.into_iter().map(Raw).collect::<Vec<_>>()) }
     }
 }
 
-/// A value made already.
+/// A value that has already been converted.
 struct Raw(sys::napi_value);
 
 impl ToNapiValue for Raw {
@@ -116,7 +119,7 @@ impl ToNapiValue for Raw {
 
 impl ToNapiValue for Answer {
     unsafe fn to_napi_value(env: sys::napi_env, answer: Self) -> Result<sys::napi_value> {
-        // SAFETY: `env` is the environment whose thread we are on, as the caller promises.
+        // SAFETY: the caller guarantees that `env` belongs to the current thread.
         unsafe {
             match answer {
                 Answer::Nothing => ToNapiValue::to_napi_value(env, ()),

@@ -1,4 +1,7 @@
-//! The bridge as JavaScript sees it: one per environment and copy of the module, made when that is loaded.
+//! Exposes `Bridge`, which connects a JavaScript environment to the engine.
+//!
+//! `ts/bridge.ts` creates one when it is loaded, so each worker thread and each copy of the package has a separate
+//! bridge. This file sets up the wake-up callback and the cleanup at exit. The queue of results is in `link.rs`.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -12,20 +15,21 @@ use crate::dispatcher::Dispatcher;
 use crate::event_loop::EventLoop;
 use crate::link::{Link, WeakLink};
 
-/// How long a process that exits may be kept to give its locks back.
+/// The maximum time that releasing locks may delay the process's exit.
 const EXIT_LIMIT: Duration = Duration::from_millis(100);
 
-/// What `process.on` takes: an event, and who listens for it.
-type Listening<'a> = FnArgs<(&'a str, Function<'a, (), ()>)>;
+/// The arguments of `process.on`: an event name and a listener.
+type OnArguments<'a> = FnArgs<(&'a str, Function<'a, (), ()>)>;
 
 thread_local! {
-    /// The links whose clients are closed at the exit.
+    /// The links whose clients are closed when the process exits.
     static AT_EXIT: RefCell<Vec<WeakLink>> = const { RefCell::new(Vec::new()) };
-    /// Whether somebody listens for it. One does for all copies of the module, because Node takes eleven for a leak.
-    static LISTENS: Cell<bool> = const { Cell::new(false) };
+    /// Whether the `exit` listener is installed. All copies of the package share it, because Node warns of a leak above
+    /// ten listeners.
+    static HAS_EXIT_LISTENER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// One environment's bridge to the engine.
+/// The connection between one JavaScript environment and the engine.
 #[napi]
 pub struct Bridge {
     pub(crate) link: Link,
@@ -33,14 +37,14 @@ pub struct Bridge {
 
 impl Drop for Bridge {
     fn drop(&mut self) {
-        self.link.cut();
+        self.link.close();
     }
 }
 
 #[napi]
 impl Bridge {
-    /// A bridge that calls `dispatch` with a flat list of (word, id, value) for all that has come. Who has the bridge
-    /// has to keep `dispatch`.
+    /// Creates a bridge that calls `dispatch` with each batch of (kind, id, value) triples. The bridge holds `dispatch`
+    /// weakly while it is idle, so the caller must keep a reference to it.
     #[napi(constructor)]
     pub fn new(
         env: Env,
@@ -52,7 +56,8 @@ impl Bridge {
     ) -> Result<Self> {
         let link = Link::default();
         let target = link.clone();
-        // Made here, it belongs to the environment and not to the copy of the module.
+        // Node.js holds the wake-up function strongly. A native relay keeps it from retaining the package's JavaScript,
+        // which in Jest includes a whole test file.
         let relay =
             env.create_function_from_closure::<Answers, (), _>("quorlock", move |context| {
                 let event_loop = target.event_loop();
@@ -67,23 +72,23 @@ impl Bridge {
                 Ok(source.take(&context.env))
             })?;
         link.open(EventLoop::new(wake, Dispatcher::new(&env, &dispatch)?));
-        // Hooks run last in, first out: this one before that of the function it cuts off.
+        // Cleanup hooks run in reverse order, so the link is closed before the thread-safe function is freed.
         env.add_env_cleanup_hook(link.downgrade(), |link| {
             if let Some(link) = link.upgrade() {
-                link.cut();
+                link.close();
             }
         })?;
         Ok(Bridge { link })
     }
 
-    /// Gives all locks back, within 100 ms, when the process exits. For its main thread.
+    /// Releases all locks when the process exits, waiting for at most 100 ms. Call it only on the main thread.
     #[napi]
     pub fn close_at_exit(&self, env: Env) -> Result<()> {
         AT_EXIT.with_borrow_mut(|links| {
             links.retain(|link| link.upgrade().is_some());
             links.push(self.link.downgrade());
         });
-        if LISTENS.replace(true) {
+        if HAS_EXIT_LISTENER.replace(true) {
             return Ok(());
         }
         let close = env.create_function_from_closure::<(), (), _>("quorlock", |_| {
@@ -91,13 +96,13 @@ impl Bridge {
             close_clients(links.iter().filter_map(WeakLink::upgrade), EXIT_LIMIT);
             Ok(())
         })?;
-        // The process itself: what Jest calls `process` is a copy, which hears of no exit.
+        // Use the real `process`. Jest's copy emits no `exit` event.
         let process: Object<'_> = env.get_global()?.get_named_property("process")?;
-        let on: Function<'_, Listening<'_>, Unknown<'_>> = process.get_named_property("on")?;
+        let on: Function<'_, OnArguments<'_>, Unknown<'_>> = process.get_named_property("on")?;
         on.apply(process, FnArgs::from(("exit", close))).map(drop)
     }
 
-    /// Whether the dispatcher is to be kept for news as well, and not only for the answers to calls.
+    /// Sets whether `dispatch` is kept alive for events, even if no call is pending.
     #[napi]
     pub fn keep_listening(&self, keep: bool) {
         if let Some(event_loop) = self.link.event_loop() {
@@ -105,22 +110,22 @@ impl Bridge {
         }
     }
 
-    /// Gives the call `id` up, unless it has ended.
+    /// Cancels the call `id`, unless it has already finished.
     #[napi]
     pub fn cancel(&self, id: i64) {
         self.link.cancel(id);
     }
 
-    /// Answers the call `id` without doing anything: what crossing the bridge costs.
+    /// Resolves the call `id` without doing any work. Benchmarks use it to measure the cost of the bridge.
     #[napi]
     pub fn noop(&self, env: Env, id: i64) {
         self.link.answer(&env, id, Answer::Nothing);
     }
 }
 
-/// Closes every client of `links`, and waits for `limit` at most.
+/// Closes every client of `links`, and blocks for at most `limit`.
 fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
-    let by = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     let clients: Vec<_> = links.flat_map(|link| link.take_clients()).collect();
     let closing: Vec<_> = clients
         .iter()
@@ -128,8 +133,8 @@ fn close_clients(links: impl Iterator<Item = Link>, limit: Duration) {
         .collect();
     for mut pending in closing {
         loop {
-            let left = by.saturating_duration_since(Instant::now());
-            if pending.wait_for(left).is_some() || left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if pending.wait_for(remaining).is_some() || remaining.is_zero() {
                 break;
             }
         }

@@ -1,4 +1,7 @@
-//! The client as JavaScript holds it.
+//! Exposes the engine's `Client` to JavaScript. `ts/client.ts` wraps it.
+//!
+//! A method with an `id` parameter is asynchronous: it returns immediately, and its result is delivered through the
+//! bridge under that id.
 
 use napi::{Either, Env};
 use napi_derive::napi;
@@ -14,7 +17,7 @@ use crate::lock::NativeLock;
 use crate::options::{NativeClientOptions, NativeTerms, acquire_options, count};
 use crate::report::StatsReport;
 
-/// A client of N servers.
+/// The native side of a `Client`.
 #[napi]
 pub struct NativeClient {
     client: Client,
@@ -28,7 +31,7 @@ impl Drop for NativeClient {
     }
 }
 
-/// True for what a program has to hear of that listens to no events: something weakens its locks, or a node is lost.
+/// Returns true for events that become process warnings, which are delivered even without an `onEvent` listener.
 fn is_warning(event: &Event) -> bool {
     use EventKind::{NodeBack, NodeLost, NodeSlow, Unverified, Warned};
     matches!(
@@ -91,19 +94,19 @@ pub fn connect(
 impl NativeClient {
     #[napi]
     pub fn acquire(&self, env: Env, id: i64, lock: NativeLock, terms: Option<NativeTerms>) {
-        let pending = self.asked_for(lock, terms);
+        let pending = self.prepare(lock, terms);
         let pending = pending.map(|(lock, options)| lock.start_acquire(options));
         self.link.begin_checked(&env, id, pending, Answer::Guard);
     }
 
     #[napi]
     pub fn try_acquire(&self, env: Env, id: i64, lock: NativeLock, terms: Option<NativeTerms>) {
-        let pending = self.asked_for(lock, terms);
+        let pending = self.prepare(lock, terms);
         let pending = pending.map(|(lock, options)| lock.start_try_acquire(options));
         self.link.begin_checked(&env, id, pending, Answer::maybe);
     }
 
-    fn asked_for(
+    fn prepare(
         &self,
         lock: NativeLock,
         terms: Option<NativeTerms>,
@@ -157,7 +160,7 @@ impl NativeClient {
         }
     }
 
-    /// Looks at a lock; with `permits`, at the semaphore that has so many.
+    /// Inspects the lock `name`. With `permits`, inspects the semaphore with that limit instead.
     #[napi]
     pub fn inspect(&self, env: Env, id: i64, name: String, permits: Option<f64>) {
         let permits = permits.map(|permits| count("permits", permits));

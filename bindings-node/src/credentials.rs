@@ -1,18 +1,19 @@
-//! Credentials that JavaScript is asked for.
+//! Passes the engine's requests for credentials to JavaScript, and the replies back. `ts/credentials.ts` calls the
+//! application's function.
 
 use napi_derive::napi;
 use quorlock::{Credentials, CredentialsReply, CredentialsRequest, span_from_ms};
 
 use crate::failure::Failure;
 
-/// A connection that waits for its credentials. Let go without any, it has none for now.
+/// A connection's pending request for credentials. Dropping it without a reply fails the connection attempt.
 #[napi]
 pub struct NativeAsked {
     request: CredentialsRequest,
     reply: CredentialsReply,
 }
 
-/// What was found for it.
+/// The credentials that the application's function returned.
 #[napi(object, object_to_js = false)]
 pub struct NativeCredentials {
     pub user: Option<String>,
@@ -40,30 +41,30 @@ impl NativeAsked {
         self.request.was_refused()
     }
 
-    /// There are none for now; calls fail with `why`, which must hold no secret.
+    /// Fails the request. `reason` appears in error messages, so it must not contain a secret.
     #[napi]
-    pub fn fail(&self, why: String) {
-        self.reply.fail(why);
+    pub fn fail(&self, reason: String) {
+        self.reply.fail(reason);
     }
 
-    /// Gives what was found, or tells what is wrong with it.
+    /// Replies with `provided`. Returns a failure, without replying, if a value is invalid.
     #[napi]
-    pub fn give(&self, found: NativeCredentials) -> Option<Failure> {
+    pub fn give(&self, provided: NativeCredentials) -> Option<Failure> {
         let mut credentials = Credentials::new();
-        if let Some(user) = found.user {
+        if let Some(user) = provided.user {
             credentials = credentials.user(user);
         }
-        if let Some(password) = found.password {
+        if let Some(password) = provided.password {
             credentials = credentials.password(password);
         }
-        if let Some(ms) = found.valid_for_ms {
+        if let Some(ms) = provided.valid_for_ms {
             credentials = match span_from_ms("valid_for_ms", ms) {
                 Ok(time) => credentials.valid_for(time),
                 Err(error) => return Some(Failure::from(&error)),
             };
         }
-        if found.cert_pem.is_some() || found.key_pem.is_some() {
-            let (cert, key) = (found.cert_pem, found.key_pem);
+        if provided.cert_pem.is_some() || provided.key_pem.is_some() {
+            let (cert, key) = (provided.cert_pem, provided.key_pem);
             credentials =
                 credentials.certificate(cert.unwrap_or_default(), key.unwrap_or_default());
         }

@@ -1,7 +1,7 @@
-//! The JavaScript function that answers go to.
+//! Holds the reference to the JavaScript function that receives results and events.
 //!
-//! Each copy of the module has one, and whatever keeps it keeps the whole world around it: in Jest, all of a test
-//! file's. So it is kept only while somebody waits for an answer, or for the loss of a lock.
+//! A strong reference would keep the function's whole module graph alive, which in Jest includes a test file's sandbox.
+//! The reference is therefore strong only while a call is pending or a guard is waiting for the loss of its lock.
 
 use std::ptr;
 
@@ -10,14 +10,14 @@ use napi::{Env, Error, Result, Status, sys};
 
 use crate::answer::Answers;
 
-/// A reference that keeps its function only where it is told to. Used on the environment's own thread alone.
+/// A Node-API reference to the function, weak by default. Use it only on the environment's thread.
 #[derive(Clone, Copy)]
 pub(crate) struct Dispatcher {
     env: sys::napi_env,
     function: sys::napi_ref,
 }
 
-// SAFETY: it is part of a state that other threads lock as well, and none of them touches it there.
+// SAFETY: it is stored in state that other threads lock, but only the environment's thread uses its pointers.
 unsafe impl Send for Dispatcher {}
 
 impl Dispatcher {
@@ -26,7 +26,7 @@ impl Dispatcher {
         function: &Function<'_, Answers, Unknown<'static>>,
     ) -> Result<Self> {
         let mut reference = ptr::null_mut();
-        // SAFETY: `function` is a value of `env`, on whose thread this is called.
+        // SAFETY: `function` belongs to `env`, and this runs on that environment's thread.
         let status =
             unsafe { sys::napi_create_reference(env.raw(), function.raw(), 0, &raw mut reference) };
         match status {
@@ -34,27 +34,27 @@ impl Dispatcher {
                 env: env.raw(),
                 function: reference,
             }),
-            refused => Err(Error::from_status(Status::from(refused))),
+            failure => Err(Error::from_status(Status::from(failure))),
         }
     }
 
-    /// Hands `batch` over, unless nobody is left to take it.
+    /// Calls the function with `batch`. Does nothing if the function has been garbage-collected.
     pub(crate) fn call(self, batch: Unknown<'_>) -> Result<()> {
         let mut function = ptr::null_mut();
-        // SAFETY: the reference lives until `forget`, after which its owner does not have it any more.
+        // SAFETY: the reference is valid until `forget`, and its owner does not use it after that.
         unsafe { sys::napi_get_reference_value(self.env, self.function, &raw mut function) };
         if function.is_null() {
             return Ok(());
         }
-        // SAFETY: it is the function that `new` was given.
+        // SAFETY: the value is the function that was passed to `new`.
         let function: Function<'_, Unknown<'_>, Unknown<'static>> =
             unsafe { Function::from_napi_value(self.env, function)? };
         function.call(batch).map(drop)
     }
 
-    /// Keeps the function from being collected, once more or once less.
+    /// Increments or decrements the reference count. The reference is strong while the count is above zero.
     pub(crate) fn keep(self, keep: bool) {
-        // SAFETY: as in `call`; each `false` follows a `true`.
+        // SAFETY: the reference is valid until `forget`, and each decrement follows an increment.
         unsafe {
             if keep {
                 sys::napi_reference_ref(self.env, self.function, ptr::null_mut());
@@ -64,9 +64,9 @@ impl Dispatcher {
         }
     }
 
-    /// Ends the reference; nobody may use a copy of it after that.
+    /// Deletes the reference. No copy of this value may be used afterwards.
     pub(crate) fn forget(self) {
-        // SAFETY: as the caller promises, it is the last use.
+        // SAFETY: the caller guarantees that this is the last use.
         unsafe { sys::napi_delete_reference(self.env, self.function) };
     }
 }

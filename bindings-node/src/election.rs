@@ -1,4 +1,4 @@
-//! A candidate for a leadership as JavaScript holds it. Collected as garbage, it hands over.
+//! Exposes the engine's `Election` to JavaScript. `ts/election.ts` wraps it.
 
 use napi::Env;
 use napi_derive::napi;
@@ -9,7 +9,7 @@ use crate::bridge::Bridge;
 use crate::failure::Failure;
 use crate::guard::number_of;
 
-/// A candidate.
+/// A candidate in a leader election. It resigns when it is garbage-collected.
 #[napi]
 pub struct NativeElection {
     election: Election,
@@ -33,7 +33,7 @@ impl NativeElection {
         self.election.fencing_token().map(number_of)
     }
 
-    /// Why it could not be elected lately, if it could not.
+    /// Returns the error that recently prevented this candidate from being elected, if any.
     #[napi]
     pub fn trouble(&self) -> Option<Failure> {
         self.election.trouble().map(|error| Failure::from(&error))

@@ -1,4 +1,6 @@
-//! The loop of one JavaScript environment: how it is woken to fetch answers, and kept alive while it waits for some.
+//! Wakes the event loop of one JavaScript environment, and keeps it alive while calls are pending.
+//!
+//! The WebAssembly build uses `wasm/event_loop.rs` instead.
 
 use std::sync::Arc;
 
@@ -9,10 +11,10 @@ use napi::{Env, Result, Status, sys};
 use crate::answer::Answers;
 use crate::dispatcher::Dispatcher;
 
-/// Passes on to the environment's dispatcher what has come. Weak: it does not keep the loop alive.
+/// The thread-safe function that runs the dispatcher. It is weak, so by default it does not keep the loop alive.
 pub(crate) type Wake = ThreadsafeFunction<(), (), Answers, Status, false, true, 0>;
 
-/// One environment's loop. Cloning shares it.
+/// A handle to one environment's event loop. Clones refer to the same loop.
 #[derive(Clone)]
 pub(crate) struct EventLoop {
     wake: Arc<Wake>,
@@ -20,7 +22,7 @@ pub(crate) struct EventLoop {
 }
 
 impl EventLoop {
-    /// A loop that is woken by `wake`, which hands what has come to `dispatcher`.
+    /// Creates a handle. `wake` must pass the queued deliveries to `dispatcher`.
     pub(crate) fn new(wake: Wake, dispatcher: Dispatcher) -> Self {
         EventLoop {
             wake: Arc::new(wake),
@@ -28,27 +30,27 @@ impl EventLoop {
         }
     }
 
-    /// Wakes it. From any thread.
-    pub(crate) fn ring(&self) {
-        // Refused only where the environment is closing; then nobody waits for it.
+    /// Wakes the loop, so that it fetches the queued deliveries. Any thread may call this.
+    pub(crate) fn notify(&self) {
+        // This fails only if the environment is closing, and then no caller is waiting.
         let _ = self.wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }
 
-    /// Hands `batch` to the dispatcher. Only on the environment's thread.
+    /// Passes `batch` to the dispatcher. Call it only on the environment's thread.
     pub(crate) fn dispatch(&self, batch: Unknown<'_>) -> Result<()> {
         self.dispatcher.call(batch)
     }
 
-    /// Whether news are waited for as well, and not only answers. Only on the environment's thread.
+    /// Sets whether the dispatcher is kept for events. Call it only on the environment's thread.
     pub(crate) fn keep_listening(&self, keep: bool) {
         self.dispatcher.keep(keep);
     }
 
-    /// Whether it must stay alive. Only on the environment's thread.
+    /// Sets whether the loop and the dispatcher must stay alive. Call it only on the environment's thread.
     pub(crate) fn keep_alive(&self, env: &Env, keep: bool) {
         self.dispatcher.keep(keep);
-        // SAFETY: called on the environment's own thread with its env; the function is alive,
-        // because `wake` holds it and the clean-up hook takes that away before it is freed.
+        // SAFETY: this runs on the thread of `env`. The function is valid, because the cleanup hook drops this handle
+        // before Node.js frees the function.
         unsafe {
             if keep {
                 sys::napi_ref_threadsafe_function(env.raw(), self.wake.raw());
@@ -58,7 +60,7 @@ impl EventLoop {
         }
     }
 
-    /// The environment is gone, and takes no answers any more. The last use.
+    /// Deletes the reference to the dispatcher. No clone of this handle may use the dispatcher afterwards.
     pub(crate) fn forget(self) {
         self.dispatcher.forget();
     }

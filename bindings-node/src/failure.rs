@@ -1,9 +1,11 @@
-//! Errors as data: napi cannot throw an error with a code from here, so TypeScript makes it.
+//! Converts engine errors to plain objects with JavaScript's option names.
+//!
+//! napi cannot throw the package's error classes, so `ts/errors.ts` creates them from these objects.
 
 use napi_derive::napi;
 use quorlock::{Error, NodeOutcome, NodeStatus};
 
-/// Everything of one error.
+/// The fields of an error.
 #[napi(object, use_nullable = true)]
 pub struct Failure {
     pub code: String,
@@ -38,8 +40,7 @@ pub(crate) fn in_javascript(text: &str) -> String {
     none.renamed(javascript_name).rename(text)
 }
 
-/// An error about an argument that TypeScript refuses, with the names that callers know; where it has two names, it
-/// was `typed` by this one.
+/// Builds the failure for an argument that TypeScript rejects. `typed` is the alias that the caller used, if any.
 #[napi]
 pub fn invalid_argument(field: String, message: String, typed: Option<String>) -> Failure {
     let error = Error::invalid(field, message);
@@ -56,7 +57,7 @@ impl From<&Error> for Failure {
 }
 
 impl Failure {
-    /// `error` with its options called as `name` has them.
+    /// Converts `error`, and uses `name` to translate the option names in it.
     pub(crate) fn named(error: &Error, name: fn(&str) -> String) -> Self {
         let renamed = error.renamed(name);
         let outcomes = error.outcomes().iter().map(OutcomeReport::from);

@@ -1,4 +1,6 @@
-//! A held lock as JavaScript holds it. Collected as garbage, it is released in the background.
+//! Exposes the engine's `Guard` to JavaScript. `ts/guard.ts` wraps it and documents each method.
+//!
+//! A method that takes `env` and `id` is asynchronous: its result is delivered through the bridge under that id.
 
 use napi::{Either, Env};
 use napi_derive::napi;
@@ -9,7 +11,7 @@ use crate::bridge::Bridge;
 use crate::failure::Failure;
 use crate::options::{NativeTerms, acquire_options};
 
-/// A held lock.
+/// A held lock. It is released in the background when it is garbage-collected.
 #[napi]
 pub struct NativeGuard {
     guard: Guard,
@@ -33,13 +35,13 @@ impl NativeGuard {
         self.guard.is_held()
     }
 
-    /// Milliseconds, a fraction included.
+    /// Returns the time until the lease expires, in fractional milliseconds.
     #[napi]
     pub fn remaining_ms(&self) -> f64 {
         self.guard.remaining().as_secs_f64() * 1e3
     }
 
-    /// A token is below 2^53, so a double holds it exactly.
+    /// Returns the fencing token, if the lease has one.
     #[napi]
     pub fn fencing_token(&self) -> Option<f64> {
         self.guard.fencing_token().map(number_of)
@@ -50,7 +52,7 @@ impl NativeGuard {
         self.guard.is_adopted()
     }
 
-    /// True where releasing it says that a job is done.
+    /// Returns true if releasing this lock records a once-only job as done.
     #[napi]
     pub fn is_once(&self) -> bool {
         self.guard.is_once()
@@ -67,7 +69,7 @@ impl NativeGuard {
         self.guard.slots().to_vec()
     }
 
-    /// How a read/write lock is held.
+    /// Returns the mode of a read/write lock, and `None` for other lock types.
     #[napi]
     pub fn mode(&self) -> Option<&'static str> {
         self.guard.mode().map(|mode| mode.name())
@@ -81,19 +83,19 @@ impl NativeGuard {
         }
     }
 
-    /// Why it was lost, if it was.
+    /// Returns why the lock was lost, or `None` if it was not lost.
     #[napi]
     pub fn loss(&self) -> Option<&'static str> {
         self.guard.loss().map(|loss| loss.name())
     }
 
-    /// Why it may not be used now, if it may not.
+    /// Returns the failure that explains why the lock is not held, or `None` if it is held.
     #[napi]
     pub fn check(&self) -> Option<Failure> {
         self.guard.check().err().map(|error| Failure::from(&error))
     }
 
-    /// Delivers the loss, if there will be one, as news to the listener `id`.
+    /// Sends an event to the listener `id` if the lock is lost.
     #[napi]
     pub fn watch(&self, bridge: &Bridge, id: i64) {
         let link = bridge.link.clone();
@@ -112,7 +114,7 @@ impl NativeGuard {
         link.begin_checked(&env, id, pending, |()| Answer::Nothing);
     }
 
-    /// What stands in the lock's key on the nodes: a secret.
+    /// Returns the value of the lock's key on the nodes. It is a secret.
     #[napi]
     pub fn value(&self) -> String {
         self.guard.value().to_owned()
@@ -148,7 +150,7 @@ impl NativeGuard {
         self.guard.abandon();
     }
 
-    /// As `abandon`, and tells when the nodes were told.
+    /// Releases the lock like `abandon`, and resolves the call `id` when the release has finished.
     #[napi]
     pub fn give_up(&self, env: Env, bridge: &Bridge, id: i64) {
         let pending = self.guard.start_abandon();
@@ -163,7 +165,7 @@ impl NativeGuard {
     }
 }
 
-/// A fencing token as JavaScript's number.
+/// Converts a fencing token to a JavaScript number. Tokens are below 2^53, so the conversion is exact.
 pub(crate) fn number_of(token: FencingToken) -> f64 {
     token.get() as f64
 }

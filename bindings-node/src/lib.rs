@@ -1,9 +1,11 @@
-//! The native module of the npm package `quorlock`: converts, calls, delivers, and nothing else.
+//! The native addon of the npm package `quorlock`. It converts arguments, calls the engine and delivers the results.
 //!
-//! Every call goes through one [`Bridge`](bridge::Bridge) per JavaScript environment, and errors
-//! travel as data: the TypeScript in `ts/` makes promises and errors of them.
+//! Asynchronous calls go through one [`Bridge`](bridge::Bridge) per JavaScript environment (the main thread or a
+//! worker). Errors are returned as plain objects. The TypeScript code in `ts/` turns both into promises and error
+//! classes.
 //!
-//! The same sources make the module as WebAssembly (`wasm`), where `napi` is a crate of ours with JSON for values.
+//! The same source also builds as WebAssembly. There, `napi` and `napi_derive` are replaced by the crates in `wasm/`,
+//! which pass values as JSON.
 
 #[cfg(target_family = "wasm")]
 extern crate quorlock_wasm_derive as napi_derive;

@@ -1,9 +1,8 @@
-//! What the engine's thread and one JavaScript environment share: a queue of answers, and how the
-//! environment's loop is woken to fetch them.
+//! Carries results from the engine's thread to one JavaScript environment.
 //!
-//! The loop is woken only when the queue was empty, so that many answers cost one dispatch. It is
-//! kept alive while calls are pending and only then. Once the environment is gone, an answer that
-//! comes is dropped here, and a lock that it brings is given back.
+//! The engine pushes results into a queue. The event loop is woken only if the queue was empty, so many results cost
+//! one dispatch. The loop is kept alive only while calls are pending. After the environment has closed, new results are
+//! dropped, which releases any lock that they contain.
 
 use std::collections::HashMap;
 use std::mem;
@@ -15,13 +14,13 @@ use quorlock::{Canceller, Client, Pending, Pulse};
 use crate::answer::{Answer, Answers, Delivery};
 use crate::event_loop::EventLoop;
 
-/// One environment's link to the engine. Cloning shares it.
+/// The state that one environment shares with the engine. Clones refer to the same state.
 #[derive(Clone, Default)]
 pub(crate) struct Link {
     state: Arc<Mutex<State>>,
 }
 
-/// A [`Link`] that is not kept.
+/// A weak reference to a [`Link`].
 pub(crate) struct WeakLink(Weak<Mutex<State>>);
 
 impl WeakLink {
@@ -32,7 +31,7 @@ impl WeakLink {
 
 #[derive(Default)]
 struct State {
-    /// `None` before the environment is ready, and once it is gone.
+    /// `None` before [`Link::open`] and after [`Link::close`].
     event_loop: Option<EventLoop>,
     ready: Vec<Delivery>,
     pending: HashMap<i64, Option<Canceller>>,
@@ -45,29 +44,30 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The environment is ready: answers can be fetched by `event_loop`.
+    /// Starts delivering results to `event_loop`.
     pub(crate) fn open(&self, event_loop: EventLoop) {
         self.state().event_loop = Some(event_loop);
     }
 
-    /// The environment's loop, not locked any more when JavaScript runs, which calls back.
+    /// Returns a clone of the loop's handle, so that the mutex is not held while JavaScript runs and calls back.
     pub(crate) fn event_loop(&self) -> Option<EventLoop> {
         self.state().event_loop.clone()
     }
 
-    /// The environment is gone, or its copy of the module is: nothing is delivered any more, and what is pending is
-    /// given up. Only on the environment's thread.
-    pub(crate) fn cut(&self) {
-        let gone = mem::take(&mut *self.state());
-        if let Some(event_loop) = gone.event_loop {
+    /// Stops all deliveries and cancels the pending calls, because the environment or its bridge is being destroyed.
+    /// Call it only on the environment's thread.
+    pub(crate) fn close(&self) {
+        let closed = mem::take(&mut *self.state());
+        if let Some(event_loop) = closed.event_loop {
             event_loop.forget();
         }
-        for canceller in gone.pending.values().flatten() {
+        for canceller in closed.pending.values().flatten() {
             canceller.cancel();
         }
     }
 
-    /// The answer to `pending` will be delivered to the call `id`. Only on the environment's thread.
+    /// Delivers the result of `pending` to the call `id`, converted by `answer`. Call it only on the environment's
+    /// thread.
     pub(crate) fn begin<T: Send + 'static>(
         &self,
         env: &Env,
@@ -79,11 +79,10 @@ impl Link {
         let canceller = pending.deliver(move |done| {
             link.push(Delivery::call(id, done.map_or_else(Answer::failed, answer)));
         });
-        self.state().expect(env, id, Some(canceller));
+        self.state().add_pending(env, id, Some(canceller));
     }
 
-    /// As [`Link::begin`], for a call whose arguments were checked: where they are wrong it is refused, as if
-    /// the engine had.
+    /// Works like [`Link::begin`], but fails the call asynchronously if validating its arguments has failed.
     pub(crate) fn begin_checked<T: Send + 'static>(
         &self,
         env: &Env,
@@ -97,13 +96,13 @@ impl Link {
         }
     }
 
-    /// The call `id` is answered here and now; like any other, it is delivered by the loop.
+    /// Queues a result that is already known. It is delivered through the event loop like any other.
     pub(crate) fn answer(&self, env: &Env, id: i64, answer: Answer) {
-        self.state().expect(env, id, None);
+        self.state().add_pending(env, id, None);
         self.push(Delivery::call(id, answer));
     }
 
-    /// Gives the call `id` up, unless it has ended.
+    /// Cancels the call `id`, unless it has already finished.
     pub(crate) fn cancel(&self, id: i64) {
         let canceller = self.state().pending.get(&id).cloned();
         if let Some(Some(canceller)) = canceller {
@@ -111,26 +110,26 @@ impl Link {
         }
     }
 
-    /// Queues `delivery` and wakes the loop if nothing else did. From any thread.
+    /// Queues `delivery`, and wakes the loop if the queue was empty. Any thread may call this.
     pub(crate) fn push(&self, delivery: Delivery) {
         let mut state = self.state();
         if state.event_loop.is_none() {
             drop(state);
-            // Outside the lock, because dropping a guard calls into the engine.
+            // Drop it outside the mutex, because dropping a guard calls into the engine.
             drop(delivery);
             return;
         }
         state.ready.push(delivery);
         let event_loop = state.event_loop.clone();
         let event_loop = event_loop.filter(|_| state.ready.len() == 1);
-        // Outside the lock as well: the loop wakes at once, maybe on this very core, and wants it.
+        // Unlock first: the loop may wake immediately, even on this core, and needs the mutex.
         drop(state);
         if let Some(event_loop) = event_loop {
-            event_loop.ring();
+            event_loop.notify();
         }
     }
 
-    /// The environment's loop runs.
+    /// Reports to the watchdog that the event loop is running.
     pub(crate) fn beat(&self) {
         let pulse = self.state().pulse.clone();
         if let Some(pulse) = pulse {
@@ -138,12 +137,12 @@ impl Link {
         }
     }
 
-    /// Takes what has come. Only on the environment's thread.
+    /// Removes and returns the queued deliveries. Call it only on the environment's thread.
     pub(crate) fn take(&self, env: &Env) -> Answers {
         let mut state = self.state();
         let ready = mem::take(&mut state.ready);
         let before = state.pending.len();
-        let ended: Vec<_> = ready
+        let finished: Vec<_> = ready
             .iter()
             .map(|delivery| state.pending.remove(&delivery.id()))
             .collect();
@@ -151,56 +150,57 @@ impl Link {
             state.keep_alive(env, false);
         }
         drop(state);
-        drop(ended);
+        drop(finished);
         Answers(ready)
     }
 
-    /// The pulse of the environment's loop, felt by waking it.
+    /// Returns the watchdog of this event loop. The engine uses it to give up locks if the loop is blocked for too
+    /// long.
     pub(crate) fn pulse(&self) -> Pulse {
         let weak = self.downgrade();
-        let made = || {
+        let create = || {
             Pulse::new(move || {
-                // For nobody: the dispatch itself is the answer.
+                // No listener has id 0. The event only wakes the loop, which then calls `beat`.
                 if let Some(link) = weak.upgrade() {
                     link.push(Delivery::news(0, Answer::Nothing));
                 }
             })
         };
-        self.state().pulse.get_or_insert_with(made).clone()
+        self.state().pulse.get_or_insert_with(create).clone()
     }
 
-    /// `client` is in use in this environment under `id`.
+    /// Registers `client` under `id`, so that it can be closed at exit.
     pub(crate) fn add_client(&self, id: i64, client: Client) {
         self.state().clients.insert(id, client);
     }
 
-    /// The client `id` is in use no more.
+    /// Unregisters the client `id`.
     pub(crate) fn forget_client(&self, id: i64) {
         let client = self.state().clients.remove(&id);
         drop(client);
     }
 
-    /// The same link, which this does not keep.
+    /// Returns a weak reference to this link.
     pub(crate) fn downgrade(&self) -> WeakLink {
         WeakLink(Arc::downgrade(&self.state))
     }
 
-    /// The environment's clients, which are in use no more.
+    /// Unregisters and returns all clients of this environment.
     pub(crate) fn take_clients(&self) -> impl Iterator<Item = Client> + use<> {
         mem::take(&mut self.state().clients).into_values()
     }
 }
 
 impl State {
-    /// The call `id` is under way.
-    fn expect(&mut self, env: &Env, id: i64, canceller: Option<Canceller>) {
+    /// Records the call `id` as pending, and keeps the loop alive if it is the first.
+    fn add_pending(&mut self, env: &Env, id: i64, canceller: Option<Canceller>) {
         self.pending.insert(id, canceller);
         if self.pending.len() == 1 {
             self.keep_alive(env, true);
         }
     }
 
-    /// Whether the loop must stay alive for this environment's pending calls, and whoever takes their answers.
+    /// Sets whether the event loop and the dispatcher must stay alive for pending calls.
     fn keep_alive(&self, env: &Env, keep: bool) {
         if let Some(event_loop) = &self.event_loop {
             event_loop.keep_alive(env, keep);

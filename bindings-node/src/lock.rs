@@ -1,4 +1,4 @@
-//! A lock as JavaScript describes it.
+//! Converts JavaScript's description of a lock into an engine lock, so that one `acquire` method serves all lock types.
 
 use napi::Either;
 use napi_derive::napi;
@@ -6,7 +6,8 @@ use quorlock::{Client, Lock, Mode, Result};
 
 use crate::options::count;
 
-/// What is to be locked: one name or several, a semaphore that has `permits`, or a read/write lock in `mode`.
+/// A description of a lock. Several names select a multi-resource lock, `permits` a semaphore with that limit, and
+/// `mode` a read/write lock. The default is a mutex.
 #[napi(object, object_to_js = false)]
 pub struct NativeLock {
     pub name: Either<String, Vec<String>>,
@@ -15,7 +16,7 @@ pub struct NativeLock {
 }
 
 impl NativeLock {
-    /// The lock of `client` that it describes.
+    /// Returns the described lock of `client`.
     pub(crate) fn of(self, client: &Client) -> Result<Lock> {
         let name = match self.name {
             Either::A(name) => name,
@@ -32,7 +33,7 @@ impl NativeLock {
     }
 }
 
-/// How a read/write lock is to be held.
+/// The mode of a read/write lock.
 #[napi(string_enum = "lowercase")]
 pub enum NativeMode {
     Read,

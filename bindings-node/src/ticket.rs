@@ -1,4 +1,4 @@
-//! Tickets: text in JavaScript, read here.
+//! Converts tickets for JavaScript. A ticket is a string with which another process can take over a held lock.
 
 use napi::Either;
 use napi_derive::napi;
@@ -7,7 +7,7 @@ use quorlock::Ticket;
 use crate::failure::Failure;
 use crate::guard::number_of;
 
-/// What a ticket says, and its text.
+/// The fields of a ticket. `text` is its encoded form, which is a secret.
 #[napi(object, use_nullable = true)]
 pub struct TicketReport {
     pub id: String,
@@ -29,7 +29,7 @@ impl From<&Ticket> for TicketReport {
     }
 }
 
-/// Reads a ticket's text.
+/// Parses an encoded ticket.
 #[napi]
 pub fn read_ticket(text: String) -> Either<TicketReport, Failure> {
     match Ticket::decode(&text) {

@@ -1,4 +1,7 @@
-//! The bridge as the JavaScript of `ts/wasm` sees it.
+//! Exposes `Bridge` in the WebAssembly build, in place of `../bridge.rs`.
+//!
+//! It has no wake-up callback or exit hook: the code in `ts/wasm` fetches results after each turn and closes the
+//! clients.
 
 use std::time::Duration;
 
@@ -9,7 +12,7 @@ use crate::answer::Answer;
 use crate::event_loop::EventLoop;
 use crate::link::Link;
 
-/// The environment's bridge to the engine.
+/// The connection between the JavaScript host and the engine.
 #[napi]
 pub struct Bridge {
     pub(crate) link: Link,
@@ -17,7 +20,7 @@ pub struct Bridge {
 
 impl Drop for Bridge {
     fn drop(&mut self) {
-        self.link.cut();
+        self.link.close();
     }
 }
 
@@ -29,25 +32,25 @@ impl Bridge {
         Bridge { link }
     }
 
-    /// Gives the call `id` up, unless it has ended.
+    /// Cancels the call `id`, unless it has already finished.
     #[napi]
     pub fn cancel(&self, id: i64) {
         self.link.cancel(id);
     }
 
-    /// Answers the call `id` without doing anything: what crossing the bridge costs.
+    /// Resolves the call `id` without doing any work. Benchmarks use it to measure the cost of the bridge.
     #[napi]
     pub fn noop(&self, env: Env, id: i64) {
         self.link.answer(&env, id, Answer::Nothing);
     }
 
-    /// The caller's loop runs.
+    /// Reports to the watchdog that the application's event loop is running.
     #[napi]
     pub fn beat(&self) {
         self.link.beat();
     }
 
-    /// Closes all clients, as one call for each: the first is `id`, the next is one less. How many there are.
+    /// Starts to close all clients and returns their number. The results have the ids `id`, `id - 1`, and so on.
     #[napi]
     pub fn close_clients(&self, env: Env, id: i64, limit_ms: f64) -> u32 {
         let limit = Duration::from_secs_f64(limit_ms / 1e3);

@@ -1,30 +1,32 @@
-//! The loop of the JavaScript above, which looks for answers whenever it has given the engine a turn.
+//! Replaces `../event_loop.rs` in the WebAssembly build.
+//!
+//! JavaScript drives the engine and receives results at the end of each turn, so a wake-up only needs to set a flag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use napi::Env;
 
-/// The loop of the one environment. Cloning shares it.
+/// The flag that marks queued deliveries. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct EventLoop {
-    has_rung: Arc<AtomicBool>,
+    is_notified: Arc<AtomicBool>,
 }
 
 impl EventLoop {
-    /// Has it told something, if only that it is asked for a sign of life.
-    pub(crate) fn ring(&self) {
-        self.has_rung.store(true, Ordering::Relaxed);
+    /// Records that deliveries are queued.
+    pub(crate) fn notify(&self) {
+        self.is_notified.store(true, Ordering::Relaxed);
     }
 
-    /// Whether something is to be told since the last time.
-    pub(crate) fn has_rung(&self) -> bool {
-        self.has_rung.swap(false, Ordering::Relaxed)
+    /// Returns whether deliveries were queued since the last call, and clears the flag.
+    pub(crate) fn take_notified(&self) -> bool {
+        self.is_notified.swap(false, Ordering::Relaxed)
     }
 
-    /// JavaScript counts its calls by itself.
+    /// Does nothing, because JavaScript counts its pending calls and keeps the process alive.
     pub(crate) fn keep_alive(&self, _: &Env, _: bool) {}
 
-    /// Nothing is left of it.
+    /// Does nothing, because there is no reference to delete.
     pub(crate) fn forget(self) {}
 }

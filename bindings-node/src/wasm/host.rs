@@ -1,4 +1,7 @@
-//! The host as WebAssembly imports it.
+//! Wraps the functions that the WebAssembly module imports from JavaScript, and implements the engine's `Host` with
+//! them.
+//!
+//! The JavaScript side is `ts/wasm/engine.ts` for `reply`, and `ts/wasm/sockets.ts` for the sockets.
 
 use std::io;
 
@@ -17,42 +20,42 @@ unsafe extern "C" {
     fn objection(at: *const u8, length: usize) -> u32;
 }
 
-/// Gives JavaScript a text.
-pub(super) fn tell(text: &str) {
+/// Passes `text` to JavaScript as the result of the current export.
+pub(super) fn send_reply(text: &str) {
     // SAFETY: the host copies the text before it returns.
     unsafe { reply(text.as_ptr(), text.len()) }
 }
 
-/// Begins to connect `number`; port 0 is a path.
-pub(super) fn begin_connecting(number: u32, to: &Place) {
+/// Starts to connect the socket `id`. Port 0 marks the name as the path of a Unix socket.
+pub(super) fn begin_connecting(id: u32, to: &Place) {
     let (name, port) = match to {
         Place::Port(name, port) => (name, *port),
         Place::Path(path) => (path, 0),
     };
     // SAFETY: the host copies the text before it returns.
-    unsafe { connect(number, name.as_ptr(), name.len(), port.into()) }
+    unsafe { connect(id, name.as_ptr(), name.len(), port.into()) }
 }
 
-/// Begins the TLS handshake.
-pub(super) fn begin_securing(number: u32, terms: &TlsTerms) {
+/// Starts the TLS handshake on the socket `id`.
+pub(super) fn begin_securing(id: u32, terms: &TlsTerms) {
     let terms = json(terms);
     // SAFETY: the host copies the text before it returns.
-    unsafe { secure(number, terms.as_ptr(), terms.len()) }
+    unsafe { secure(id, terms.as_ptr(), terms.len()) }
 }
 
-/// Sends behind what was sent before; false where the next has to wait until that is gone.
-pub(super) fn send(number: u32, bytes: &[u8]) -> bool {
+/// Queues `bytes` on the socket. Returns false if the caller must wait for `socket_drained` before it sends more.
+pub(super) fn send(id: u32, bytes: &[u8]) -> bool {
     // SAFETY: the host copies the bytes before it returns.
-    unsafe { write(number, bytes.as_ptr(), bytes.len()) != 0 }
+    unsafe { write(id, bytes.as_ptr(), bytes.len()) != 0 }
 }
 
-/// Nobody needs the socket any more.
-pub(super) fn end(number: u32) {
-    close(number);
+/// Closes the socket `id`.
+pub(super) fn end(id: u32) {
+    close(id);
 }
 
 fn json(terms: &TlsTerms) -> String {
-    let written = || {
+    let serialize = || {
         let mut object = napi::Object::new(napi::Env);
         object.put("server", &*terms.server)?;
         object.put("names", terms.names.clone())?;
@@ -62,19 +65,19 @@ fn json(terms: &TlsTerms) -> String {
         object.put("verify", terms.verify)?;
         Ok::<_, napi::Error>(object.end())
     };
-    written().unwrap_or_default()
+    serialize().unwrap_or_default()
 }
 
-/// Whoever instantiated the module.
-pub(super) struct Importer {
+/// The JavaScript runtime that instantiated this module.
+pub(super) struct JsHost {
     machine: String,
     process: u32,
     runtime: Handle,
 }
 
-impl Importer {
+impl JsHost {
     pub(super) fn new(machine: String, process: u32, runtime: Handle) -> Self {
-        Importer {
+        JsHost {
             machine,
             process,
             runtime,
@@ -82,7 +85,7 @@ impl Importer {
     }
 }
 
-impl Host for Importer {
+impl Host for JsHost {
     fn runtime(&self) -> Handle {
         self.runtime.clone()
     }

@@ -1,7 +1,9 @@
-//! The module as WebAssembly: what JavaScript calls (`ts/wasm/engine.ts`), and the engine's tasks, which have their turn
-//! whenever it does.
+//! The exports of the WebAssembly module, which `ts/wasm/engine.ts` calls.
 //!
-//! Texts and bytes that come in are in the room that [`room`] has made for them.
+//! The module has no threads and cannot block. Its Tokio runtime makes progress only while JavaScript calls [`turn`].
+//!
+//! To pass a string or bytes, JavaScript calls [`reserve`], writes into that input buffer, and passes the length.
+//! Results go back through the `reply` import.
 
 mod host;
 mod socket;
@@ -23,11 +25,11 @@ use crate::guard::NativeGuard;
 use crate::link::Link;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-/// Ends a turn.
+/// The waker that makes `block_on` return, which ends the current turn.
 static TURN: Mutex<Option<Waker>> = Mutex::new(None);
 
 thread_local! {
-    static ROOM: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static INPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     static LINK: RefCell<Link> = RefCell::default();
 }
 
@@ -41,8 +43,10 @@ fn runtime() -> &'static Runtime {
         };
         let mut builder = Builder::new_current_thread();
         let runtime = builder.enable_time().on_thread_unpark(end_turn).build();
-        let runtime = runtime.expect("it needs nothing of a system");
-        // Where no timer is set it would wait for another thread.
+        let runtime =
+            runtime.expect("a current-thread runtime without I/O needs no system resources");
+        // Always keep a timer pending. Without one, Tokio would park until another thread wakes it, which never
+        // happens.
         runtime.spawn(async {
             loop {
                 tokio::time::sleep(Duration::from_secs(3600)).await;
@@ -52,57 +56,60 @@ fn runtime() -> &'static Runtime {
     })
 }
 
-/// Where the engine's tasks run.
+/// Returns the handle of the runtime that runs the engine's tasks.
 fn handle() -> Handle {
     runtime().handle().clone()
 }
 
-/// What is in the room.
-fn with_room<T>(length: usize, read: impl FnOnce(&[u8]) -> T) -> T {
-    ROOM.with_borrow(|room| read(&room[..length.min(room.len())]))
+/// Calls `read` with the first `length` bytes of the input buffer.
+fn with_input<T>(length: usize, read: impl FnOnce(&[u8]) -> T) -> T {
+    INPUT.with_borrow(|input| read(&input[..length.min(input.len())]))
 }
 
 fn text(length: usize) -> String {
-    with_room(length, |bytes| String::from_utf8_lossy(bytes).into_owned())
+    with_input(length, |bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
 unsafe extern "C" {
-    /// The constructors of the C library: the linker has them run before each call where nobody calls them.
+    /// Runs the C library's constructors. Unless the module calls it, the linker inserts it before every export.
     fn __wasm_call_ctors();
 }
 
-/// The first call, as WASI has it.
+/// Initializes the module. WASI requires the host to call it first.
 #[unsafe(no_mangle)]
 pub extern "C" fn _initialize() {
     // SAFETY: this runs once, before anything else.
     unsafe { __wasm_call_ctors() }
 }
 
-/// Makes room for so many bytes.
+/// Grows the input buffer to at least `length` bytes, and returns its address.
 #[unsafe(no_mangle)]
-pub extern "C" fn room(length: usize) -> *mut u8 {
-    ROOM.with_borrow_mut(|room| {
-        if room.len() < length {
-            room.resize(length, 0);
+pub extern "C" fn reserve(length: usize) -> *mut u8 {
+    INPUT.with_borrow_mut(|input| {
+        if input.len() < length {
+            input.resize(length, 0);
         }
-        room.as_mut_ptr()
+        input.as_mut_ptr()
     })
 }
 
-/// Begins: `process`, and the machine's name in the room. Replies with the bridge.
+/// Installs the host, with the process id `process` and the host name from the input buffer. Replies with the handle of
+/// the bridge.
 #[unsafe(no_mangle)]
 pub extern "C" fn begin(process: u32, length: usize) {
-    quorlock::host::install(host::Importer::new(text(length), process, handle()));
+    quorlock::host::install(host::JsHost::new(text(length), process, handle()));
     let bridge = Bridge::new();
     LINK.set(bridge.link.clone());
-    host::tell(&napi::keep("Bridge", bridge));
+    host::send_reply(&napi::keep("Bridge", bridge));
 }
 
-/// Makes the calls in the room, each an object's number, its method and the arguments; functions are those of 0, and 1
-/// is that an object is forgotten. Replies with what the last one returns, or with the error in quotation marks.
+/// Runs the JSON array of calls in the input buffer. Each call is `[handle, method, ...arguments]`. Handle 0 selects a
+/// free function, and the method `forget` drops the object.
+///
+/// Replies with the result of the last call and returns 1, or with its error message and returns 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn call(length: usize) -> u32 {
-    let calls = with_room(length, |bytes| napi::read(bytes));
+    let calls = with_input(length, |bytes| napi::read(bytes));
     let mut last = Ok(String::new());
     for one in &calls {
         last = match one.as_array().map_or(&[][..], Vec::as_slice) {
@@ -123,11 +130,11 @@ pub extern "C" fn call(length: usize) -> u32 {
     }
     match last {
         Ok(answer) => {
-            host::tell(&answer);
+            host::send_reply(&answer);
             1
         }
         Err(error) => {
-            host::tell(&error.to_string());
+            host::send_reply(&error.to_string());
             0
         }
     }
@@ -143,7 +150,7 @@ fn function(name: &str, arguments: &Arguments<'_>) -> napi::Result<String> {
     }
 }
 
-/// Replies with the methods of each class, and how they answer.
+/// Replies with the methods of each class, and how each method returns its result.
 #[unsafe(no_mangle)]
 pub extern "C" fn describe() {
     let classes = [
@@ -157,24 +164,26 @@ pub extern "C" fn describe() {
     for (class, methods) in classes {
         let mut described = napi::Object::new(Env);
         for (method, answered) in methods {
-            // Written here, so it can be.
+            // Serializing these values cannot fail.
             let _ = described.put(method, *answered);
         }
         let _ = all.put(class, napi::Json(described.end()));
     }
-    host::tell(&all.end());
+    host::send_reply(&all.end());
 }
 
-/// Does all that can be done now, and replies with the answers that came of it. The runtime believes that it sleeps then:
-/// for how long is what it asks of the WASI function `poll_oneoff`, which does not wait.
+/// Runs the tasks that are ready, and replies with the deliveries that they produced.
+///
+/// The turn ends when Tokio tries to sleep. The host's `poll_oneoff` records the duration and returns immediately, and
+/// JavaScript then sets a timer for the next turn.
 #[unsafe(no_mangle)]
 pub extern "C" fn turn() {
-    let mut has_begun = false;
+    let mut has_started = false;
     runtime().block_on(poll_fn(|context| {
-        if has_begun {
+        if has_started {
             return Poll::Ready(());
         }
-        has_begun = true;
+        has_started = true;
         let waker = context.waker().clone();
         *TURN.lock().unwrap_or_else(PoisonError::into_inner) = Some(waker);
         Poll::Pending
@@ -183,9 +192,9 @@ pub extern "C" fn turn() {
     let link = LINK.with_borrow(Link::clone);
     if link
         .event_loop()
-        .is_some_and(|event_loop| event_loop.has_rung())
+        .is_some_and(|event_loop| event_loop.take_notified())
         && let Ok(answers) = napi::json(link.take(&Env))
     {
-        host::tell(&answers);
+        host::send_reply(&answers);
     }
 }

@@ -1,4 +1,7 @@
-//! A byte stream of the host's, as the engine's connections want it.
+//! Presents the JavaScript host's sockets to the engine as Tokio streams.
+//!
+//! Writes are buffered and sent once per turn. The host reports events through the `socket_*` exports, which update a
+//! socket's state and wake the task that is waiting on it.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
@@ -11,22 +14,22 @@ use std::task::{Context, Poll, Waker};
 use quorlock::host::{Connecting, HostStream, Place, TlsFailure, TlsTerms};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{host, text, with_room};
+use super::{host, text, with_input};
 
 #[derive(Default)]
 struct Sockets {
     last: u32,
     open: HashMap<u32, State>,
-    /// Those that have something in their outbox.
+    /// The ids of the sockets with buffered writes.
     writing: Vec<u32>,
 }
 
-/// Sends what was written since the last time: one call of the host for each socket, whatever the engine wrote.
+/// Sends all buffered writes, with one call to the host for each socket.
 pub(super) fn flush() {
     let mut sockets = sockets();
-    for number in std::mem::take(&mut sockets.writing) {
-        if let Some(state) = sockets.open.get_mut(&number) {
-            state.is_full = !host::send(number, &state.outbox);
+    for id in std::mem::take(&mut sockets.writing) {
+        if let Some(state) = sockets.open.get_mut(&id) {
+            state.is_full = !host::send(id, &state.outbox);
             state.outbox.clear();
         }
     }
@@ -40,34 +43,34 @@ fn sockets() -> MutexGuard<'static, Sockets> {
 
 #[derive(Default)]
 struct State {
-    /// Connected, or secured where that was asked for last.
+    /// Whether the most recent connect or TLS handshake has completed.
     is_ready: bool,
-    own_address: Option<SocketAddr>,
+    local_address: Option<SocketAddr>,
     inbox: VecDeque<u8>,
-    /// What leaves at the end of the turn.
+    /// The bytes to send at the end of the turn.
     outbox: Vec<u8>,
-    /// The host has as much to send as it wants.
+    /// Whether the host's send buffer is full, so that writes must wait.
     is_full: bool,
-    /// Why it ended, or cannot be opened; empty where the other side was done.
+    /// The failure keyword, once the socket has closed or failed to open. It is empty after a normal close.
     end: Option<String>,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-/// One stream, by its number. The host closes it when this is dropped.
+/// The id of a host socket. Dropping it closes the socket.
 pub(super) struct Socket(u32);
 
-/// Has the host connect.
+/// Opens a connection through the host.
 pub(super) async fn connect(to: &Place) -> io::Result<Socket> {
-    let number = {
+    let id = {
         let mut sockets = sockets();
         sockets.last += 1;
-        let number = sockets.last;
-        sockets.open.insert(number, State::default());
-        number
+        let id = sockets.last;
+        sockets.open.insert(id, State::default());
+        id
     };
-    let socket = Socket(number);
-    host::begin_connecting(number, to);
+    let socket = Socket(id);
+    host::begin_connecting(id, to);
     socket.ready().await?;
     Ok(socket)
 }
@@ -80,7 +83,7 @@ impl Socket {
     async fn ready(&self) -> io::Result<()> {
         poll_fn(|context| {
             self.with(|state| match &state.end {
-                Some(why) => Poll::Ready(Err(error(why))),
+                Some(keyword) => Poll::Ready(Err(error(keyword))),
                 None if state.is_ready => Poll::Ready(Ok(())),
                 None => {
                     state.reader = Some(context.waker().clone());
@@ -92,12 +95,12 @@ impl Socket {
     }
 }
 
-/// The host's words for why there is no connection.
-fn error(why: &str) -> io::Error {
+/// Converts a failure keyword from `ts/wasm/socket-errors.ts` into an I/O error.
+fn error(keyword: &str) -> io::Error {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, NotFound, PermissionDenied, UnexpectedEof,
     };
-    let tls = match why {
+    let tls = match keyword {
         "" => return UnexpectedEof.into(),
         "refused" => return ConnectionRefused.into(),
         "no path" | "no such name" => return NotFound.into(),
@@ -116,7 +119,7 @@ fn error(why: &str) -> io::Error {
         "certificate maybe wanted" => TlsFailure::MaybeWanted,
         "refused TLS" => TlsFailure::Refused,
         "TLS" => TlsFailure::Other,
-        _ => return io::Error::other("the host cannot connect"),
+        _ => return io::Error::other("the JavaScript runtime could not open the connection"),
     };
     io::Error::other(tls)
 }
@@ -133,7 +136,7 @@ impl Drop for Socket {
 
 impl HostStream for Socket {
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.with(|state| state.own_address)
+        self.with(|state| state.local_address)
             .ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 
@@ -151,18 +154,18 @@ impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.with(|state| {
             if !state.inbox.is_empty() {
-                let most = room.remaining().min(state.inbox.len());
-                let read = state.inbox.read(room.initialize_unfilled_to(most))?;
-                room.advance(read);
+                let length = buffer.remaining().min(state.inbox.len());
+                let read = state.inbox.read(buffer.initialize_unfilled_to(length))?;
+                buffer.advance(read);
                 return Poll::Ready(Ok(()));
             }
             match state.end.as_deref() {
                 Some("") => Poll::Ready(Ok(())),
-                Some(why) => Poll::Ready(Err(error(why))),
+                Some(keyword) => Poll::Ready(Err(error(keyword))),
                 None => {
                     state.reader = Some(context.waker().clone());
                     Poll::Pending
@@ -204,9 +207,9 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// The host tells of a socket, if somebody has it still.
-fn told(number: u32, change: impl FnOnce(&mut State)) {
-    let wakers = sockets().open.get_mut(&number).map(|state| {
+/// Applies `change` to the socket and wakes its tasks. Does nothing if the socket has been dropped.
+fn update(id: u32, change: impl FnOnce(&mut State)) {
+    let wakers = sockets().open.get_mut(&id).map(|state| {
         change(state);
         let writer = (!state.is_full || state.end.is_some()).then(|| state.writer.take());
         [state.reader.take(), writer.flatten()]
@@ -216,35 +219,35 @@ fn told(number: u32, change: impl FnOnce(&mut State)) {
     }
 }
 
-/// It is connected; our end's address is in the room, if the host knows it.
+/// Reports that the socket has connected. The input buffer holds its local address, if the host knows it.
 #[unsafe(no_mangle)]
-pub extern "C" fn socket_ready(number: u32, length: usize) {
+pub extern "C" fn socket_ready(id: u32, length: usize) {
     let own = text(length).parse().ok();
-    told(number, |state| {
+    update(id, |state| {
         state.is_ready = true;
-        state.own_address = own.or(state.own_address);
+        state.local_address = own.or(state.local_address);
     });
 }
 
-/// What is in the room came.
+/// Reports that the socket has received the bytes in the input buffer.
 #[unsafe(no_mangle)]
-pub extern "C" fn socket_received(number: u32, length: usize) {
-    with_room(length, |bytes| {
-        told(number, |state| state.inbox.extend(bytes))
+pub extern "C" fn socket_received(id: u32, length: usize) {
+    with_input(length, |bytes| {
+        update(id, |state| state.inbox.extend(bytes))
     });
 }
 
-/// What was to be sent is gone.
+/// Reports that the host's send buffer has drained.
 #[unsafe(no_mangle)]
-pub extern "C" fn socket_drained(number: u32) {
-    told(number, |state| state.is_full = false);
+pub extern "C" fn socket_drained(id: u32) {
+    update(id, |state| state.is_full = false);
 }
 
-/// It ended, or cannot be opened; why is in the room.
+/// Reports that the socket has closed or failed to open. The input buffer holds the failure keyword.
 #[unsafe(no_mangle)]
-pub extern "C" fn socket_ended(number: u32, length: usize) {
-    let why = text(length);
-    told(number, |state| {
-        state.end.get_or_insert(why);
+pub extern "C" fn socket_ended(id: u32, length: usize) {
+    let keyword = text(length);
+    update(id, |state| {
+        state.end.get_or_insert(keyword);
     });
 }

@@ -138,12 +138,12 @@ function isBeingRead(stream: Readable): boolean {
   return stream.readableFlowing !== null || Readable.isDisturbed(stream)
 }
 
-function runningWork(name: string, follow: (progress: Progress) => void): Deferred {
+function runningWork(name: string, track: (progress: Progress) => void): Deferred {
   return {
     name,
     unreadMs: undefined,
     track(progress) {
-      follow(progress)
+      track(progress)
       return undefined
     },
   }

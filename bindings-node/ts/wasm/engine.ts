@@ -145,7 +145,7 @@ export class Engine {
   #writeInput(text: string): number {
     // A UTF-16 code unit takes at most three bytes in UTF-8.
     const maxBytes = text.length * 3
-    const at = this.#exports.room(maxBytes)
+    const at = this.#exports.reserve(maxBytes)
     return encoder.encodeInto(text, new Uint8Array(this.#exports.memory.buffer, at, maxBytes))
       .written
   }

@@ -21,7 +21,7 @@ export interface Clocks {
 export interface Exports {
   readonly memory: Memory
   /** Reserves `length` bytes for the data of the next call, and returns their address. */
-  room(length: number): number
+  reserve(length: number): number
   socket_ready(socket: number, length: number): void
   socket_received(socket: number, length: number): void
   socket_drained(socket: number): void

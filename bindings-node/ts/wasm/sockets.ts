@@ -113,7 +113,7 @@ export class Sockets implements Network {
   ): void {
     const report = (event: (id: number, length: number) => void, bytes: Uint8Array): void => {
       if (this.#open.get(id) !== socket) return
-      const at = this.#engine.room(bytes.length)
+      const at = this.#engine.reserve(bytes.length)
       new Uint8Array(this.#engine.memory.buffer, at, bytes.length).set(bytes)
       event(id, bytes.length)
       this.#onEvent()

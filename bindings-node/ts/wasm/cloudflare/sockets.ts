@@ -124,7 +124,7 @@ export class WorkerSockets implements Network {
 
   #report(id: number, event: Exports['socket_ended'], bytes: Uint8Array = NOTHING): void {
     if (!this.#open.has(id)) return
-    this.#bytes(this.#engine.room(bytes.length), bytes.length).set(bytes)
+    this.#bytes(this.#engine.reserve(bytes.length), bytes.length).set(bytes)
     event(id, bytes.length)
     this.#onEvent()
   }

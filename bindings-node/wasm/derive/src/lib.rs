@@ -1,32 +1,36 @@
-//! `#[napi]` as the binding writes it, for values that are JSON: which of its structs are objects, and which functions and
-//! methods JavaScript can call. What napi's own attribute makes for Node, this makes for WebAssembly.
+//! Implements the `#[napi]` attribute for the WebAssembly build.
+//!
+//! The real attribute generates Node-API glue. This one accepts the subset that the binding uses, and generates code
+//! that passes values as JSON. The binding's source can therefore be shared between both builds.
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};
 use syn::{FnArg, ImplItem, Item, ItemFn, ItemImpl, Pat, ReturnType, Signature, Type};
 
-/// See the crate's own words.
+/// Exposes a struct, enum, `impl` block or function to JavaScript.
 #[proc_macro_attribute]
 pub fn napi(options: TokenStream, item: TokenStream) -> TokenStream {
     let options = options.to_string();
-    let made = match syn::parse::<Item>(item) {
+    let expansion = match syn::parse::<Item>(item) {
         Ok(Item::Struct(item)) if options.contains("object") => object(&item, &options),
         Ok(Item::Struct(item)) => class(&item),
-        Ok(Item::Enum(item)) => words(&item),
+        Ok(Item::Enum(item)) => string_enum(&item),
         Ok(Item::Impl(item)) => methods(item),
         Ok(Item::Fn(item)) => function(&item),
         Ok(item) => Err(syn::Error::new_spanned(
             item,
-            "nothing that JavaScript sees",
+            "#[napi] supports only structs, enums, impl blocks and functions",
         )),
         Err(error) => Err(error),
     };
-    made.unwrap_or_else(|error| error.to_compile_error()).into()
+    expansion
+        .unwrap_or_else(|error| error.to_compile_error())
+        .into()
 }
 
-type Made = syn::Result<proc_macro2::TokenStream>;
+type Expansion = syn::Result<proc_macro2::TokenStream>;
 
-/// `hold_max_ms` as JavaScript spells it.
+/// Converts a name such as `hold_max_ms` to camel case.
 fn camel(name: &str) -> String {
     let mut words = name.trim_start_matches("r#").split('_');
     let first = words.next().unwrap_or_default().to_owned();
@@ -36,8 +40,8 @@ fn camel(name: &str) -> String {
     })
 }
 
-/// A struct that goes over the bridge field by field, in one direction.
-fn object(item: &syn::ItemStruct, options: &str) -> Made {
+/// Generates the conversion of a plain object: from JSON if `object_to_js = false`, and to JSON otherwise.
+fn object(item: &syn::ItemStruct, options: &str) -> Expansion {
     let name = &item.ident;
     let fields: Vec<_> = item
         .fields
@@ -70,8 +74,8 @@ fn object(item: &syn::ItemStruct, options: &str) -> Made {
     Ok(quote! { #item #bridge })
 }
 
-/// An enum that is a word in small letters.
-fn words(item: &syn::ItemEnum) -> Made {
+/// Generates the conversion of an enum from its lowercase variant names.
+fn string_enum(item: &syn::ItemEnum) -> Expansion {
     let name = &item.ident;
     let kinds: Vec<_> = item.variants.iter().map(|variant| &variant.ident).collect();
     let words: Vec<_> = kinds
@@ -91,22 +95,22 @@ fn words(item: &syn::ItemEnum) -> Made {
     })
 }
 
-/// A struct that stays here; JavaScript has its number.
-fn class(item: &syn::ItemStruct) -> Made {
+/// Generates the conversion of a class. The value stays in the module, and JavaScript receives a handle.
+fn class(item: &syn::ItemStruct) -> Expansion {
     let name = &item.ident;
-    let called = name.to_string();
+    let class_name = name.to_string();
     Ok(quote! {
         #item
         impl ::napi::bindgen_prelude::ToNapiValue for #name {
             unsafe fn to_napi_value(_: ::napi::sys::napi_env, value: Self) -> ::napi::Result<::napi::sys::napi_value> {
-                Ok(::napi::keep(#called, value))
+                Ok(::napi::keep(#class_name, value))
             }
         }
     })
 }
 
-/// The methods of such a struct.
-fn methods(mut item: ItemImpl) -> Made {
+/// Generates the method table and the dispatch function of a class.
+fn methods(mut item: ItemImpl) -> Expansion {
     let name = item.self_ty.clone();
     let (mut keys, mut answers, mut calls) = (Vec::new(), Vec::new(), Vec::new());
     for member in &mut item.items {
@@ -140,7 +144,7 @@ fn methods(mut item: ItemImpl) -> Made {
     })
 }
 
-/// How a method answers. The environment is for those that answer later, to the number `id`.
+/// Determines how a method returns its result. It is asynchronous if it returns nothing and takes `Env` and `id`.
 fn answer_of(signature: &Signature) -> proc_macro2::TokenStream {
     let typed = signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(argument) => Some(argument),
@@ -149,8 +153,8 @@ fn answer_of(signature: &Signature) -> proc_macro2::TokenStream {
     let is_environment = |argument: &&syn::PatType| matches!(&*argument.ty, Type::Path(kind) if kind.path.is_ident("Env"));
     let is_id =
         |argument: &syn::PatType| matches!(&*argument.pat, Pat::Ident(name) if name.ident == "id");
-    let (environment, given): (Vec<_>, Vec<_>) = typed.partition(is_environment);
-    let id = given.into_iter().position(is_id);
+    let (environment, values): (Vec<_>, Vec<_>) = typed.partition(is_environment);
+    let id = values.into_iter().position(is_id);
     match (&signature.output, environment.is_empty(), id) {
         (ReturnType::Type(..), ..) => quote!(::napi::Answered::Now),
         (_, false, Some(id)) => quote!(::napi::Answered::Later(#id)),
@@ -158,8 +162,8 @@ fn answer_of(signature: &Signature) -> proc_macro2::TokenStream {
     }
 }
 
-/// A function; `call_NAME` beside it takes JSON.
-fn function(item: &ItemFn) -> Made {
+/// Generates `call_NAME`, a wrapper of the function that takes and returns JSON.
+fn function(item: &ItemFn) -> Expansion {
     let (name, visibility) = (&item.sig.ident, &item.vis);
     let (outer, call) = (
         format_ident!("call_{name}"),
@@ -174,9 +178,9 @@ fn function(item: &ItemFn) -> Made {
     })
 }
 
-/// A call of `path` with its arguments read from JSON, and what it returns as JSON.
-fn call_of(signature: &Signature, path: &proc_macro2::TokenStream) -> Made {
-    let (mut reads, mut given, mut index) = (Vec::new(), Vec::new(), 0_usize);
+/// Generates an expression that reads the arguments from JSON, calls `path`, and serializes the result.
+fn call_of(signature: &Signature, path: &proc_macro2::TokenStream) -> Expansion {
+    let (mut reads, mut values, mut index) = (Vec::new(), Vec::new(), 0_usize);
     for input in &signature.inputs {
         let FnArg::Typed(argument) = input else {
             continue;
@@ -184,29 +188,29 @@ fn call_of(signature: &Signature, path: &proc_macro2::TokenStream) -> Made {
         let Pat::Ident(name) = &*argument.pat else {
             return Err(syn::Error::new_spanned(
                 argument,
-                "an argument needs a name",
+                "#[napi] requires each parameter to be a plain identifier",
             ));
         };
         let name = &name.ident;
         match &*argument.ty {
             Type::Path(kind) if kind.path.is_ident("Env") => {
-                given.push(quote!(::napi::Env));
+                values.push(quote!(::napi::Env));
                 continue;
             }
             Type::Reference(kind) => {
                 let kind = &kind.elem;
                 reads.push(quote!(let #name = arguments.object::<#kind>(#index)?;));
-                given.push(quote!(&#name));
+                values.push(quote!(&#name));
             }
             _ => {
                 reads.push(quote!(let #name = arguments.value(#index)?;));
-                given.push(quote!(#name));
+                values.push(quote!(#name));
             }
         }
         index += 1;
     }
     Ok(quote! {{
         #(#reads)*
-        ::napi::json(#path(#(#given),*))
+        ::napi::json(#path(#(#values),*))
     }})
 }

@@ -1,7 +1,7 @@
-//! What the binding uses of the crate `napi`, where it is WebAssembly: the same names, and values that are JSON. So the
-//! binding is written once, and a call crosses into WebAssembly once, whatever it carries.
+//! Replaces the `napi` crate in the WebAssembly build. It has the names that the binding uses, but its values are JSON.
 //!
-//! Objects of the binding stay here. JavaScript has their numbers, and says when it needs them no more.
+//! The binding's source is therefore shared between both builds, and a call crosses into WebAssembly only once, however
+//! many values it has. Class instances stay in the module: JavaScript holds numeric handles and frees them explicitly.
 
 mod read;
 mod table;
@@ -14,50 +14,50 @@ pub use serde_json::Value;
 pub use table::{Answered, Class, call, forget, keep};
 pub use write::{Json, Object, json};
 
-/// The two directions.
+/// The conversion traits, at the path that `napi` uses.
 pub mod bindgen_prelude {
     pub use crate::read::FromNapiValue;
     pub use crate::write::{ToNapiValue, TypeName};
 }
 
-/// Node's raw values.
+/// Replacements for the raw Node-API types.
 pub mod sys {
-    /// There is one environment.
+    /// The environment, of which there is only one.
     #[allow(non_camel_case_types, reason = "as napi calls it")]
     pub type napi_env = crate::Env;
-    /// A value as JSON.
+    /// A value, serialized as JSON.
     #[allow(non_camel_case_types, reason = "as napi calls it")]
     pub type napi_value = String;
 }
 
-/// The JavaScript environment.
+/// The JavaScript environment. It has no state in this build.
 #[derive(Debug, Clone, Copy)]
 pub struct Env;
 
-/// What a value is in JavaScript.
+/// The JavaScript type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueType {
     /// An object or an array.
     Object,
 }
 
-/// One of two kinds of value.
+/// A value of one of two types.
 #[derive(Debug)]
 pub enum Either<A, B> {
-    /// The first.
+    /// A value of the first type.
     A(A),
-    /// The second.
+    /// A value of the second type.
     B(B),
 }
 
-/// A call that does not fit: a mistake of the JavaScript above.
+/// A malformed call, which indicates a bug in the package's JavaScript.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error(String);
 
 impl Error {
-    /// There is no such thing to call.
+    /// Returns the error for an unknown function, method or object.
     pub fn unknown(name: &str) -> Self {
-        Error(format!("nothing is called {name}"))
+        Error(format!("unknown function, method or object: {name}"))
     }
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// What came of a call.
+/// The result of a call or conversion.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! From JSON.
+//! Converts the JSON arguments of a call into Rust values.
 
 use std::rc::Rc;
 
@@ -6,18 +6,18 @@ use serde_json::Value;
 
 use crate::{Either, Error, Result, table};
 
-/// What can be read from JavaScript.
+/// A type that can be read from a JavaScript value.
 pub trait FromNapiValue: Sized {
-    /// The value, if it is of this kind.
+    /// Converts `value`, or returns `None` if it has a different type.
     fn from_json(value: &Value) -> Option<Self>;
 }
 
-/// The field `key` of an object; one that is missing is null.
+/// Reads the field `key` of `object`. A missing field is read as null.
 pub fn field<T: FromNapiValue>(object: &Value, key: &str) -> Option<T> {
     T::from_json(object.get(key).unwrap_or(&Value::Null))
 }
 
-/// An array of values; none where it cannot be read.
+/// Parses a JSON array. Returns an empty vector if `json` is malformed.
 pub fn read(json: &[u8]) -> Vec<Value> {
     serde_json::from_slice(json).unwrap_or_default()
 }
@@ -27,16 +27,16 @@ pub fn read(json: &[u8]) -> Vec<Value> {
 pub struct Arguments<'a>(pub &'a [Value]);
 
 impl Arguments<'_> {
-    /// The argument at `index`; one that is missing is null.
+    /// Reads the argument at `index`. A missing argument is read as null.
     pub fn value<T: FromNapiValue>(&self, index: usize) -> Result<T> {
         let value = self.0.get(index).unwrap_or(&Value::Null);
-        T::from_json(value).ok_or_else(|| Error(format!("argument {index} is of another type")))
+        T::from_json(value).ok_or_else(|| Error(format!("argument {index} has the wrong type")))
     }
 
-    /// The object whose number is the argument at `index`.
+    /// Returns the object whose handle is the argument at `index`.
     pub fn object<T: 'static>(&self, index: usize) -> Result<Rc<T>> {
         let number = self.value::<u32>(index)?;
-        table::get(number).ok_or_else(|| Error(format!("argument {index} is no such object")))
+        table::get(number).ok_or_else(|| Error(format!("argument {index} is not a valid handle")))
     }
 }
 
@@ -53,7 +53,8 @@ impl FromNapiValue for String {
 }
 
 impl FromNapiValue for f64 {
-    /// JSON has no word for what is no number; the engine has one for whoever gives it.
+    /// Also accepts `NaN` and the infinities, which arrive as strings, so that the engine can reject them with a clear
+    /// error.
     fn from_json(value: &Value) -> Option<Self> {
         match value.as_str() {
             Some("NaN") => Some(f64::NAN),

@@ -1,4 +1,4 @@
-//! The objects that JavaScript has numbers of.
+//! Stores the objects that JavaScript refers to by numeric handle, and dispatches method calls to them.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -9,18 +9,18 @@ use crate::sys::{napi_env, napi_value};
 use crate::write::{ToNapiValue, json};
 use crate::{Arguments, Error, Result};
 
-/// How a method answers.
+/// How a method returns its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answered {
-    /// It returns something.
+    /// It returns the result synchronously.
     Now,
-    /// An answer will be delivered to the call whose number is the argument at this index.
+    /// It delivers the result asynchronously. The argument at this index is the call id.
     Later(usize),
-    /// It does what it is told.
+    /// It has no result.
     Never,
 }
 
-/// `now`, `never` or the index.
+/// Serializes as `"now"`, `"never"` or the index.
 impl ToNapiValue for Answered {
     unsafe fn to_napi_value(_: napi_env, value: Self) -> Result<napi_value> {
         match value {
@@ -31,17 +31,17 @@ impl ToNapiValue for Answered {
     }
 }
 
-/// What JavaScript can call of an object. Written by the attribute `napi`.
+/// An object whose methods JavaScript can call. The `#[napi]` attribute implements this trait.
 pub trait Class: 'static {
-    /// The methods, and how they answer.
+    /// The name of each method, and how it returns its result.
     const METHODS: &'static [(&'static str, Answered)];
 
-    /// Calls one of them.
+    /// Calls `method` and returns its result as JSON.
     fn call(&self, method: &str, arguments: &Arguments<'_>) -> Result<napi_value>;
 }
 
-/// An object, whose class only its methods know.
-struct Kept {
+/// A type-erased object, with the function that dispatches its methods.
+struct Entry {
     object: Rc<dyn Any>,
     call: fn(&dyn Any, &str, &Arguments<'_>) -> Result<napi_value>,
 }
@@ -49,14 +49,14 @@ struct Kept {
 #[derive(Default)]
 struct Table {
     last: u32,
-    objects: HashMap<u32, Kept>,
+    objects: HashMap<u32, Entry>,
 }
 
 thread_local! {
     static TABLE: RefCell<Table> = RefCell::default();
 }
 
-/// Keeps an object until it is forgotten; its number and class, as JavaScript reads them.
+/// Stores `object` until [`forget`] is called. Returns its handle and class name as JSON.
 pub fn keep<T: Class>(class: &str, object: T) -> napi_value {
     let call = |object: &dyn Any, method: &str, arguments: &Arguments<'_>| match object
         .downcast_ref::<T>()
@@ -65,36 +65,36 @@ pub fn keep<T: Class>(class: &str, object: T) -> napi_value {
         None => Err(Error::unknown(method)),
     };
     let object = Rc::new(object);
-    let number = TABLE.with_borrow_mut(|table| {
+    let handle = TABLE.with_borrow_mut(|table| {
         table.last += 1;
-        table.objects.insert(table.last, Kept { object, call });
+        table.objects.insert(table.last, Entry { object, call });
         table.last
     });
-    format!("{{\"$\":{number},\"class\":\"{class}\"}}")
+    format!("{{\"$\":{handle},\"class\":\"{class}\"}}")
 }
 
-/// The object with this number, if it is one of these.
-pub(crate) fn get<T: 'static>(number: u32) -> Option<Rc<T>> {
+/// Returns the object with this handle, if it has type `T`.
+pub(crate) fn get<T: 'static>(handle: u32) -> Option<Rc<T>> {
     let object = TABLE.with_borrow(|table| {
-        let kept = table.objects.get(&number);
-        kept.map(|kept| Rc::clone(&kept.object))
+        let entry = table.objects.get(&handle);
+        entry.map(|entry| Rc::clone(&entry.object))
     });
     object?.downcast().ok()
 }
 
-/// Calls a method of the object with this number.
-pub fn call(number: u32, method: &str, arguments: &Arguments<'_>) -> Result<napi_value> {
-    let kept = TABLE.with_borrow(|table| {
-        let kept = table.objects.get(&number);
-        kept.map(|kept| (Rc::clone(&kept.object), kept.call))
+/// Calls a method of the object with this handle.
+pub fn call(handle: u32, method: &str, arguments: &Arguments<'_>) -> Result<napi_value> {
+    let entry = TABLE.with_borrow(|table| {
+        let entry = table.objects.get(&handle);
+        entry.map(|entry| (Rc::clone(&entry.object), entry.call))
     });
-    // Not borrowed any more: the method may give out an object itself.
-    let (object, call) = kept.ok_or_else(|| Error::unknown(method))?;
+    // The table is no longer borrowed here, because the method may store a new object.
+    let (object, call) = entry.ok_or_else(|| Error::unknown(method))?;
     call(&*object, method, arguments)
 }
 
-/// JavaScript needs the object no more.
-pub fn forget(number: u32) {
-    let kept = TABLE.with_borrow_mut(|table| table.objects.remove(&number));
-    drop(kept);
+/// Drops the object with this handle.
+pub fn forget(handle: u32) {
+    let entry = TABLE.with_borrow_mut(|table| table.objects.remove(&handle));
+    drop(entry);
 }

@@ -1,35 +1,35 @@
-//! To JSON.
+//! Converts Rust values into JSON for JavaScript.
 
 use std::fmt::Write as _;
 
 use crate::sys::{napi_env, napi_value};
 use crate::{Either, Env, Result, ValueType};
 
-/// What can be given to JavaScript.
+/// A type that can be passed to JavaScript.
 pub trait ToNapiValue: Sized {
-    /// The value as JSON.
+    /// Serializes `value` as JSON.
     ///
     /// # Safety
-    /// None is needed: only napi's own trait asks for it.
+    /// There are no requirements. The method is `unsafe` only to match the trait in `napi`.
     unsafe fn to_napi_value(env: napi_env, value: Self) -> Result<napi_value>;
 }
 
-/// What a type is called in TypeScript, which napi's own attribute writes down.
+/// The TypeScript name of a type. Only the real `#[napi]` attribute uses it, to generate declarations.
 pub trait TypeName {
-    /// Its name.
+    /// Returns the type's name in TypeScript.
     fn type_name() -> &'static str;
 
-    /// Its kind.
+    /// Returns the type's JavaScript value type.
     fn value_type() -> ValueType;
 }
 
-/// `value` as JSON.
+/// Serializes `value` as JSON.
 pub fn json<T: ToNapiValue>(value: T) -> Result<napi_value> {
-    // SAFETY: nothing is asked of the caller.
+    // SAFETY: `to_napi_value` has no requirements in this crate.
     unsafe { T::to_napi_value(Env, value) }
 }
 
-/// What is JSON already.
+/// A value that is already serialized.
 #[derive(Debug)]
 pub struct Json(pub napi_value);
 
@@ -39,35 +39,35 @@ impl ToNapiValue for Json {
     }
 }
 
-/// An object in the making.
+/// A builder of a JSON object.
 #[derive(Debug)]
 pub struct Object(String);
 
 impl Object {
-    /// Without any field.
+    /// Creates an empty object.
     pub fn new(_: napi_env) -> Self {
         Object("{".to_owned())
     }
 
-    /// Adds the field `key`, which needs no escapes.
+    /// Adds a field. `key` must not contain characters that need escaping.
     pub fn put<T: ToNapiValue>(&mut self, key: &str, value: T) -> Result<()> {
         if self.0.len() > 1 {
             self.0.push(',');
         }
-        // Into a string, which cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(self.0, "\"{key}\":{}", json(value)?);
         Ok(())
     }
 
-    /// All of it.
+    /// Returns the finished JSON.
     pub fn end(mut self) -> napi_value {
         self.0.push('}');
         self.0
     }
 }
 
-/// Defines how a type is written.
-macro_rules! written {
+/// Implements `ToNapiValue` for each listed type.
+macro_rules! impl_to_json {
     ($($kind:ty: |$value:ident| $json:expr,)*) => {
         $(impl ToNapiValue for $kind {
             unsafe fn to_napi_value(_: napi_env, $value: Self) -> Result<napi_value> {
@@ -77,13 +77,13 @@ macro_rules! written {
     };
 }
 
-written! {
-    // Undefined, which is not null.
+impl_to_json! {
+    // Handle 0 means `undefined`, which JSON cannot represent.
     (): |_value| r#"{"$":0}"#.to_owned(),
     bool: |value| value.to_string(),
     u32: |value| value.to_string(),
     i64: |value| value.to_string(),
-    // What is no number is null in JSON, and the engine gives none.
+    // JSON turns `NaN` and the infinities into null. The engine never returns them.
     f64: |value| serde_json::Value::from(value).to_string(),
     &str: |value| serde_json::Value::from(value).to_string(),
     String: |value| serde_json::Value::from(value).to_string(),
