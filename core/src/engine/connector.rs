@@ -1,4 +1,8 @@
-//! Making a client's nodes from their addresses.
+//! Creates a node for each configured address.
+//!
+//! A node is either a connection to Redis (a single server, a Sentinel group or a cluster) or an *embedded* node. An
+//! embedded node (`memory://name`) stores its locks in this process. All clients of the process that use the same name
+//! share it, but other processes do not.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,26 +19,26 @@ use crate::types::{tag_for_slot, wake_channel};
 
 type MemoryServers = Arc<Mutex<BTreeMap<String, Arc<MemoryServer>>>>;
 
-/// The embedded nodes of this process, by name.
+/// The embedded (`memory://`) servers of this process, by name. A forked child starts with none.
 static MEMORY_SERVERS: ProcessLocal<MemoryServers> = ProcessLocal::empty();
 
-/// Makes the nodes of one client.
+/// The factory for the nodes of one client.
 pub(crate) struct Connector {
     pub(crate) environment: Arc<Environment>,
     pub(crate) id: ClientId,
-    /// Where the numbers go of waiters that nodes call.
+    /// The channel on which nodes deliver the numbers of notified waiters.
     pub(crate) wake: mpsc::UnboundedSender<u64>,
-    /// Makes them in a test.
+    /// A test's replacement for connecting to an address.
     #[cfg(feature = "testing")]
     pub(crate) node_factory: Option<Box<MakeNode>>,
 }
 
-/// Makes the node at an address.
+/// A test's factory that returns the node for an address.
 #[cfg(feature = "testing")]
 pub type MakeNode = dyn Fn(&str) -> Arc<dyn Node> + Send + Sync;
 
 impl Connector {
-    /// The node at `address`. It is connected in the background.
+    /// Creates the node for `address`. Returns immediately; the node connects in the background.
     pub(crate) fn connect(&self, address: &NodeAddress) -> Result<Arc<dyn Node>> {
         #[cfg(feature = "testing")]
         if let Some(make) = &self.node_factory {
@@ -54,8 +58,8 @@ impl Connector {
             let node = server.connect(address.to_string(), self.id.clone(), self.wake.clone());
             return Ok(Arc::new(node));
         }
-        // Here and not on the engine's thread: what is made there while this one forks stays half made in
-        // the child.
+        // Initialize the lazy statics on the caller's thread. If the engine's thread were initializing them while this
+        // thread forks, they would stay half-initialized in the child.
         init_digests();
         let is_cluster = matches!(address.target, Target::Cluster { .. });
         if is_cluster {
@@ -86,8 +90,10 @@ impl Connector {
     }
 }
 
-/// True where the node at `address` is embedded, and each of several processes has it for itself. Asked before it is
-/// made, as only the first client of a process has to say so.
+/// Returns true if `address` is an embedded node that the user probably expects other processes to share.
+///
+/// Call this before creating the node. For a worker or a forked child, only the first client of the process should
+/// warn, and that is detected by the absence of embedded servers.
 pub(super) fn is_unshared(
     address: &NodeAddress,
     is_beside_servers: bool,
@@ -97,12 +103,12 @@ pub(super) fn is_unshared(
         MEMORY_SERVERS.get().is_none(),
         MEMORY_SERVERS.was_initialized(),
     );
-    // Beside real servers an embedded node looks like one vote of all processes, and votes in each for itself.
+    // In a list with real servers, an embedded node looks like one shared vote, but each process has a separate copy.
     let is_several = is_beside_servers || is_first && (is_one_of_several || is_forked);
     !is_server(address) && is_several
 }
 
-/// True for everything but an embedded node.
+/// Returns true unless `address` is an embedded node.
 pub(super) fn is_server(address: &NodeAddress) -> bool {
     !matches!(address.target, Target::Memory { .. })
 }

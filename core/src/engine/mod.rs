@@ -1,4 +1,11 @@
-//! One client's engine in one process: its nodes, its leases, and what its callers share.
+//! Starts and closes the engine: the running state behind one client.
+//!
+//! An [`Engine`] ties together the client's nodes, leases, waiters and event reporting, and starts their background
+//! tasks. It belongs to one process, so a client starts a new engine after a fork. The lock operations themselves are
+//! in `acquire` and `lease`.
+//!
+//! A lock's *queue node* is the node that stores its wait queue. The *waiting flag* is a key on some other nodes that
+//! shows that the queue is not empty.
 
 mod connector;
 mod node_change;
@@ -37,35 +44,35 @@ use crate::report::{EventEmitter, InfoCache, Observer, warn_on_first_connect, wa
 use crate::runtime::{Calls, Executor, Pulse, SystemClock, SystemEntropy, notify_on_runtime_lost};
 use crate::types::{Entropy, InjectedBugs, OwnerLabel, marker_key, random_hex};
 
-/// A client's engine.
+/// The running state of one client in one process.
 pub(crate) struct Engine {
     pub(crate) env: Arc<Environment>,
     pub(crate) membership: Arc<Membership>,
     connector: Connector,
-    /// Whoever changes the list of nodes has it meanwhile.
+    /// The lock that serializes changes of the node list.
     change_lock: Mutex<()>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) events: Arc<EventEmitter>,
-    /// What its leases know of it.
+    /// The part of the engine that leases can access.
     pub(crate) context: Arc<LeaseContext>,
     pub(crate) local_queues: Arc<LocalQueues>,
     pub(crate) wakeups: Arc<WakeUps>,
-    /// What was won lately though the node that keeps its queue has another one's key.
+    /// The locks that this client recently acquired although their queue node had another owner's key.
     pub(crate) bypassed_queue_nodes: ContentionCache,
     /// The locks whose waiting flag this client has set recently.
     pub(crate) announced: ContentionCache,
     pub(crate) departures: Arc<QueueDepartures>,
-    /// What the nodes told of themselves.
+    /// The cached information about each server.
     pub(crate) info_cache: Arc<InfoCache>,
 }
 
-/// What the caller's side hangs on a client: who is told of its events, and the watchdog of its loop.
+/// The hooks and hints that the application or a language binding gives to a client.
 #[derive(Clone, Default)]
 pub(crate) struct HostHooks {
     pub(crate) observer: Option<Observer>,
-    /// The watchdog, and how long it may be silent.
+    /// The watchdog of the application's event loop, and how long that loop may be unresponsive.
     pub(crate) watchdog: Option<(Pulse, Duration)>,
-    /// Other processes do the same work, as the caller says.
+    /// True if the application declared that this process is one of several workers.
     pub(crate) pool_worker: bool,
 }
 
@@ -80,7 +87,8 @@ impl fmt::Debug for HostHooks {
 }
 
 impl Engine {
-    /// An engine over `nodes`, which publish wake-ups as numbers on `numbers`.
+    /// Creates an engine for `nodes` and starts its background tasks. `notifications` delivers the numbers of the
+    /// waiters that the nodes notify.
     pub(crate) fn start(
         nodes: NodeSet,
         connector: Connector,
@@ -122,12 +130,12 @@ impl Engine {
         })
     }
 
-    /// Who it is in the queues of its nodes.
+    /// Returns the id that identifies this client in queues and Pub/Sub channel names.
     pub(crate) fn id(&self) -> &ClientId {
         &self.connector.id
     }
 
-    /// Tells of the node at `index` what weakens its locks: now where that is known, and once when it is connected.
+    /// Emits warnings about unsafe settings of the node at `index`. Checks of the server run once it is connected.
     fn report_node_warnings(&self, nodes: &Arc<NodeSet>, index: usize) {
         let address = &nodes.addresses[index];
         if address.target.is_tls() && !nodes.env.settings.tls.verify {
@@ -139,16 +147,16 @@ impl Engine {
         }
     }
 
-    /// Closes: nothing new begins, nobody waits for a lock any more, every lease is released, and what
-    /// else is under way may end within `limit`. True where all of it did.
+    /// Closes the client: rejects new calls, cancels waiting calls and releases every lease. Waits at most `limit` for
+    /// running operations and cleanups, and returns true if all of them finished.
     ///
-    /// Where a majority of the nodes has answered, the others are not waited for: what is left there is in
-    /// nobody's way and ends with its ttl. Until `limit` the engine goes on cleaning up.
+    /// Returns false early if only a minority of the nodes has not responded. Keys on a minority cannot block a lock,
+    /// and expire with their TTL. Their cleanup continues in the background until `limit`.
     pub(crate) async fn close(self: &Arc<Self>, limit: Duration) -> bool {
         let by = Instant::now().checked_add(limit);
         if self.calls.close() {
             for lease in self.context.leases.all() {
-                // Whoever still works under it must hear of that.
+                // Report the loss first, because the holder may still be working under the lock.
                 lease.lose_now(Loss::Closed);
                 lease.abandon_in_background();
             }
@@ -176,8 +184,8 @@ impl Engine {
         false
     }
 
-    /// Ends once nothing is under way, or nothing but clean-up on a minority of the nodes that has had time to
-    /// answer.
+    /// Waits until no operation is running and a majority of the nodes is cleaned up. Gives the other nodes a short
+    /// time to finish too.
     async fn drain(&self) {
         let nodes = self.membership.current();
         let minority = nodes.size() - nodes.quorum();
@@ -192,7 +200,7 @@ impl Engine {
     }
 }
 
-/// An engine over real or embedded nodes, on the process's own runtime or the caller's.
+/// Starts an engine for the nodes at `addresses`. It runs on `runtime`, or on Quorlock's own thread if that is `None`.
 pub(crate) fn start_engine(
     addresses: &[NodeAddress],
     settings: &Settings,
@@ -265,7 +273,7 @@ pub(crate) fn start_engine(
     Ok(engine)
 }
 
-/// How nodes that lost data are kept from voting, where they are.
+/// Returns the configuration of the restart guard, or `None` if the guard is off for this number of nodes.
 fn marker_config(settings: &Settings, nodes: usize) -> Option<MarkerConfig> {
     let key = marker_key(&settings.key_prefix);
     let is_on = settings.restart_guard.is_on(nodes);
@@ -276,32 +284,32 @@ fn client_id(entropy: &dyn Entropy) -> ClientId {
     ClientId(random_hex(entropy)[..16].into())
 }
 
-/// Makes a client's nodes, given its id and where wake-ups go.
+/// A test's factory for a client's nodes. It gets the client id and the channel for waiter notifications.
 #[cfg(feature = "testing")]
 pub type MakeNodes = dyn FnOnce(ClientId, mpsc::UnboundedSender<u64>) -> Vec<Arc<dyn Node>>;
 
-/// What a test puts in place of the real world.
+/// The replacements for nodes, time, randomness and task scheduling with which a test builds a client.
 #[cfg(feature = "testing")]
 pub struct Parts {
     /// The client's options.
     pub settings: Settings,
-    /// Makes the nodes, which the list calls `memory://node-0` and so on.
+    /// The factory for the initial nodes. Their addresses are `memory://node-0`, `memory://node-1` and so on.
     pub nodes: Box<MakeNodes>,
-    /// Makes one that is added to the list later; `None` makes it as usual.
+    /// The factory for nodes that a list change adds. With `None`, they are connected normally.
     pub more: Option<Box<MakeNode>>,
     /// The client's clock.
     pub clock: Arc<dyn crate::types::Clock>,
-    /// Its randomness.
+    /// The client's source of randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// Runs its tasks: a test can stop them all for a while, as if the process were paused.
+    /// The spawner for the client's tasks. A test can suspend them all to simulate a paused process.
     pub spawner: Arc<dyn Spawn>,
-    /// The planted bug, if any.
+    /// The injected bug, if any.
     pub planted: InjectedBugs,
 }
 
 #[cfg(feature = "testing")]
 impl Engine {
-    /// An engine made of `parts`.
+    /// Starts an engine from a test's `parts`.
     pub(crate) fn from_parts(parts: Parts, closed: Arc<AtomicBool>) -> Arc<Self> {
         let id = client_id(&*parts.entropy);
         let (wake, numbers) = mpsc::unbounded_channel();

@@ -1,7 +1,12 @@
-//! Going on to another list of nodes while locks are held and waited for.
+//! Changes a client's node list while locks are held and waited for.
 //!
-//! Lists that are in use at one time differ by one node, so any two majorities share a node. For that a client goes one
-//! step at a time, and says that it is done once nothing of it counts on the list before.
+//! Majorities of two lists that differ by one node always share a node, so clients on both lists still exclude each
+//! other. A client therefore accepts a change of only one node at a time. It reports success only after all its votes
+//! and leases have moved to the new list. The operator must wait for that in every process before making the next
+//! change.
+//!
+//! A *rename* replaces the address of a server. The client compares a new address with the existing nodes, so that a
+//! renamed server keeps its locks and never has two votes. See "Another list of servers" in `docs/proofs.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +25,8 @@ use crate::quorum::{
 use crate::types::InjectedBug;
 
 impl Engine {
-    /// Goes on to the `wanted` list, within `wait`; `keep` is told once it is in use. Ends once every lock of this client
-    /// stands on it.
+    /// Changes the node list to `wanted`, and waits until every lease of this client has moved to it. Fails if that
+    /// takes longer than `wait`. Calls `on_switch` just before the new list becomes current.
     pub(crate) async fn change_nodes(
         &self,
         wanted: Vec<NodeAddress>,
@@ -86,7 +91,7 @@ impl Engine {
             let message = "another change is under way: not every lock of this client stands on the list before this one yet";
             return Err(Error::config("nodes", message));
         }
-        // What `auto` means was decided when the nodes were first connected.
+        // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
         let size = step.wanted.len();
         if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
             let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
@@ -96,8 +101,8 @@ impl Engine {
         Ok(step)
     }
 
-    /// The next list, once its nodes can serve; those that it has in common with the present one are the same. Until then
-    /// everything goes on with the present one, and where it takes too long nothing has changed.
+    /// Connects the added node and returns the next list once that list can vote. Reuses the connections of the other
+    /// nodes. The current list stays in use, so an error leaves the client unchanged.
     async fn prepare_list(
         &self,
         present: &Arc<NodeSet>,
@@ -157,7 +162,7 @@ impl Engine {
         Ok(next)
     }
 
-    /// Ends once nothing stands on the list `before` any more.
+    /// Waits until no vote or lease depends on the `previous` list.
     async fn wait_for_migration(&self, before: &NodeSet) {
         let planted = &self.env.bugs;
         let leases = || self.context.leases.all();
@@ -168,7 +173,7 @@ impl Engine {
         if planted.has(InjectedBug::ChangedBeforeMigration) {
             return;
         }
-        // Also those that were being won, on another thread even between the change and the look above.
+        // Repeat for leases that were still being acquired during the first pass, possibly on another thread.
         for lease in leases() {
             lease.schedule_migration();
         }
@@ -177,7 +182,7 @@ impl Engine {
         }
     }
 
-    /// Ends the connections to nodes that are on the list no more, once they have heard what was still to be said.
+    /// Closes the connections to removed nodes in the background, after their pending cleanups.
     fn close_removed_nodes(&self, before: Arc<NodeSet>) {
         let present = self.membership.current();
         let is_left = |node: &usize| present.index_of(&*before.all[*node]).is_none();
@@ -188,7 +193,7 @@ impl Engine {
         self.env.spawner.spawn(Box::pin(async move {
             let is_clean = || before.unclean().iter().all(|node| !left.contains(node));
             let cleaning = before.env.tasks.wait_until(is_clean);
-            // What is left there after that ends with its ttl, and is in nobody's way.
+            // Keys that remain after the timeout are on a node that no longer votes, and expire with their TTL.
             let _ = timeout(before.env.settings.connect_timeout, cleaning).await;
             for node in &left {
                 before.all[*node].close();
@@ -197,7 +202,8 @@ impl Engine {
     }
 }
 
-/// The next list while its nodes are being connected. Dropped before they have joined, it comes to nothing.
+/// A guard for a list that is being prepared. Unless the list became ready, dropping the guard closes the added nodes
+/// and resumes monitoring the current list.
 struct PendingList<'a> {
     engine: &'a Engine,
     current: &'a Arc<NodeSet>,
@@ -217,7 +223,7 @@ impl Drop for PendingList<'_> {
     }
 }
 
-/// The next list cannot be used yet, and the present one stays.
+/// Returns the error for a new list that could not vote in time.
 fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let outcomes = next.connection_outcomes();
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
@@ -235,7 +241,7 @@ fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
 pub(crate) struct ListChange {
     /// The addresses that get a connection.
     wanted: Vec<NodeAddress>,
-    /// The index of each wanted address in the present list, or `None` for a new address.
+    /// The index of each wanted address in the current list, or `None` for a new address.
     indices: Vec<Option<usize>>,
     /// False if the client already uses this list.
     changes: bool,
@@ -244,7 +250,7 @@ pub(crate) struct ListChange {
 }
 
 impl ListChange {
-    /// Validates the change from `present` to `wanted`, which may differ by `most` nodes. Does no I/O.
+    /// Validates the change from `current` to `wanted`, which may differ by `max_changes` nodes. Does no I/O.
     fn new(present: &NodeSet, wanted: &[NodeAddress], most: usize) -> Result<ListChange> {
         let alias = present.aliases.alias.as_ref();
         if let Some(Alias { old, new }) = alias {
@@ -300,7 +306,7 @@ impl ListChange {
         added.filter(|added| is_server(&self.wanted[*added]))
     }
 
-    /// Returns the index in `present` of the address that is removed.
+    /// Returns the index in `current` of the address that is removed.
     fn removed(&self, present: &NodeSet) -> Option<usize> {
         (0..present.size()).find(|place| !self.indices.contains(&Some(*place)))
     }
@@ -379,7 +385,7 @@ async fn compare_with_list(
     join_all((0..list.size()).map(with)).await
 }
 
-/// Returns the index of the entry of `present` that is the same server as the added `node`. If the change also removes
+/// Returns the index of the entry of `current` that is the same server as the added `node`. If the change also removes
 /// an entry, only that entry is considered.
 fn same_server(
     present: &NodeSet,

@@ -1,4 +1,8 @@
-//! Wake-ups by publish: one subscription per client and node, and here the waiters behind it.
+//! Routes Pub/Sub notifications to the callers that wait for a lock.
+//!
+//! Each waiter has a number, which is stored in the lock's wait queue together with the client's id. When the lock is
+//! released, the server publishes the first waiter's number on that client's channel. One subscription per node
+//! therefore serves all waiters of a client. Waiters also poll, so a lost notification only causes a delay.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,14 +12,14 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::runtime::locked;
 
-/// The waiters of one client that listen for their number.
+/// The registry of one client's waiters, by waiter number.
 #[derive(Default)]
 pub(crate) struct WakeUps {
     waiters: Mutex<HashMap<u64, Arc<Notify>>>,
     last_number: AtomicU64,
 }
 
-/// One waiter's ear. Dropping it stops listening.
+/// One waiter's registration. Dropping it unregisters the waiter.
 pub(crate) struct WakeListener {
     wakeups: Arc<WakeUps>,
     number: u64,
@@ -23,7 +27,7 @@ pub(crate) struct WakeListener {
 }
 
 impl WakeUps {
-    /// A new waiter with a number of its own.
+    /// Registers a waiter under a new number.
     pub(crate) fn listen(self: &Arc<Self>) -> WakeListener {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let called = Arc::new(Notify::new());
@@ -35,10 +39,11 @@ impl WakeUps {
         }
     }
 
-    /// Passes on what the nodes publish, until the last node is gone.
+    /// Forwards each number from the nodes to its waiter, until all nodes are closed.
     pub(crate) async fn run(self: Arc<Self>, mut numbers: mpsc::UnboundedReceiver<u64>) {
         while let Some(number) = numbers.recv().await {
-            // A number nobody listens for is a waiter that has just left; the queue hears of that.
+            // An unknown number belongs to a waiter that has just given up. Its request to leave the queue handles
+            // that.
             if let Some(called) = locked(&self.waiters).get(&number) {
                 called.notify_one();
             }
@@ -47,12 +52,12 @@ impl WakeUps {
 }
 
 impl WakeListener {
-    /// The waiter's number.
+    /// Returns the number that identifies this waiter within its client.
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Ends once the waiter was called since it last listened.
+    /// Waits for a notification. Returns immediately if one has arrived since the last call.
     pub(crate) async fn notified(&self) {
         self.notified.notified().await;
     }

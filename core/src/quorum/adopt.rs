@@ -1,8 +1,16 @@
-//! Taking a handed-over lock: the owner is swapped on a majority of the nodes, or not at all.
+//! Takes over a lock that another process has handed off with a ticket.
 //!
-//! Each try has a new owner token; a try that finds no majority is rolled back, so that another
-//! adopter, or the next try, finds the old owner again. At most one adopter can win, and from then
-//! on the old holder can neither extend nor release on a majority.
+//! A *publisher* detaches its lock into a *ticket*, and sends the ticket to a worker, usually with a job. The worker
+//! *adopts* the lock by replacing the publisher's owner token with its own on a majority of the nodes. At most one
+//! adopter can succeed. After that, the publisher can neither renew nor release the lock on a majority. Releasing the
+//! adopted lock marks the ticket as *spent*.
+//!
+//! Each attempt uses a new owner token. An attempt without a majority is rolled back, so that the next attempt or
+//! another adopter finds the publisher's token again.
+//!
+//! A ticket must have one worker at a time, even if it expired and its lock was reacquired. A mutex ensures that
+//! anyway. A semaphore or a read/write lock admits several holders, so its ticket has a *worker lock*: a mutex that the
+//! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/proofs.md`.
 
 use std::sync::Arc;
 
@@ -19,33 +27,33 @@ use crate::quorum::release::undo_claim;
 use crate::quorum::round::{Round, Sent};
 use crate::types::{InjectedBug, OwnerToken, RwState, Ticket};
 
-/// An adoption not won; what it changed is being rolled back.
+/// A failed adoption. Its changes are being rolled back in the background.
 #[derive(Debug)]
 pub struct AdoptFailure {
-    /// Why.
+    /// The reason for the failure.
     pub reason: AdoptFailReason,
-    /// What each node said.
+    /// The outcome on each node.
     pub outcomes: Vec<NodeOutcome>,
 }
 
-/// Why a ticket was not taken.
+/// The reason why a ticket could not be adopted.
 #[derive(Debug)]
 pub enum AdoptFailReason {
-    /// The ticket's work is done: a duplicate delivery should stop.
+    /// The ticket's job is complete, so this is a duplicate delivery.
     Spent,
-    /// One other adopter holds the lock: this is a redelivery while it works.
+    /// Another adopter of this ticket holds the lock, so this is a redelivery of a running job.
     Adopted,
-    /// A newer version of Quorlock has marked the ticket, or holds the lock, in a way that this one cannot read.
+    /// A newer version of Quorlock has marked the ticket, or holds the lock, in a format that this version cannot read.
     NewerFormat,
-    /// The lease ran out before it was adopted, and somebody without this ticket holds the lock.
+    /// The lease expired before it was adopted, and a client without this ticket now holds the lock.
     Overtaken,
-    /// The lease ran out before it was adopted, or was released.
+    /// The lease expired before it was adopted, or was released.
     Expired,
-    /// No majority came together, as for a claim that is not won.
+    /// The vote failed for a reason that can also fail an ordinary acquire.
     NoQuorum(FailReason),
 }
 
-/// Tries to adopt, once. Cancelled at any point, it is rolled back.
+/// Makes one attempt to adopt `ticket` under the new owner `token`. A failed or cancelled attempt is rolled back.
 pub async fn adopt(
     nodes: &Arc<NodeSet>,
     keys: &crate::types::Keys,
@@ -55,7 +63,7 @@ pub async fn adopt(
 ) -> Result<Acquired, AdoptFailure> {
     let mut ballot = Ballot::new(nodes, keys, terms, token);
     ballot.held.rw_state = ticket.mode().map(RwState::initial);
-    // Rolled back, the ticket must not have less time than it had.
+    // A rollback must not leave the ticket with a shorter TTL than it had.
     ballot.held.ttl = terms.ttl.max(ticket.ttl);
     let used = SpentTicket {
         ticket: ticket.id.clone(),
@@ -88,17 +96,18 @@ pub async fn adopt(
     adoption.collect_votes(&command).await
 }
 
-/// An adoption under way. Unless won, dropping it rolls it back.
+/// An adoption in progress. Dropping it rolls it back, unless it succeeded.
 struct Adoption<'a> {
     ballot: Ballot<'a>,
     ticket: SpentTicket,
     refusals: AdoptRefusals,
-    /// The nodes that had no key and were asked to grant the free lock, one bit each.
+    /// The nodes that had no key and were asked to grant the free lock, one bit for each.
     claimed: u32,
     won: bool,
 }
 
 impl Adoption<'_> {
+    /// Counts replies until a majority has granted, the ticket turns out to be spent, or the round ends.
     async fn collect_votes(&mut self, command: &Arc<Request>) -> Result<Acquired, AdoptFailure> {
         while let Some(answered) = self.ballot.round.next().await {
             let node = answered.node;
@@ -124,7 +133,8 @@ impl Adoption<'_> {
                         Vote::Faulted
                     };
                     self.ballot.tally.set(node, vote);
-                    // The reply may be lost though the swap was made: ask again who owns the key.
+                    // The node may have swapped the owner although the reply was lost. Repeat the request once to find
+                    // out.
                     if fault.may_have_run && self.ballot.round.request_count(node) == 1 {
                         self.ballot.tally.set(node, Vote::Pending);
                         self.ballot.round.send(node, command);
@@ -135,8 +145,8 @@ impl Adoption<'_> {
                 return self.finish().await;
             }
             self.claim_missing(command);
-            // A spent ticket is told from an expired one by any node that knows, so a lost round
-            // listens until every node has answered or the time is up.
+            // Continue even if the vote is lost: a single node can still report that the ticket is spent and not just
+            // expired.
         }
         self.ballot.tally.close(|_| false);
         let defeat = AdoptFailReason::NoQuorum(FailReason::Vote(self.ballot.tally.failure()));
@@ -144,7 +154,7 @@ impl Adoption<'_> {
         Err(self.failure(why))
     }
 
-    /// True where the node was asked once, and so cannot have this try's token from before.
+    /// Returns true if `node` got only one request, so it cannot have this attempt's token from an earlier request.
     fn is_first_reply(&self, node: usize) -> bool {
         let planted = &self.ballot.nodes.env.bugs;
         self.ballot.round.request_count(node) == 1 && !planted.has(InjectedBug::AdoptWithOneToken)
@@ -174,11 +184,12 @@ impl Adoption<'_> {
         }
     }
 
+    /// Completes an adoption that a majority has granted.
     async fn finish(&mut self) -> Result<Acquired, AdoptFailure> {
         match self.ballot.finish().await {
             Ok(mut won) => {
                 self.won = true;
-                // The publisher's key is still on nodes that did not hear of this.
+                // Nodes that missed the adoption still have the publisher's key, which the release must remove too.
                 won.held.sent.iter_mut().for_each(Sent::require_cleanup);
                 Ok(won)
             }
@@ -224,7 +235,7 @@ impl Drop for Adoption<'_> {
     }
 }
 
-/// The latest refusal of each node in one round.
+/// The latest refusal of each node in one adoption, from which the state of the ticket is derived.
 struct AdoptRefusals {
     by_node: Vec<Option<Refusal>>,
     quorum: usize,
@@ -253,10 +264,11 @@ impl AdoptRefusals {
         self.by_node.len() - self.quorum + 1
     }
 
-    /// Returns the ticket's state, or `None` if the refusals do not determine it.
+    /// Returns the reason why the ticket cannot be adopted, or `None` if the refusals do not determine it.
     fn reason(&self) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
-        // A node that missed the adoption does not know the adopter, so one node that does is enough.
+        // A refusal has a `place` if the node knows that its owner adopted this ticket. A node that missed the adoption
+        // does not know that, so one such refusal is enough.
         let is_adopter = |one: &Refusal| {
             all().any(|other| other.waiters_ahead.is_some() && other.owner == one.owner)
         };
@@ -288,8 +300,9 @@ impl AdoptRefusals {
 
 /// Registers the owner of a reacquired lock as the worker of its expired ticket.
 ///
-/// Succeeds if a majority reports, each in one step, that the owner has the lock there, that the ticket is not spent and
-/// that it has no other worker. After an error the caller must release the lock, which also undoes the registration.
+/// Succeeds if a majority reports, each in one step, that the owner has the lock there, that the ticket is not spent
+/// and that it has no other worker. After an error the caller must release the lock, which also undoes the
+/// registration.
 pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<(), AdoptFailure> {
     let Some(command) = held.registration() else {
         return Ok(());

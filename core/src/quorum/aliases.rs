@@ -1,4 +1,11 @@
-//! What a node list knows about addresses that are, or may be, the same server.
+//! Detects addresses that reach the same server, so that no server gets two votes.
+//!
+//! When an operator renames a server, its old and new addresses can be in the node list together. [`compare_servers`]
+//! tests two addresses by writing a key through one and observing it through the other. [`Aliases`] stores the results
+//! with the node list. If a comparison is inconclusive, the two addresses share one vote until a background check shows
+//! two servers. Omitting a vote is always safe, because it cannot create a majority.
+//!
+//! See "Two addresses of one server" in `docs/proofs.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time limit for one comparison in the background.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The results of the comparisons that a list change made. Empty for the first list of a client.
+/// What a node list knows about addresses that are, or may be, the same server. Empty for a client's first list.
 #[derive(Default)]
 pub struct Aliases {
     /// A configured address without a connection or a vote, because another entry reaches the same server.
@@ -139,8 +146,9 @@ pub enum Identity {
     Unknown,
 }
 
-/// Compares two nodes by locking a random key through both. This needs no permission beyond those of a lock, and works
-/// behind proxies that hide the run id. Returns by `limit`.
+/// Determines whether two nodes are the same server, by locking a random key through both. Returns by `limit`.
+///
+/// This needs no permission beyond those of a lock, and works behind proxies that hide the run id.
 pub async fn compare_servers(
     environment: &Environment,
     first: &dyn Node,
@@ -197,6 +205,9 @@ impl Probe {
         identity.unwrap_or(Identity::Unknown)
     }
 
+    /// Acquires and releases the key through both nodes. Returns `None` if a request fails or the replies are
+    /// inconsistent.
+    ///
     /// The releases confirm the result. A key that expired between the two acquires looks like two servers, but only
     /// two servers can both delete it.
     async fn observe(&self, first: &dyn Node, second: &dyn Node) -> Option<Identity> {

@@ -1,4 +1,9 @@
-//! Marks of completed jobs and spent tickets that a node has missed because it was unreachable.
+//! Stores the marks that a node missed while it was unreachable.
+//!
+//! A *mark* is a key that a release writes to record that a run-once job is done or a ticket is spent. Marks live much
+//! longer than locks, and survive more data loss if more nodes have them. Each node therefore has a bounded in-memory
+//! queue of missed marks, which `cleanup.rs` sends after the node reconnects. This is best effort: the queue drops its
+//! oldest marks when it is full, and is lost when the process exits.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,14 +17,14 @@ const KEYS_MAX: usize = 16_384;
 /// How many marks are sent before waiting for their replies. Lock requests queue behind them.
 const BATCH: usize = 64;
 
-/// The marks that one node still needs. One task per node sends them after it reconnects. Closing the client does not
-/// wait for that task.
+/// The marks that one node still needs. One task per node sends them after the node reconnects. Closing the client does
+/// not wait for that task.
 #[derive(Default)]
 pub(super) struct Backlog(Mutex<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// Oldest first.
+    /// The queued marks, oldest first.
     marks: VecDeque<Mark>,
     /// The sum of [`Mark::keys`].
     keys: usize,

@@ -1,4 +1,14 @@
-//! What claiming and adopting share: votes, the agreement on a fencing token, and the validity.
+//! Counts the votes of the nodes, and turns a majority into a valid lease.
+//!
+//! A [`Tally`] holds one vote per configured node. A [`Ballot`] adds the steps that acquiring and adopting a lock
+//! share:
+//!
+//! 1. Start the validity before the first request is sent, so that the lease expires before any of its keys.
+//! 2. After a majority has granted, agree on a *fencing token*: a number that increases with each holder
+//!    (`fencing.rs`).
+//! 3. Check that the validity has not expired in the meantime.
+//!
+//! The caller sends the requests, interprets refusals, and undoes a failed attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,52 +26,53 @@ use crate::quorum::node_set::{NodeSet, PerNode};
 use crate::quorum::round::Round;
 use crate::types::{BootTime, Fencing, FencingToken, InjectedBug, Keys, OwnerToken, deadline};
 
-/// A lock won.
+/// A successfully acquired lock.
 #[derive(Debug)]
 pub struct Acquired {
-    /// What is held.
+    /// The state that is needed to renew and release the lock.
     pub held: HeldLock,
-    /// Until when, unless renewed.
+    /// The time at which the lease expires unless it is renewed.
     pub deadline: BootTime,
     /// The nodes whose grants were counted, one bit for each.
     pub granted_by: u32,
-    /// True if the caller had to wait for it, so other clients may want it as well.
+    /// True if the caller had to wait for the lock, so other clients may want it too.
     pub queued: bool,
-    /// True where the node that keeps the queue has another one's key.
+    /// True if the majority granted the lock although the queue node has another owner's key.
     pub bypassed_queue_node: bool,
-    /// The list of nodes that it was won on.
+    /// The node list on which the lock was acquired.
     pub nodes: Arc<NodeSet>,
-    /// Until it is known to be held, which a change of the list waits for.
+    /// A token that delays the completion of a node list change until the new lease is registered.
     pub voting: TaskToken,
 }
 
-/// Why a lock was not won.
+/// The reason why an attempt did not acquire the lock.
 #[derive(Debug)]
 pub enum FailReason {
-    /// The votes.
+    /// No majority granted the lock.
     Vote(VoteFailure),
-    /// The home node could not serve; another may.
+    /// The queue node failed or timed out. The caller can retry with another queue node.
     QueueNodeFailed,
-    /// A majority granted, but too late.
+    /// A majority granted the lock, but the lease's validity had already expired.
     ValidityExpired,
-    /// The servers contradict the configuration; trying again cannot help.
+    /// The servers contradict the configuration. Retrying cannot help.
     Misconfigured(Error),
 }
 
-/// The error where two entries of the node list turn out to be one server, which would vote twice.
+/// Returns the error for a server that appears twice in the node list, and would therefore vote twice.
 pub(crate) fn duplicate_node_error(node: usize) -> Error {
     let message = "is the same server as another entry: it already held this attempt's own token";
     Error::config(format!("nodes[{node}]"), message)
 }
 
-/// The votes of one attempt, from the moment before the first byte is sent.
+/// The state of one attempt to acquire or adopt a lock: its requests, votes, fencing counters and validity.
 pub(crate) struct Ballot<'a> {
     pub(crate) nodes: &'a Arc<NodeSet>,
     pub(crate) round: Round<'a>,
     pub(crate) tally: Tally,
     pub(crate) held: HeldLock,
+    /// What each granting node reported about its fencing counter.
     counters: PerNode<FenceStatus>,
-    /// What was proposed as the fencing token.
+    /// The fencing token that this attempt proposed.
     proposed: Option<FencingToken>,
     start: BootTime,
     deadline: BootTime,
@@ -70,7 +81,7 @@ pub(crate) struct Ballot<'a> {
 }
 
 impl<'a> Ballot<'a> {
-    /// No vote in; the validity begins now.
+    /// Creates a ballot without votes. The validity starts now, so call this before sending any request.
     pub(crate) fn new(
         nodes: &'a Arc<NodeSet>,
         keys: &Keys,
@@ -87,7 +98,7 @@ impl<'a> Ballot<'a> {
         };
         Ballot {
             nodes,
-            // A split vote holds keys that block other clients, so it does not wait long for the deciding node.
+            // A split vote holds keys that block other clients, so do not wait long for the deciding node.
             round: Round::tracking_contention(nodes, timeout, keys)
                 .with_grace(nodes.env.settings.stall_timeout(terms.ttl)),
             tally: Tally::new(nodes.size(), nodes.quorum()),
@@ -113,7 +124,7 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// The claim to put to the nodes.
+    /// Returns the claim to send to the nodes, with a new proposal for the fencing token.
     pub(crate) fn new_claim(&mut self) -> Claim {
         let proposal = self.nodes.env.proposal();
         self.proposed = proposal.and_then(FencingToken::new);
@@ -128,13 +139,14 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// Counts a grant and what the fencing counter said.
+    /// Records a grant and the state of the node's fencing counter.
     pub(crate) fn record_grant(&mut self, node: usize, counted: FenceStatus) {
         self.tally.set(node, Vote::For);
         let unchanged = self.nodes.env.bugs.has(InjectedBug::UnchangedCounterCounts);
         self.counters[node] = match counted {
-            // The key and the counter are two plain commands. That the key was still ours at
-            // the second is sure as long as clocks are; half the ttl leaves no doubt of even those.
+            // Without a script, setting the key and raising the counter are two commands. The counter is valid only if
+            // the key had not expired between them. Distrust a reply that took more than half the TTL, so that this
+            // holds even with a badly drifting clock.
             FenceStatus::Raised(_)
                 if self.nodes.env.now() > self.start + self.held.ttl.as_duration() / 2 =>
             {
@@ -147,18 +159,18 @@ impl<'a> Ballot<'a> {
         };
     }
 
-    /// A grant at what was proposed, which only a planted bug makes up.
+    /// Returns a counter that equals the proposal. Only an injected bug uses this.
     pub(crate) fn counter_at_proposal(&self) -> FenceStatus {
         self.proposed
             .map_or(FenceStatus::Unused, FenceStatus::Raised)
     }
 
-    /// Gives the round one more node timeout: a second step has begun.
+    /// Allows up to one more node timeout for a second step of the round.
     pub(crate) fn extend_timeout(&mut self) {
         self.round.extend_timeout(self.timeout);
     }
 
-    /// The majority has granted: agrees on the fencing token and checks the validity.
+    /// Agrees on the fencing token and checks the validity. Call this after a majority has granted the lock.
     pub(crate) async fn finish(&mut self) -> Result<Acquired, FailReason> {
         self.held.fence = self.agree_on_token().await?;
         let now = self.nodes.env.now();
@@ -190,7 +202,8 @@ impl<'a> Ballot<'a> {
         })
     }
 
-    /// The token a quorum of the granting nodes has, brought about first where they differ.
+    /// Returns the fencing token that a majority of granting nodes has. Runs a second step if their counters differ.
+    /// Returns `None` if fencing is off, or is optional and unavailable.
     async fn agree_on_token(&mut self) -> Result<Option<FencingToken>, FailReason> {
         let settings = &self.nodes.env.settings;
         if settings.fencing == Fencing::Off {
@@ -220,7 +233,7 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// The largest value a counter was seen to go up to.
+    /// Returns the highest counter value that a node reached for this attempt.
     fn highest_counter(&self) -> Option<FencingToken> {
         let tokens = self.counters.iter().filter_map(|counted| match counted {
             FenceStatus::Raised(token) => Some(*token),
@@ -229,13 +242,16 @@ impl<'a> Ballot<'a> {
         tokens.max()
     }
 
-    /// Counts on the granting nodes that have not, and raises the others' counters, until a quorum
-    /// of them says the same.
+    /// Brings the counters of a majority to the same value, and returns that value.
+    ///
+    /// A granting node whose counter did not increase must first increase it. A node with a lower counter is raised to
+    /// the highest value. A reply can reveal a still higher value, which then becomes the target.
     async fn write_back(&mut self) -> Result<FencingToken, FailReason> {
         self.extend_timeout();
         let quorum = self.nodes.quorum();
         let uncounted = self.raise_request(self.nodes.env.proposal().unwrap_or(0), true);
-        // What each node was asked to raise its counter to.
+        // The last request to each node: `Some(None)` to increase the counter, `Some(Some(target))` to raise it to a
+        // target.
         let mut asked = vec![None; self.counters.len()];
         loop {
             let target = self.highest_counter();
@@ -265,7 +281,7 @@ impl<'a> Ballot<'a> {
                 Ok(Reply::Raised(Some(counter))) => {
                     self.counters[answered.node] = FenceStatus::Raised(counter);
                 }
-                // A grant that came after the majority helps as well.
+                // A grant that arrives after the majority can still contribute to the agreement.
                 Ok(Reply::Granted(grant)) => self.record_grant(answered.node, grant.fence),
                 _ => {}
             }
@@ -278,6 +294,7 @@ impl<'a> Ballot<'a> {
         }
     }
 
+    /// Returns a request that raises the counter to at least `to`. With `past`, the counter must also increase.
     fn raise_request(&self, to: u64, past: bool) -> Arc<Request> {
         let first_only = self.nodes.env.bugs.has(InjectedBug::RaiseFirstOfMulti);
         let keys = &self.held.keys;
@@ -290,9 +307,10 @@ impl<'a> Ballot<'a> {
     }
 }
 
-/// Raises the fencing counters to `to` while the lock is still `held`: true once a majority did. From
-/// then on the tokens up to `to` are the holder's to give away, because whoever wins the lock later shares a
-/// node with that majority, and there its token goes past the counter.
+/// Reserves the fencing tokens up to `to` for handovers within this client. Returns true on success.
+///
+/// Succeeds once a majority has raised its counter to `to` while it still had the key of `held`. Any later holder
+/// shares a node with that majority, and therefore gets a larger token.
 pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) -> bool {
     let mut round = Round::new(nodes, nodes.env.settings.node_timeout(held.ttl));
     let command = Arc::<Request>::from(Command::RaiseFence {
@@ -315,54 +333,54 @@ pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) 
     true
 }
 
-/// Where one node's vote stands.
+/// The vote of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vote {
-    /// Not in yet.
+    /// The node has not replied yet.
     Pending,
-    /// The node did what was asked.
+    /// The node granted the request.
     For,
-    /// It definitely did not.
+    /// The node refused the request.
     Against,
-    /// It could not say.
+    /// The node failed or timed out.
     Faulted,
-    /// It could not say, and will not until somebody changes its configuration.
+    /// The node failed, and will keep failing until its configuration changes.
     Permanent,
 }
 
-/// What the votes amount to.
+/// The result of a vote so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// A majority can still come together.
+    /// A majority is still possible.
     Pending,
-    /// A majority is for it.
+    /// A majority has granted the request.
     Won,
-    /// A majority can no longer come together.
+    /// A majority is no longer possible.
     Lost,
 }
 
-/// Why a round was not won, once it is lost.
+/// The reason why a vote was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoteFailure {
-    /// Somebody else has it, or several contenders split the votes: a majority did answer.
+    /// Enough nodes responded, but another client holds the lock or several clients split the vote.
     Contended,
-    /// Too few nodes answered.
+    /// Too few nodes could vote.
     Unavailable,
-    /// So many nodes refuse for good that no majority can answer.
+    /// So many nodes fail permanently that no majority is possible. Retrying cannot help.
     Permanent,
 }
 
-/// The votes of one round.
+/// The votes of one round, one for each configured node.
 #[derive(Debug, Clone)]
 pub struct Tally {
     quorum: usize,
     votes: PerNode<Vote>,
-    /// Votes counted beside the table; only a planted bug adds any.
+    /// Extra votes in favor. Only an injected bug adds any.
     surplus: usize,
 }
 
 impl Tally {
-    /// No vote in, of `nodes` configured nodes.
+    /// Creates a tally for `nodes` configured nodes, with all votes pending.
     pub fn new(nodes: usize, quorum: usize) -> Self {
         Tally {
             quorum,
@@ -371,22 +389,22 @@ impl Tally {
         }
     }
 
-    /// A node's vote, which replaces an earlier one of the same node.
+    /// Records the vote of `node`, replacing its earlier vote.
     pub fn set(&mut self, node: usize, vote: Vote) {
         self.votes[node] = vote;
     }
 
-    /// The planted bug: a second grant of one node is one more vote.
+    /// Injected bug: counts a node's second grant as another vote.
     pub fn count_again(&mut self) {
         self.surplus += 1;
     }
 
-    /// Where one node's vote stands.
+    /// Returns the vote of `node`.
     pub fn vote(&self, node: usize) -> Vote {
         self.votes[node]
     }
 
-    /// How many votes stand so.
+    /// Returns the number of nodes with this vote.
     pub fn count(&self, vote: Vote) -> usize {
         let counted = self.votes.iter().filter(|&&one| one == vote).count();
         if vote == Vote::For {
@@ -396,7 +414,7 @@ impl Tally {
         }
     }
 
-    /// What the votes amount to so far.
+    /// Returns the result so far.
     pub fn verdict(&self) -> Verdict {
         let granted = self.count(Vote::For);
         if granted >= self.quorum {
@@ -408,8 +426,8 @@ impl Tally {
         }
     }
 
-    /// The time is up: votes still open are faults. `refused` says of which nodes it is known that
-    /// they answered before they were asked again.
+    /// Resolves the pending votes after a timeout. A node counts as faulted, unless `refused` reports that it had
+    /// refused before it was retried.
     pub fn close(&mut self, refused: impl Fn(usize) -> bool) {
         for (node, vote) in self.votes.iter_mut().enumerate() {
             if *vote == Vote::Pending {
@@ -422,7 +440,7 @@ impl Tally {
         }
     }
 
-    /// Why the round is lost. A vote still open, where the rest decided without it, is no fault.
+    /// Returns the reason why the vote was lost. A pending vote does not count as a fault.
     pub fn failure(&self) -> VoteFailure {
         if self.count(Vote::Permanent) > self.votes.len() - self.quorum.min(self.votes.len()) {
             VoteFailure::Permanent
@@ -441,7 +459,7 @@ mod tests {
     use super::*;
     use crate::types::quorum;
 
-    /// Every combination of votes up to five nodes, against the definition written a second way.
+    /// Checks every combination of votes for up to five nodes against an independent definition.
     #[test]
     fn every_vote_table() {
         const KINDS: [Vote; 5] = [
@@ -462,7 +480,7 @@ mod tests {
                     rest /= 5;
                 }
                 let [open, granted, against, _, permanent] = counts;
-                // Twice the votes against all nodes: the majority without the quorum function.
+                // Define the majority without using `quorum`.
                 let won = 2 * granted > nodes;
                 let possible = 2 * (granted + open) > nodes;
                 let expected = match (won, possible) {

@@ -1,4 +1,13 @@
-//! One attempt to win a lock: votes, fencing token, validity; and its undoing if it is not won.
+//! Makes one attempt to acquire a lock on a majority of the nodes.
+//!
+//! Each attempt uses a new owner token, so the late cleanup of one attempt cannot delete the key of the next. Only an
+//! upgrade of a read/write lock keeps its owner. An attempt that fails or is cancelled is undone on every node that may
+//! have received it.
+//!
+//! Only the majority decides who holds the lock. The rest of this file provides fairness. Each lock has a *queue node*,
+//! which stores its wait queue. A *newcomer*, which is not in the queue, asks all nodes concurrently. It waits for the
+//! queue node only if another node, a *witness*, reports the *waiting flag* that waiters set (see `queue_node.rs`). A
+//! waiter needs the queue node to confirm that no other waiter is ahead. [`Strategy`] selects between these cases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,23 +30,23 @@ use crate::quorum::release::{downgrade, undo_claim};
 use crate::quorum::round::RoundEvent;
 use crate::types::{InjectedBug, Keys, Mode, OwnerToken, RwState};
 
-/// What is claimed, and by whom.
+/// The lock that an attempt asks for.
 #[derive(Debug, Clone)]
 pub struct ClaimTarget<'a> {
-    /// The resource.
+    /// The keys to lock.
     pub keys: &'a Keys,
-    /// How the claimant is to stand in a read/write lock; `None` for every other lock.
+    /// The requested state in a read/write lock, or `None` for other lock types.
     pub rw_state: Option<RwState>,
-    /// Of an upgrade: the owner that has the lock already, and what it goes back to where it fails.
+    /// For an upgrade, the owner that already holds the lock, and the state to restore if the upgrade fails.
     pub upgrade: Option<(&'a OwnerToken, RwState)>,
 }
 
-/// How an attempt goes about it.
+/// The order in which an attempt asks the nodes. A waiter's strategy includes its queue node and its queue position.
 #[derive(Debug, Clone)]
 pub enum Strategy {
     /// Asks all nodes concurrently, as a newcomer that yields to every waiter.
     Newcomer,
-    /// Polls the queue node, and asks the other nodes once it grants. Repeats briefly on nodes that reject.
+    /// Polls the queue node, and asks the other nodes once it grants. Briefly retries on nodes that refuse.
     QueueFirst(usize, QueuePosition),
     /// Asks all nodes concurrently, as the first waiter after its notification.
     Notified(usize, QueuePosition),
@@ -65,14 +74,14 @@ impl Strategy {
     }
 }
 
-/// A lock not won; everything that was sent is being undone.
+/// A failed attempt. Its requests are being undone in the background.
 #[derive(Debug)]
 pub struct ClaimFailure {
-    /// Why.
+    /// The reason for the failure.
     pub reason: FailReason,
-    /// What the refusals told.
+    /// The details that the refusing nodes reported.
     pub refusals: Refusals,
-    /// What each node said.
+    /// The outcome on each node.
     pub outcomes: Vec<NodeOutcome>,
 }
 
@@ -95,24 +104,24 @@ impl ClaimFailure {
     }
 }
 
-/// What the refusals of an attempt told.
+/// A summary of the refusals in one attempt. The caller uses it to decide how to wait.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Refusals {
-    /// The longest remaining time of the holder's key on any node that told.
+    /// The longest remaining TTL of the holder's key on any node that reported one.
     pub holder_ttl: Option<Duration>,
-    /// True where a foreign library holds it, which wakes nobody.
+    /// True if another library holds the lock. Its release will not notify waiters.
     pub foreign: bool,
-    /// Where the waiter stands in the queue.
+    /// The number of waiters ahead of the caller, if the queue node reported it.
     pub waiters_ahead: Option<u64>,
-    /// What keeps its place there.
+    /// The caller's sort key in the queue, with which it can restore its position.
     pub score: Option<u64>,
-    /// Which of several names it was that was not won, where a node told; of a semaphore the last slot that its
-    /// home had picked.
+    /// For a multi-resource lock, the index of the name that was refused, if a node reported it. For a semaphore, the
+    /// last slot that the queue node picked.
     pub blocked_index: Option<usize>,
 }
 
 impl Refusals {
-    /// A node refused.
+    /// Adds the refusal of one node.
     fn record(&mut self, refusal: &Refusal, is_home: bool) {
         self.foreign |= refusal.kind == RefusalKind::Foreign;
         let left = refusal.ttl_ms.map(Duration::from_millis);
@@ -127,11 +136,12 @@ impl Refusals {
     }
 }
 
-/// How long a waiter that has the home insists on the other nodes.
+/// How long a waiter keeps retrying on the other nodes after the queue node has granted the lock.
 const RETRY_WINDOW: Duration = Duration::from_millis(30);
 
-/// Tries to win what `bid` says on `terms`, once: the nodes are asked now. Cancelled at any point, it
-/// undoes what it did.
+/// Makes one attempt to acquire `target`. Sends the first requests immediately, before the future is polled.
+///
+/// A failed or cancelled attempt is undone in the background.
 pub fn claim(
     nodes: &Arc<NodeSet>,
     bid: ClaimTarget<'_>,
@@ -139,27 +149,28 @@ pub fn claim(
     approach: Strategy,
 ) -> impl Future<Output = Result<Acquired, ClaimFailure>> {
     let mut attempt = Attempt::start(nodes, &bid, terms, approach);
-    // Without the arguments beside it, it is small enough for the allocator's quick way.
+    // An `async fn` would also store the arguments, and make the future too large for the allocator's fast path.
     async move { attempt.collect_votes().await }
 }
 
-/// An attempt under way. Unless won, dropping it undoes it.
+/// An attempt in progress. Dropping it undoes it, unless it succeeded.
 struct Attempt<'a> {
     ballot: Ballot<'a>,
-    /// What the nodes are asked that heed no queue.
+    /// The request for nodes that have no special role in the queue.
     claim: Arc<Request>,
     strategy: Strategy,
-    /// What a failed upgrade goes back to.
+    /// The state to restore if this attempt is an upgrade and fails.
     rollback_state: Option<RwState>,
     queue_node_granted: bool,
     /// The nodes whose queues may hold waiters that are ahead of the caller.
     queue_nodes: NodeMask,
-    /// A node that granted has the waiting flag.
+    /// True if a granting node reported the waiting flag.
     saw_flag: bool,
+    /// The end of the [`RETRY_WINDOW`]. Set when the queue node grants.
     retry_until: Option<Instant>,
-    /// Nodes that refused and are asked again, and when.
+    /// The nodes that refused and have not been retried since.
     to_retry: Vec<usize>,
-    /// Nodes that were asked again: each has answered at least once.
+    /// The nodes that were retried. Each has refused at least once.
     retried: BTreeSet<usize>,
     retry_at: Option<Instant>,
     retry_delay: Duration,
@@ -175,7 +186,7 @@ impl<'a> Attempt<'a> {
         approach: Strategy,
     ) -> Self {
         let approach = match approach {
-            // Which slots the others are asked for is known once the home has picked them.
+            // The other nodes cannot be asked until the queue node has picked the semaphore's slots.
             Strategy::Notified(home, place) | Strategy::BypassQueueNode(home, place)
                 if bid.keys.is_slot_choice_pending() =>
             {
@@ -187,8 +198,8 @@ impl<'a> Attempt<'a> {
         let token = owner.unwrap_or_else(|| nodes.env.fresh_token());
         let mut ballot = Ballot::new(nodes, bid.keys, terms, token);
         ballot.held.rw_state = bid.rw_state;
-        // Writers make their intent known on every node, and on every node newcomers heed it. Of those who wait, the
-        // writers would find themselves before them there.
+        // A waiting writer registers its intent on every node, and newcomers yield to it on every node. A waiting
+        // writer must skip that check, because its own intent would block it.
         let heeds_writers = bid.rw_state.is_some_and(|stance| match approach {
             Strategy::Newcomer => true,
             Strategy::BypassQueueNode(..) => stance.mode != Mode::Write,
@@ -231,12 +242,13 @@ impl<'a> Attempt<'a> {
         self.strategy.queue_node()
     }
 
-    /// True while the home has not answered, or is not there to answer.
+    /// Returns true if the caller is a waiter and its queue node has not replied yet.
     fn queue_node_is_pending(&self) -> bool {
         self.queue_node()
             .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Pending)
     }
 
+    /// Sends the requests with which the strategy starts.
     fn send_first_requests(&mut self, claim: Claim) {
         let Some((home, place)) = self.strategy.queue_entry() else {
             return self.send_as_newcomer(&claim);
@@ -318,7 +330,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Counts answers until the attempt is decided.
+    /// Counts replies until the attempt is decided.
     async fn collect_votes(&mut self) -> Result<Acquired, ClaimFailure> {
         loop {
             let insisting = self.may_retry() && !self.to_retry.is_empty();
@@ -377,7 +389,7 @@ impl<'a> Attempt<'a> {
             && self.queue_nodes.iter().any(is_taken)
     }
 
-    /// Counts one answer; a reason where it decides the attempt by itself.
+    /// Records one reply. Returns a reason if this reply alone fails the attempt.
     fn record_reply(&mut self, answered: Response) -> Option<FailReason> {
         let node = answered.node;
         let (is_home, keys) = (self.queue_node() == Some(node), &self.ballot.held.keys);
@@ -414,8 +426,8 @@ impl<'a> Attempt<'a> {
                 if self.has_bug(InjectedBug::FaultCountsAsGrant) {
                     self.ballot.tally.set(node, Vote::For);
                 }
-                // The reply may have been lost after the server ran the command: on a new
-                // connection it tells whether the key there is ours.
+                // The server may have run the command before the connection broke. Repeating the request on a new
+                // connection shows whether the key is ours.
                 let lost_reply = fault.may_have_run && fault.class == FaultClass::Disconnected;
                 if lost_reply && !is_home && self.ballot.round.request_count(node) == 1 {
                     self.ballot.tally.set(node, Vote::Pending);
@@ -426,7 +438,7 @@ impl<'a> Attempt<'a> {
         is_home.then_some(FailReason::QueueNodeFailed)
     }
 
-    /// Asks the nodes that refused again: their holder's release may be on its way to them.
+    /// Retries on the nodes that refused, because the previous holder's release may not have reached them yet.
     fn retry_refused(&mut self) {
         self.retry_delay = (self.retry_delay * 2).max(Duration::from_millis(1));
         self.retry_at = Some(Instant::now() + self.retry_delay);
@@ -437,7 +449,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Counts a grant; an error where two entries of the node list turn out to be one server.
+    /// Records a grant. Returns an error if it shows that two entries of the node list are the same server.
     fn record_grant(&mut self, node: usize, grant: Grant) -> Result<(), Error> {
         if grant.already_owned
             && self.ballot.round.request_count(node) == 1
@@ -475,7 +487,7 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Counts a refusal; true where it decides the attempt.
+    /// Records a refusal. Returns true if this refusal alone fails the attempt.
     fn record_refusal(&mut self, node: usize, refusal: Refusal) -> bool {
         let some_count = self.has_bug(InjectedBug::SomeOfMultiCount);
         if some_count && refusal.key_index > Some(0) && refusal.kind == RefusalKind::Held {
@@ -487,8 +499,9 @@ impl<'a> Attempt<'a> {
         let is_home = self.queue_node() == Some(node);
         self.refusals.record(&refusal, is_home);
         if is_home {
-            // Where it says that others go first, they do. That somebody has the lock is for the majority to say, where
-            // the others were asked as well. Whom the home of a read/write lock calls in vain is late for its turn.
+            // The queue node decides the order of waiters. But its key may be stale, so the majority decides whether
+            // the lock is held, if the other nodes were asked too. A notified waiter of a read/write lock is an
+            // exception: a refusal means that it missed its turn.
             let asks_home_only = match self.strategy {
                 Strategy::QueueFirst(..) => true,
                 Strategy::Notified(..) => self.ballot.held.rw_state.is_some(),
@@ -511,7 +524,7 @@ impl<'a> Attempt<'a> {
         self.retry_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// The majority has granted: agrees on the fencing token and checks the validity.
+    /// Completes an attempt that a majority has granted: agrees on the fencing token and checks the validity.
     async fn finish(&mut self) -> Result<Acquired, ClaimFailure> {
         if self.may_take_slots_of_waiter() {
             return Err(self.failure(FailReason::Vote(VoteFailure::Contended)));
@@ -555,7 +568,7 @@ impl Drop for Attempt<'_> {
                 .queue_node()
                 .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Against)
         {
-            // The home alone was asked, and said no: there is nothing to undo.
+            // Only the queue node was asked, and it refused. There is nothing to undo.
             return;
         }
         if self.has_bug(InjectedBug::ReleaseOnlyWhereGranted) {
@@ -600,7 +613,8 @@ fn amended(request: &Arc<Request>, change: impl FnOnce(&mut Claim)) -> Arc<Reque
     Command::Acquire(claim).into()
 }
 
-/// True where the home picked what `keys` want; of other locks there is nothing to pick.
+/// Returns true if the queue node picked the requested number of distinct slots, all within the semaphore's limit. Also
+/// returns true if there were no slots to pick.
 fn are_valid_slots(keys: &Keys, slots: &[u32]) -> bool {
     let different: BTreeSet<&u32> = slots.iter().collect();
     let wanted =
@@ -610,7 +624,7 @@ fn are_valid_slots(keys: &Keys, slots: &[u32]) -> bool {
     !keys.is_slot_choice_pending() || wanted && possible
 }
 
-/// The planted bug: each node is asked for any slots, as a counting semaphore per node would be.
+/// Injected bug: lets each node pick its own slots, like a separate counting semaphore on each node.
 fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
     let claim = match &***claim {
         Command::Acquire(claim) if claim.keys.is_semaphore() => claim,

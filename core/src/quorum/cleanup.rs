@@ -1,5 +1,14 @@
-//! Clean-up that does not give up: a release or roll-back goes to every node that may hold
-//! something, again after every reconnect, until the answer is definite or the key has expired.
+//! Delivers a release or a rollback to every node that may have a key, and retries until it succeeds.
+//!
+//! A key that is left behind blocks its node for a whole TTL. A cleanup therefore continues in the background, across
+//! reconnects, until each node has replied conclusively or the key has expired.
+//!
+//! On one connection, the cleanup runs after the request that it undoes. But a request on a broken connection may reach
+//! the server later than the cleanup. In that case the cleanup writes a *tombstone*: a temporary key that makes the
+//! server reject the late request. See "Nothing is left behind" in `docs/proofs.md`.
+//!
+//! A release can also write a *mark*, which records that a job is done or a ticket is spent. Marks outlive the lock, so
+//! undelivered marks go to the node's backlog and are sent when it reconnects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,35 +23,36 @@ use crate::quorum::node_set::{CleanupGuard, NodeSet, PerNode};
 use crate::quorum::round::Sent;
 use crate::types::{Keys, Ttl};
 
-/// A timer that fires this late means that the process was stopped, or the machine suspended.
+/// A timer that fires this late shows that the process was stopped or the machine was suspended.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(50);
-/// How often a clean-up that waits for a node looks whether its own process was stopped meanwhile, at most; and how often
-/// in all, because there may be one for each lock that was given back.
+/// The shortest interval between checks for a suspended process, and the most checks in one retry period. The count is
+/// limited because every released lock may have a waiting cleanup.
 const SUSPEND_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SUSPEND_CHECKS_MAX: u32 = 64;
-/// How long a clean-up rests at most before it asks a node again.
+/// The longest delay between retries on one node.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
-/// The same where the node refuses all writes: that may last for hours, and each job done meanwhile has a mark for it.
+/// The longest delay between retries on a node that rejects all writes. That can last for hours, and every job that
+/// completes in the meantime adds a cleanup.
 const READ_ONLY_RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
-/// A node that is silent for so long is given up; an answer later than that waited for this process.
+/// A connection that is silent for this long has been closed. A later reply shows that this process was suspended.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A clean-up under way: the first commands are already queued at their nodes, in order behind
-/// whatever they undo. Whether or not anybody listens, it goes on by itself.
+/// A cleanup in progress. Its first commands are already queued, after the requests that they undo. It continues in the
+/// background if this handle is dropped.
 pub struct Cleanup {
     job: Arc<Job>,
     pending: usize,
 }
 
-/// What is cleaned up, and for how long that can matter. Told a node's answer, it passes it on and
-/// sees to the rest where that is not definite.
+/// The shared state of one cleanup. It forwards each node's first reply to the [`Cleanup`], and starts a retry task if
+/// that reply is not conclusive.
 struct Job {
     nodes: Arc<NodeSet>,
     command: Command,
     ttl: Ttl,
-    /// Where the plain command was sent behind an unanswered one, which it must not overtake.
+    /// The nodes on which the cleanup follows the original request on the same connection, and needs no tombstone.
     in_order: PerNode<Sent>,
-    /// Where what is cleaned up may come late.
+    /// The nodes on which the original request may arrive after the cleanup.
     late: Vec<Sent>,
     started_at: Instant,
     deadline: Instant,
@@ -50,9 +60,10 @@ struct Job {
 }
 
 impl Cleanup {
-    /// Sends `command` to each node that was `asked`; one that remembers itself where it finds nothing goes
-    /// where an earlier connection may still deliver what it undoes. It matters for as long as a key
-    /// with `ttl` can live. What is for the queue alone goes to `home` alone.
+    /// Sends `command` to the nodes in `asked`, with a tombstone if the original request may still arrive there.
+    ///
+    /// `ttl` is the lifetime of the keys to remove. Retries stop after twice that time. Only `queue_node` gets the
+    /// parts of the command that concern the queue.
     pub fn start(
         nodes: &Arc<NodeSet>,
         asked: &[Sent],
@@ -60,8 +71,8 @@ impl Cleanup {
         home: Option<usize>,
         command: Command,
     ) -> Self {
-        // A node that is down and was never asked needs no cleaning up; insisting on it would keep a
-        // client from closing for as long as a key could live there.
+        // Skip nodes that never got the request because they are down. Retrying there would only delay closing the
+        // client.
         let asked = asked
             .iter()
             .filter(|sent| !sent.was_never_sent(nodes))
@@ -73,7 +84,7 @@ impl Cleanup {
                 false => behind.push(sent),
             }
         }
-        // Whoever waits is called from there, and need not wait for what is said to the others.
+        // Send to the queue node first, because it notifies the next waiter.
         if let Some(at) = behind.iter().position(|sent| home == Some(sent.node)) {
             behind[..=at].rotate_right(1);
         }
@@ -93,7 +104,7 @@ impl Cleanup {
             in_order: behind,
             late,
             started_at: since,
-            // What is undone may come as late as its ttl is long, and the key then lives for one more.
+            // The original request may arrive up to one TTL late, and its key then lives for another TTL.
             deadline: since + 2 * ttl.as_duration(),
             mailbox: Mailbox::default(),
         });
@@ -107,7 +118,8 @@ impl Cleanup {
             }
         }
         let alike = job.command.is_same_for_all_nodes();
-        // Made where they are needed, and once.
+        // The command has four variants: for the queue node or not, and with the fencing token or not. Build each at
+        // most once.
         let mut requests: [Option<Arc<Request>>; 4] = Default::default();
         for sent in &job.in_order {
             let (is_home, raised) = (alike || home == Some(sent.node), sent.raised);
@@ -118,7 +130,8 @@ impl Cleanup {
         Cleanup { job, pending: open }
     }
 
-    /// The next node's definite word, or that it is not known yet; `None` once each has answered.
+    /// Returns the next node's index and first reply, or `None` after all nodes have replied. An error means that the
+    /// result on that node is not known yet.
     pub async fn next(&mut self) -> Option<(usize, Result<ReleaseStatus, Fault>)> {
         if self.pending == 0 {
             return None;
@@ -132,12 +145,13 @@ impl Cleanup {
 impl Listener for Job {
     fn on_response(&self, answered: Response) {
         let node = answered.node;
-        // The connection may have ended between handing the command over and sending it: then it went
-        // on the next one, ahead of what it was meant to follow.
+        // If the connection broke while the cleanup was queued, it was sent on the next connection. It may then have
+        // overtaken the request that it undoes.
         let mut behind = self.in_order.iter();
         let overtook = behind.any(|sent| sent.node == node && sent.may_arrive_late(&self.nodes));
-        // Whether a node ever did what is cleaned up shows only now, by its answers in order. One that refuses
-        // everything would else be asked again and again for each lock. A mark it is to have all the same.
+        // Replies arrive in order, so it is known by now whether the original request ran. If it did not, a failed
+        // cleanup needs no retry. Otherwise a node that rejects everything would be retried for every lock. A mark must
+        // still be written, though.
         let marks = self.command.marks_done();
         let is_clean = |sent: &Sent| match marks {
             true => sent.was_never_sent(&self.nodes),
@@ -178,12 +192,13 @@ impl Listener for Job {
 }
 
 impl Job {
-    /// The command where the acquire may still arrive behind it: if the key is missing, it leaves a tombstone.
+    /// Returns the command with a tombstone, for nodes on which the original request may still arrive.
     fn with_tombstone(&self) -> Arc<Request> {
         self.command.with_tombstone(self.ttl.as_millis()).into()
     }
 
-    /// Somebody waits who was not called; the next release will be said so that it calls.
+    /// Notifies a waiter that the release found but did not notify. Also marks the lock as contended, so that the next
+    /// release notifies the waiter directly.
     fn notify_waiter(&self, node: usize, keys: &Keys, found: ReleaseStatus) {
         self.nodes.env.contention.insert(&keys.queue_key());
         let call = Command::NotifyNext {
@@ -195,7 +210,7 @@ impl Job {
     }
 }
 
-/// Repeats the clean-up on one node until its word is definite or the key has expired.
+/// Retries the cleanup on one node until it succeeds, the keys have expired, or the client is closed.
 async fn retry_on_node(
     nodes: &Arc<NodeSet>,
     index: usize,
@@ -205,7 +220,7 @@ async fn retry_on_node(
 ) {
     let node = &nodes.all[index];
     let mut due = Instant::now();
-    // However late it became known that this is needed, there is time for one try.
+    // Allow time for one attempt, even if the first reply came after the deadline.
     let mut until = until.max(due + nodes.env.settings.connect_timeout.min(ttl.as_duration()));
     let look_every =
         SUSPEND_CHECK_INTERVAL.max(until.saturating_duration_since(due) / SUSPEND_CHECKS_MAX);
@@ -219,7 +234,7 @@ async fn retry_on_node(
                 // The keys have expired, but a mark is needed for much longer.
                 return send_mark_later(nodes, index, entombed, since);
             }
-            // What this undoes may have arrived while the process was stopped.
+            // The original request may have arrived while the process was suspended, so wait for another TTL.
             (until, was_stopped) = (now + ttl.as_duration(), false);
         }
         due = until.min(now + look_every);
@@ -232,7 +247,7 @@ async fn retry_on_node(
             Ok(Err(_)) => return,
         }
         let (mailbox, asked) = (Mailbox::new(), Instant::now());
-        // A mark ends there when it ends on the nodes that were told at once.
+        // Make the mark expire at the same time as on the nodes that got it immediately.
         let entombed = with_remaining_retention(entombed, since.elapsed()).into();
         nodes.submit(index, &entombed, until, Arc::clone(&mailbox) as _);
         let (least, most) = match release_status(mailbox.next().await.result) {
@@ -250,7 +265,7 @@ async fn retry_on_node(
     }
 }
 
-/// A release said so much later: the mark it leaves is for the rest of its time.
+/// Returns `command` with the retention of its mark, if any, reduced by `elapsed`.
 fn with_remaining_retention(command: &Command, by: Duration) -> Command {
     let mut command = command.clone();
     if let Command::Release(release) = &mut command
@@ -262,7 +277,7 @@ fn with_remaining_retention(command: &Command, by: Duration) -> Command {
     command
 }
 
-/// A word that settles the matter; a key of a foreign type is certainly not ours.
+/// Converts a reply to the status of a release. A key of another Redis type counts as another owner's key.
 fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> {
     match result {
         Ok(Reply::Released(word) | Reply::ReleasedWithWaiters(word)) => Ok(word),
@@ -316,7 +331,7 @@ async fn drain(nodes: Arc<NodeSet>, node: usize) {
         let mut sent = Vec::new();
         for mark in batch {
             let release = with_remaining_retention(&mark.release, mark.released_at.elapsed());
-            // Otherwise its retention has expired.
+            // Skip a mark whose retention has expired in the meantime.
             if release.marks_done() {
                 let mailbox = Mailbox::new();
                 let listener = Arc::clone(&mailbox) as _;

@@ -1,5 +1,11 @@
-//! Which resources several clients want: they are asked for through the queue at once, instead of
-//! at all nodes and in vain.
+//! Remembers for a short time which locks are contended.
+//!
+//! An acquire normally asks all nodes concurrently, which is fastest for a free lock. For a contended lock that attempt
+//! would fail and have to be undone. If the lock is in this cache, the acquire joins the lock's wait queue directly,
+//! and the release notifies the next waiter directly. The engine uses the same type for other short-lived facts about
+//! locks.
+//!
+//! The cache only affects performance. Mutual exclusion does not depend on it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,47 +15,47 @@ use tokio::time::Instant;
 
 use crate::types::Keys;
 
-/// How long a resource counts as wanted after it last showed.
+/// How long a lock counts as contended after contention was last seen.
 const DEFAULT_LIFETIME: Duration = Duration::from_millis(300);
-/// Below this size, entries that are out of date are not worth removing.
+/// The size below which expired entries are not worth removing.
 const PRUNE_MIN: usize = 256;
 
-/// What one client knows of the locks that others want.
+/// A set of locks in which each entry expires after a short time.
 #[derive(Debug, Default)]
 pub struct ContentionCache(Mutex<Entries>);
 
 #[derive(Debug, Default)]
 struct Entries {
-    /// Until when each counts.
+    /// The expiry time of each entry.
     expiry: BTreeMap<Keys, Instant>,
-    /// How many are too many to keep those among them that no longer count.
+    /// The size at which expired entries are removed next.
     prune_at: usize,
 }
 
 impl ContentionCache {
-    /// Others want `keys` as well.
+    /// Adds `keys` for the default lifetime of 300 ms.
     pub fn insert(&self, keys: &Keys) {
         self.insert_for(keys, DEFAULT_LIFETIME);
     }
 
-    /// Records `keys` for `duration`.
+    /// Adds `keys` for `duration`.
     pub fn insert_for(&self, keys: &Keys, duration: Duration) {
         let now = Instant::now();
         let mut wanted = self.entries();
         if wanted.expiry.len() >= wanted.prune_at.max(PRUNE_MIN) {
             wanted.expiry.retain(|_, until| *until > now);
-            // Twice those that are left: else each note would sweep where thousands are wanted at a time.
+            // Doubling the threshold avoids a full scan on every insert when thousands of entries are live.
             wanted.prune_at = 2 * wanted.expiry.len();
         }
         wanted.expiry.insert(keys.clone(), now + duration);
     }
 
-    /// Nobody else wants `keys` any more.
+    /// Removes `keys`.
     pub fn remove(&self, keys: &Keys) {
         self.entries().expiry.remove(keys);
     }
 
-    /// True where others wanted `keys` lately.
+    /// Returns true if `keys` has an entry that has not expired.
     pub fn contains(&self, keys: &Keys) -> bool {
         let wanted = self.entries();
         let until = wanted.expiry.get(keys);
@@ -65,7 +71,7 @@ impl ContentionCache {
 mod tests {
     use super::*;
 
-    /// Each note swept all of them: with 3,000 names wanted at a time it took 140 µs, on the engine's thread.
+    /// A scan on every insert would block the engine's thread for about 140 µs with 3,000 live entries.
     #[tokio::test(start_paused = true)]
     async fn thousands_that_are_wanted_are_not_swept_for_each_note() {
         let crowd = ContentionCache::default();

@@ -1,4 +1,8 @@
-//! What the operations of one client need beside its nodes.
+//! The services that all operations of one client share: clock, randomness, task spawner and settings.
+//!
+//! Operations get the time for lease validity, random numbers and new tasks only from the [`Environment`]. The
+//! simulation can therefore replace all three and run the real engine deterministically. The environment also tracks
+//! running operations, so that closing the client can wait for them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,62 +21,63 @@ use crate::types::{
     BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, OwnerLabel, OwnerToken,
 };
 
-/// A task that outlives the call which started it.
+/// A background task, which may outlive the call that started it.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Starts tasks on the engine's runtime.
+/// The interface through which the engine starts all its tasks. Tests replace it to pause a simulated process.
 pub trait Spawn: Send + Sync + 'static {
-    /// Runs `task` to its end, whatever becomes of the caller.
+    /// Runs `task` to completion, even if the caller is cancelled.
     fn spawn(&self, task: Task);
 
-    /// The same for a task that somebody waits for and that nothing stands in the way of: where that is
-    /// faster, it may begin on the caller's thread.
+    /// Runs `task` to completion, and may start it on the caller's thread if that is faster. Use this only if a caller
+    /// waits for the task, and the task need not be ordered after other work.
     fn spawn_eager(&self, task: Task) {
         self.spawn(task);
     }
 
-    /// The same for a task that its caller awaits at once, and so may poll by itself.
+    /// Runs `task` to completion. May return a handle through which the caller polls the task on its own runtime. Use
+    /// this only if the caller awaits the task immediately.
     fn spawn_caller_polled(&self, task: Task) -> Option<Arc<dyn CallerPolled>> {
         self.spawn(task);
         None
     }
 }
 
-/// A task that its caller polls. It comes to its end even if the caller stops doing so.
+/// A task that its caller polls. The engine completes the task if the caller stops polling.
 pub trait CallerPolled: Send + Sync {
-    /// Polls the task, unless it is over or the engine has taken it back.
+    /// Polls the task, unless it has finished or the engine has taken it over.
     fn poll(&self, context: &mut Context<'_>);
 
-    /// Leaves the rest to the engine. Whoever drops the loan before the task's end has to.
+    /// Lets the engine complete the task. The caller must call this before dropping the handle of an unfinished task.
     fn return_to_engine(&self);
 }
 
-/// What the operations of one client need beside its nodes: the same whichever list of nodes it uses.
+/// The services and settings of one client. They stay the same when the client changes its node list.
 pub struct Environment {
-    /// Validity is judged by this clock.
+    /// The clock that decides whether a lease is valid.
     pub clock: Arc<dyn Clock>,
-    /// Tokens and jitter come from here.
+    /// The source of randomness for owner tokens and jitter.
     pub entropy: Arc<dyn Entropy>,
-    /// Runs what outlives a call.
+    /// The spawner for background tasks.
     pub spawner: Arc<dyn Spawn>,
-    /// What is under way.
+    /// The running operations, which closing the client waits for.
     pub tasks: Arc<TaskTracker>,
-    /// What other clients want as well.
+    /// The locks that other clients have recently wanted too.
     pub contention: ContentionCache,
-    /// What this client proposed as fencing tokens.
+    /// The source of proposals for fencing tokens.
     pub proposals: TokenProposer,
-    /// How nodes that lost data are kept from voting; `None` where they are not.
+    /// The configuration of the restart guard, or `None` if the guard is off.
     pub markers: Option<MarkerConfig>,
     /// The client's options.
     pub settings: Settings,
-    /// Who this client says it is.
+    /// The description of this client that is embedded in its owner tokens.
     pub label: OwnerLabel,
-    /// Safety rules broken on purpose, in tests.
+    /// The bugs that a test has injected. Empty in production.
     pub bugs: InjectedBugs,
 }
 
 impl Environment {
-    /// Starts a task that closing waits for.
+    /// Starts a background task. Closing the client waits for it.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let work = self.tasks.token();
         self.spawner.spawn(Box::pin(async move {
@@ -81,7 +86,7 @@ impl Environment {
         }));
     }
 
-    /// The engine's time.
+    /// Returns the current time on the clock that decides validity.
     pub fn now(&self) -> BootTime {
         if self.bugs.has(InjectedBug::WallClock) {
             return BootTime::from_nanos(self.clock.wall_micros() * 1000);
@@ -89,7 +94,7 @@ impl Environment {
         self.clock.now()
     }
 
-    /// An owner token never used before.
+    /// Returns a new random owner token.
     pub fn fresh_token(&self) -> OwnerToken {
         if self.bugs.has(InjectedBug::OneTokenPerClient) {
             let text = format!("q1.{:0>40}.{}", self.label.as_str().len(), self.label);
@@ -100,7 +105,7 @@ impl Environment {
         OwnerToken::random(&*self.entropy, &self.label)
     }
 
-    /// A random span from zero to `most`: full jitter.
+    /// Returns a uniformly random duration between zero and `max`.
     pub fn jitter(&self, most: Duration) -> Duration {
         let mut bytes = [0; 8];
         self.entropy.fill(&mut bytes);
@@ -108,42 +113,42 @@ impl Environment {
         most.mul_f64(share as f64 / (1u64 << 53) as f64)
     }
 
-    /// A fencing token to propose; `None` where leases carry none.
+    /// Returns the next fencing token to propose, or `None` if fencing is off.
     pub fn proposal(&self) -> Option<u64> {
         let wall = || self.clock.wall_micros();
         (self.settings.fencing != Fencing::Off).then(|| self.proposals.next(wall()))
     }
 }
 
-/// Counts work under way.
+/// A counter of running operations, on which a task can wait.
 #[derive(Debug, Default)]
 pub struct TaskTracker {
     count: AtomicUsize,
     progress: Notify,
 }
 
-/// One piece of work; it is under way for as long as this lives.
+/// One operation of a [`TaskTracker`]. The operation counts as running until the token is dropped.
 #[derive(Debug)]
 pub struct TaskToken(Arc<TaskTracker>);
 
 impl TaskTracker {
-    /// Begins a piece of work.
+    /// Registers a running operation.
     pub fn token(self: &Arc<Self>) -> TaskToken {
         self.count.fetch_add(1, Ordering::SeqCst);
         TaskToken(Arc::clone(self))
     }
 
-    /// True where nothing is under way.
+    /// Returns true if no operation is running.
     pub fn is_idle(&self) -> bool {
         self.count.load(Ordering::SeqCst) == 0
     }
 
-    /// Something else has ended that somebody may wait for.
+    /// Makes [`TaskTracker::wait_until`] check its condition again, after a change that the tracker does not count.
     pub(super) fn notify(&self) {
         self.progress.notify_waiters();
     }
 
-    /// Ends once `is_over` says so, which is asked whenever something has ended.
+    /// Waits until `condition` returns true. Checks it whenever the tracker becomes idle or is notified.
     pub async fn wait_until(&self, is_over: impl Fn() -> bool) {
         loop {
             let less = self.progress.notified();

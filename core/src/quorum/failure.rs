@@ -1,8 +1,7 @@
-//! Retries a call that failed only because a node that the majority needs is slow.
+//! Handles a round in which too few nodes could vote: decides whether to retry, and explains the failure to the user.
 //!
-//! A connection rejects new requests while it is stalled, and is replaced after a second of silence. Both end a round
-//! long before the default node timeout, so the call starts another round until that timeout has passed. An explicit
-//! `node_timeout` is strict and allows no retry.
+//! Both decisions are based on the *outcomes* of the round, which record each node's reply or fault. A node can respond
+//! and still have no vote, because the *restart guard* holds back nodes that may have lost data.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +17,11 @@ use crate::types::{Ttl, quorum};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(40);
 
-/// The retry budget of one call.
+/// The retry budget of a call that failed only because a node that the majority needs is slow.
+///
+/// A connection rejects new requests while it is stalled, and is replaced after a second without a reply. Both end a
+/// round long before the default node timeout, so the call starts another round until that timeout has passed. An
+/// explicit `node_timeout` is strict and allows no retry.
 pub struct SlowNodeRetry {
     deadline: Instant,
     pause: Duration,

@@ -1,17 +1,23 @@
-//! Fencing tokens: what a client proposes, how a quorum agrees, and what a holder reserves for the next.
+//! Proposes fencing tokens, and decides whether the nodes agree on one.
 //!
-//! "The largest of the grants" repeats tokens, and writing it back to just any majority still goes
-//! backwards. What holds: a value that a quorum of the granting nodes has, each while it still
-//! held the key for us. Two successive holders share such a node, and there the later grant went
-//! past the earlier token.
+//! A *fencing token* is a number that increases with each holder of a lock, so that a database can reject writes from
+//! an earlier holder. Each node keeps a counter. An acquire proposes a value, and each granting node raises its
+//! counter.
+//!
+//! Taking the largest counter among the grants can repeat a token. Writing that value back to an arbitrary majority can
+//! still make tokens decrease. A value is therefore accepted only if a majority of the nodes reached exactly that value
+//! while they had our key. Two successive holders share such a node, and its counter increased for the later holder.
+//! See "Fencing tokens" in `docs/proofs.md`. The requests are sent by `ballot.rs`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::protocol::FenceStatus;
 use crate::types::FencingToken;
 
-/// Proposals of one client: unix time in microseconds, moved to the tokens that took a second round,
-/// so that clients whose wall clocks differ agree in one round all the same.
+/// The source of one client's proposals for fencing tokens.
+///
+/// A proposal is the Unix time in microseconds, plus an offset learned from the last token that needed a second step.
+/// The offset lets a client whose wall clock is behind still agree on a token in one round trip.
 #[derive(Debug, Default)]
 pub struct TokenProposer {
     last: AtomicU64,
@@ -19,7 +25,7 @@ pub struct TokenProposer {
 }
 
 impl TokenProposer {
-    /// A proposal at this time by the client's wall clock, larger than every earlier one.
+    /// Returns a proposal for the wall-clock time `wall_micros`. Proposals increase until [`Self::learn`] resets them.
     pub fn next(&self, wall_micros: u64) -> u64 {
         let at = wall_micros.saturating_add(self.clock_offset.load(Ordering::Relaxed));
         let later = |last: u64| Some(at.max(last.saturating_add(1)));
@@ -31,28 +37,27 @@ impl TokenProposer {
         }
     }
 
-    /// The token that was agreed on in the end, at this time by the client's wall clock, where the
-    /// proposal was not.
+    /// Adjusts future proposals after the nodes agreed on `token` instead of the proposal, at time `wall_micros`.
     pub fn learn(&self, token: FencingToken, wall_micros: u64) {
         let ahead = token.get().saturating_sub(wall_micros);
         self.clock_offset.store(ahead, Ordering::Relaxed);
-        // A proposal too far in the future was cut by the servers: later ones begin at the token.
+        // The servers cap a proposal that is too far in the future, so this can also lower the next proposal.
         self.last.store(token.get(), Ordering::Relaxed);
     }
 }
 
-/// What the grants of a round say about the token.
+/// The result of comparing the fencing counters of the granting nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// A quorum has this value: it is the token.
+    /// A majority has this value, so it is the fencing token.
     Token(FencingToken),
-    /// Values differ, or a node has not counted yet: they must be brought to one.
+    /// The counters differ, or some did not increase. A second step must bring them to the same value.
     WriteBack,
-    /// Fewer than a quorum of the nodes can count.
+    /// Fewer than a majority of the nodes support fencing tokens.
     Impossible,
 }
 
-/// Looks at what the counters of the nodes that granted say.
+/// Compares the fencing counters of the nodes that granted the lock.
 pub(crate) fn agree(
     granted: impl Iterator<Item = FenceStatus> + Clone,
     quorum: usize,

@@ -1,4 +1,11 @@
-//! The life of one lease, as a state machine without clock or I/O: time is an argument.
+//! The state of a held lock.
+//!
+//! A *lease* is the right to use a lock until a deadline. [`LeaseState`] tracks that deadline as a state machine
+//! without I/O, and takes the time as an argument. Its main invariant is that a lost or expired lease never becomes
+//! valid again, because another client may have acquired the lock in between.
+//!
+//! [`HeldLock`] describes what the lease has stored on the nodes, so that it can be renewed and released. If the lock
+//! was handed over from another process, it includes the *ticket* that authorized the handover (see `adopt.rs`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,29 +17,29 @@ use crate::quorum::queue_node::HolderPosition;
 use crate::quorum::round::Sent;
 use crate::types::{BootTime, FencingToken, Keys, OwnerToken, RwState, Ttl, deadline};
 
-/// Why a lease was lost.
+/// The reason why a lease was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Loss {
-    /// A majority of the nodes no longer has the key.
+    /// A majority of the nodes no longer has the lock's key.
     Majority,
-    /// The validity ran out: renewal is off, or no majority confirmed it in time.
+    /// The lease expired, because renewal is off or no majority confirmed a renewal in time.
     Expired,
-    /// The longest time a lease may be held was reached.
+    /// The lock was held for the maximum time, `hold_max`.
     HoldLimit,
-    /// The largest number of renewals was reached.
+    /// The lease reached the maximum number of renewals, `renewals_max`.
     RenewalLimit,
-    /// The event loop that uses the lock has not answered for too long.
+    /// The event loop that uses the lock was unresponsive for too long. See [`Pulse`](crate::Pulse).
     HostSilent,
     /// The leader resigned.
     Resigned,
-    /// Its client was closed.
+    /// The client was closed.
     Closed,
 }
 
 impl Loss {
     words! {
-        /// The reason in one stable lower-case word, as logs and metrics show it.
+        /// Returns the stable lowercase name that logs and metrics use, such as `hold_limit`.
         self;
         Loss::Majority => "majority",
         Loss::Expired => "expired",
@@ -58,31 +65,31 @@ impl fmt::Display for Loss {
     }
 }
 
-/// What one try to renew came to.
+/// The result of one renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RenewOutcome {
-    /// A majority confirmed in time: the validity is extended.
+    /// A majority confirmed in time, so the validity was extended.
     Extended,
-    /// Too few answers: the old deadline stands.
+    /// Too few nodes confirmed. The lease is still held until its previous deadline.
     Unknown,
-    /// It cannot be held any more.
+    /// The lease is lost.
     Lost(Loss),
-    /// Its holder ended it meanwhile: the answers mean nothing any more.
+    /// The holder released or detached the lease in the meantime, so the replies were ignored.
     Ended,
 }
 
-/// Where a lease stands. There is no way back from `Lost` or `Ended`.
+/// The status of a lease. `Lost` and `Ended` are final.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseStatus {
-    /// Held until the deadline.
+    /// The lease is held until its deadline.
     Held,
-    /// Lost, once and for good.
+    /// The lease was lost against the holder's will.
     Lost(Loss),
-    /// Released, or handed over.
+    /// The holder released the lease, or detached it into a ticket.
     Ended,
 }
 
-/// One lease.
+/// The deadline and status of one lease.
 #[derive(Debug, Clone)]
 pub struct LeaseState {
     deadline: BootTime,
@@ -90,7 +97,7 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// A lease held until `deadline`.
+    /// Creates a lease that is held until `deadline`.
     pub fn held_until(deadline: BootTime) -> Self {
         LeaseState {
             deadline,
@@ -98,24 +105,24 @@ impl LeaseState {
         }
     }
 
-    /// Where it stands, its deadline apart.
+    /// Returns the recorded status. This does not check the deadline; [`LeaseState::is_held`] does.
     pub fn status(&self) -> LeaseStatus {
         self.status
     }
 
-    /// The instant from which it may not be used, unless renewed before.
+    /// Returns the time at which the lease expires unless it is renewed.
     pub fn deadline(&self) -> BootTime {
         self.deadline
     }
 
-    /// True where it may be used at `now`.
+    /// Returns true if the lease is valid at `now`.
     pub fn is_held(&self, now: BootTime) -> bool {
         self.status == LeaseStatus::Held && now < self.deadline
     }
 
-    /// A renewal with `ttl`, asked for at `sent` and counted at `now`: `renewed` nodes confirmed
-    /// it, `gone` said that the key is no longer this lease's. On anything but a majority before
-    /// the old deadline, the old deadline stands.
+    /// Applies the `votes` on a renewal for `ttl` that was sent at `sent` and counted at `now`.
+    ///
+    /// The deadline moves only if a majority confirmed before the previous deadline. An expired lease is never revived.
     pub fn renew(
         &mut self,
         sent: BootTime,
@@ -135,7 +142,7 @@ impl LeaseState {
             self.deadline = self.deadline.max(deadline(sent, ttl));
             return RenewOutcome::Extended;
         }
-        // A key that is gone is not set again, so this majority can never come together.
+        // Too many nodes lack the key for the remaining nodes to form a majority.
         if votes.gone > votes.nodes - votes.quorum {
             self.status = LeaseStatus::Lost(Loss::Majority);
             return RenewOutcome::Lost(Loss::Majority);
@@ -143,17 +150,18 @@ impl LeaseState {
         RenewOutcome::Unknown
     }
 
-    /// Notices that the deadline has passed; says so once.
+    /// Marks the lease as lost if its deadline has passed. Returns the loss only from the call that marks it.
     pub fn expire(&mut self, now: BootTime) -> Option<Loss> {
         (self.status == LeaseStatus::Held && now >= self.deadline).then(|| self.lose(Loss::Expired))
     }
 
-    /// Its keys are about to be given less time: it may be used until `deadline` at most, unless renewed.
+    /// Moves the deadline to `deadline` if that is earlier. Call this before sending a renewal with a shorter TTL.
     pub fn limit_deadline(&mut self, deadline: BootTime) {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// A claim of the same owner was won at `now`, until `deadline`; false where the lease is over.
+    /// Sets the `deadline` after the same owner won another vote, such as an upgrade. Returns false, and changes
+    /// nothing, if the lease is no longer held or `deadline` has passed.
     pub fn reacquire(&mut self, deadline: BootTime, now: BootTime) -> bool {
         let held = self.is_held(now) && now < deadline;
         if held {
@@ -162,7 +170,7 @@ impl LeaseState {
         held
     }
 
-    /// Ends the lease as lost.
+    /// Marks a held lease as lost, and returns `loss`.
     pub fn lose(&mut self, loss: Loss) -> Loss {
         if self.status == LeaseStatus::Held {
             self.status = LeaseStatus::Lost(loss);
@@ -170,7 +178,7 @@ impl LeaseState {
         loss
     }
 
-    /// Ends the lease by its holder's will; true where it was held until now.
+    /// Ends the lease at the holder's request. Returns true if it was still valid at `now`.
     pub fn end(&mut self, now: BootTime) -> bool {
         let held = self.is_held(now);
         if self.status == LeaseStatus::Held {
@@ -179,55 +187,54 @@ impl LeaseState {
         held
     }
 
-    /// The planted bug: an extension counted after the deadline.
+    /// Injected bug: accepts a renewal after the deadline.
     pub fn revive(&mut self, until: BootTime) {
         self.status = LeaseStatus::Held;
         self.deadline = until;
     }
 }
 
-/// The answers to one renewal.
+/// The votes on the renewal of one lease.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseVotes {
-    /// Configured nodes.
+    /// The number of configured nodes.
     pub nodes: usize,
-    /// How many make a majority.
+    /// The number of nodes that form a majority.
     pub quorum: usize,
-    /// Nodes that confirmed.
+    /// The number of nodes that confirmed the renewal.
     pub renewed: usize,
-    /// Nodes where the key is gone or another's.
+    /// The number of nodes on which the key is missing or has another owner.
     pub gone: usize,
     /// The nodes that confirmed, one bit for each.
     pub renewed_by: u32,
 }
 
-/// What a release needs to know of a lease.
+/// The data that is needed to renew or release a held lock.
 #[derive(Debug, Clone)]
 pub struct HeldLock {
-    /// The resource.
+    /// The locked keys.
     pub keys: Keys,
-    /// The owner.
+    /// The owner token, which is stored as the value of the keys.
     pub token: OwnerToken,
-    /// How long a key of it can live.
+    /// The longest time that one of the keys can live without a renewal.
     pub ttl: Ttl,
-    /// How its owner stands in a read/write lock; `None` for every other lock.
+    /// The owner's state in a read/write lock, or `None` for other lock types.
     pub rw_state: Option<RwState>,
-    /// Its fencing token.
+    /// The fencing token, if there is one.
     pub fence: Option<FencingToken>,
-    /// The ticket it was adopted by, to be marked as spent; or the mark of a job that runs once.
+    /// The mark that the release writes: the adopted ticket is spent, or the run-once job is done.
     pub ticket: Option<SpentTicket>,
-    /// Where the claim went that won it.
+    /// The nodes to which the acquire was sent. The release goes to the same nodes.
     pub sent: Vec<Sent>,
-    /// Stops what is left of that claim. A majority won without the last nodes; where one of them
-    /// does not know the script any more, the claim is sent a second time, and must not be once the
-    /// release is on its way.
+    /// The flag that cancels the remaining requests of the acquire. A slow node may still report a missing script,
+    /// which normally resends the request. That must not happen after the release was sent.
     pub cancel: CancelFlag,
     /// The holder's position in the queue, if the release may have to remove it.
     pub position: Option<Arc<HolderPosition>>,
 }
 
 impl HeldLock {
-    /// A command about this lock, in the words of its kind.
+    /// Returns `command` unchanged, or wrapped with the owner's state if this is a read/write lock.
     pub(crate) fn wrap_command(&self, command: Command) -> Command {
         match self.rw_state {
             None => command,
@@ -235,7 +242,7 @@ impl HeldLock {
         }
     }
 
-    /// A release that deletes the key and calls the first waiter.
+    /// Returns a release that deletes the key and notifies the first waiter.
     pub(super) fn plain_release(&self) -> Release {
         Release {
             keys: self.keys.clone(),
@@ -248,7 +255,7 @@ impl HeldLock {
         }
     }
 
-    /// The ticket that it came by, if it did without a gap.
+    /// Returns the ticket from which this lock was adopted, unless the lock had expired and was reacquired.
     pub fn adopted(&self) -> Option<&SpentTicket> {
         let spent = self.ticket.as_ref();
         spent.filter(|spent| spent.from != self.token)
@@ -332,7 +339,7 @@ mod tests {
         assert!(!lease.is_held(at(0)));
     }
 
-    /// Found by the simulation: the answers to a renewal on its way when the lock was released.
+    /// The replies to a renewal can arrive after the lock was released.
     #[test]
     fn an_ended_lease_is_not_renewed() {
         let mut lease = LeaseState::held_until(at(988));
@@ -358,7 +365,7 @@ mod tests {
         );
     }
 
-    /// Every sequence of six events from every kind ends with what was lost staying lost.
+    /// Checks every sequence of six events.
     #[test]
     fn nothing_lost_is_ever_held_again() {
         let events = 6usize;

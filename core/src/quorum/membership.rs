@@ -1,4 +1,12 @@
-//! Which list of nodes a client uses.
+//! Tracks which node list a client uses while nodes are added or removed.
+//!
+//! A change has three stages:
+//!
+//! 1. [`Membership::monitor`] lets background tasks watch the next list while its new node connects.
+//! 2. [`Membership::switch_to`] makes new operations use that list.
+//! 3. [`Membership::clear_previous`] drops the old list after all votes on it have finished and all leases have moved.
+//!
+//! `engine/node_change.rs` drives these stages. See "Another list of servers" in `docs/proofs.md`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,19 +17,19 @@ use crate::node::Node;
 use crate::quorum::environment::{Environment, TaskToken};
 use crate::quorum::node_set::NodeSet;
 
-/// The list of nodes that a client uses now, the one before, and the one that it is about to use.
+/// The current node list of a client, and the previous and next lists during a change.
 pub struct Membership {
     /// The services and settings that all node lists of the client share.
     pub env: Arc<Environment>,
     current: ArcSwap<NodeSet>,
-    /// The list before, for as long as something may stand on it.
+    /// The previous list, for as long as a lease or a vote may still depend on it.
     before: Mutex<Option<Arc<NodeSet>>>,
-    /// The list whose nodes are looked after: the next one, from when its nodes are connected.
+    /// The list that background tasks monitor. During a change this is the next list, before it becomes current.
     newest: watch::Sender<Arc<NodeSet>>,
 }
 
 impl Membership {
-    /// Of a client that begins with these nodes.
+    /// Creates the membership of a client that starts with the list `first`.
     pub fn new(env: Arc<Environment>, first: NodeSet) -> Self {
         let first = Arc::new(first);
         Membership {
@@ -32,13 +40,15 @@ impl Membership {
         }
     }
 
-    /// The list as it is now. Whoever asks several nodes takes it once.
+    /// Returns the current list. An operation on several nodes must call this once and keep the result.
     pub fn current(&self) -> Arc<NodeSet> {
         self.current.load_full()
     }
 
-    /// The same for an attempt to win a lock: no change of the list is over while the [`Work`] lives. Without it, a thread
-    /// that is held up could begin its attempt on a list that counts no more.
+    /// Returns the current list for an operation that counts votes.
+    ///
+    /// No list change completes while the returned token exists. Without it, a delayed thread could start a vote on a
+    /// list that is already obsolete.
     pub fn current_for_vote(&self) -> (Arc<NodeSet>, TaskToken) {
         loop {
             let nodes = self.current();
@@ -49,39 +59,39 @@ impl Membership {
         }
     }
 
-    /// True where `nodes` is the list as it is now.
+    /// Returns true if `nodes` is the current list.
     pub fn is_current(&self, nodes: &Arc<NodeSet>) -> bool {
         Arc::ptr_eq(&self.current.load(), nodes)
     }
 
-    /// The list whose nodes are to be looked after, and each one that follows.
+    /// Subscribes to the list that background tasks must monitor.
     pub fn newest(&self) -> watch::Receiver<Arc<NodeSet>> {
         self.newest.subscribe()
     }
 
-    /// From now on `nodes` are looked after.
+    /// Makes background tasks monitor `nodes`, without using that list for votes.
     pub fn monitor(&self, nodes: Arc<NodeSet>) {
         self.newest.send_replace(nodes);
     }
 
-    /// From now on `next` is used for all that begins.
+    /// Makes `next` the current list. Running operations keep the list with which they started.
     pub fn switch_to(&self, next: Arc<NodeSet>) {
         self.monitor(Arc::clone(&next));
         let before = self.current.swap(next);
         *self.lock_previous() = Some(before);
     }
 
-    /// The list before, if something may still stand on it.
+    /// Returns the previous list, if a lease or a vote may still depend on it.
     pub fn before(&self) -> Option<Arc<NodeSet>> {
         self.lock_previous().clone()
     }
 
-    /// Nothing stands on the list before any more.
+    /// Drops the previous list. Call this when no lease or vote depends on it any more.
     pub fn clear_previous(&self) {
         *self.lock_previous() = None;
     }
 
-    /// Every node that this client may be connected to.
+    /// Returns the nodes of the previous, current and next lists. A node may appear more than once.
     pub fn all_nodes(&self) -> Vec<Arc<dyn Node>> {
         let newest = Arc::clone(&self.newest.borrow());
         let lists = [Some(self.current()), Some(newest), self.before()];

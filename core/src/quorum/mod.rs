@@ -1,5 +1,24 @@
-//! Majorities: one round over all nodes, what its votes mean, and the cleaning up after it. Knows
-//! neither Redis nor key formats; starts no task but through [`Spawn`].
+//! The Redlock algorithm: acquires, renews and releases locks by majority vote.
+//!
+//! A client has a list of independent *nodes*, usually Redis servers. An operation succeeds if more than half of the
+//! configured nodes confirm it. Any two majorities share a node, and every safety argument in `docs/proofs.md` rests on
+//! that fact.
+//!
+//! This module makes single attempts. Waiting, and scheduling renewals, are left to the modules above it. It uses typed
+//! commands and replies, so it knows neither Redis syntax nor key formats. It starts tasks only through [`Spawn`].
+//!
+//! | Files | Purpose |
+//! |---|---|
+//! | `environment`, `contention`, `node_set`, `aliases`, `membership` | The state of a client and its node list |
+//! | `round`, `ballot`, `fencing`, `failure` | Sending requests, counting votes, and handling a missing majority |
+//! | `claim`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
+//! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
+//! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt |
+//! | `once` | Checking whether a run-once job is done |
+//! | `restart_guard` | Keeping a node that lost its data from voting |
+//!
+//! Branches on `env.bugs` break a safety rule on purpose. The simulation enables them one at a time to prove that it
+//! detects each bug. They are never taken in production.
 
 mod adopt;
 mod aliases;

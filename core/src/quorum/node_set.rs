@@ -1,4 +1,12 @@
-//! One list of nodes, with what every operation on them needs.
+//! The list of nodes on which a client votes.
+//!
+//! A [`NodeSet`] is immutable. To add or remove a node, the client creates a new list (see `membership.rs`). An
+//! operation keeps the list with which it started, so it never mixes the votes of two lists. Nodes are identified by
+//! their index in the list, and sets of nodes are `u32` bit masks.
+//!
+//! The list also reports which nodes can vote, and ranks the nodes to choose each lock's *queue node*: the one node
+//! that stores the lock's wait queue. A connected node cannot vote while the *restart guard* suspects that it has lost
+//! data.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,27 +26,26 @@ use crate::quorum::backlog::Backlog;
 use crate::quorum::environment::{Environment, TaskTracker};
 use crate::types::{InjectedBug, Keys, fnv_1a, quorum};
 
-/// How long a node that is about to vote is waited for where a majority does.
+/// How long to wait for the restart guard's decision about a node, if a majority can already vote.
 const SETTLE_MAX: Duration = Duration::from_millis(200);
 
-/// One list of nodes. It never changes: a client goes on to another one, and whoever asks several nodes stays with
-/// the list that it began with.
+/// An immutable list of nodes, in which each node has one vote.
 pub struct NodeSet {
     /// The services and settings that all node lists of the client share.
     pub env: Arc<Environment>,
-    /// Every configured node, in the order of the configuration.
+    /// The nodes, in configuration order.
     pub all: Vec<Arc<dyn Node>>,
-    /// Where they are, in the same order; nothing where a test made them.
+    /// The address of each node, in the same order.
     pub addresses: Vec<NodeAddress>,
-    /// Which of them keeps whose queue.
+    /// The ranking from which queue nodes are chosen.
     pub(super) ranking: NodeRanking,
-    /// How much is still to be cleaned up on each.
+    /// The number of unfinished cleanups on each node.
     unclean: Vec<Arc<AtomicUsize>>,
-    /// The marks that each node has missed.
+    /// The marks of completed jobs that each node has missed.
     pub(super) backlogs: Vec<Arc<Backlog>>,
-    /// Rounds under way in which this list's votes decide something.
+    /// The running operations that count votes on this list. A list change waits for them.
     pub voting: Arc<TaskTracker>,
-    /// Which addresses are, or may be, the same server.
+    /// The addresses that are, or may be, the same server.
     pub aliases: Aliases,
 }
 
@@ -50,7 +57,7 @@ impl fmt::Debug for NodeSet {
 }
 
 impl NodeSet {
-    /// The first list of a client.
+    /// Creates a client's first list.
     pub fn new(
         env: Arc<Environment>,
         all: Vec<Arc<dyn Node>>,
@@ -68,7 +75,7 @@ impl NodeSet {
         }
     }
 
-    /// Another list of the same client, in which some nodes are those of this one.
+    /// Creates the next list of the same client. Nodes that are in both lists keep their cleanup counts and backlogs.
     pub fn successor(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
         let mut changed = NodeSet::new(Arc::clone(&self.env), all, addresses);
         for (index, node) in changed.all.iter().enumerate() {
@@ -80,18 +87,18 @@ impl NodeSet {
         changed
     }
 
-    /// Where `node` stands in this list.
+    /// Returns the index of `node` in this list.
     pub fn index_of(&self, node: &dyn Node) -> Option<usize> {
         let is_it = |one: &Arc<dyn Node>| std::ptr::addr_eq(Arc::as_ptr(one), node);
         self.all.iter().position(is_it)
     }
 
-    /// How many nodes are configured.
+    /// Returns the number of configured nodes.
     pub fn size(&self) -> usize {
         self.all.len()
     }
 
-    /// The votes that make a majority of the configured nodes.
+    /// Returns the number of votes that form a majority of the configured nodes.
     pub fn quorum(&self) -> usize {
         if self.env.bugs.has(InjectedBug::HalfQuorum) {
             return (self.size() / 2).max(1);
@@ -99,7 +106,7 @@ impl NodeSet {
         quorum(self.size())
     }
 
-    /// Sends `command` to the node at `index`. `listener` hears the answer.
+    /// Sends `command` to the node at `index`, waiting for a connection until `connect_by`. `listener` gets the reply.
     pub fn submit(
         &self,
         index: usize,
@@ -115,23 +122,23 @@ impl NodeSet {
         });
     }
 
-    /// Tells the node at `index` something, if it is connected. Nobody waits for the answer.
+    /// Sends `command` to the node at `index` if it is connected, and ignores the reply.
     pub fn send_and_forget(&self, index: usize, command: &Arc<Request>) {
         self.submit(index, command, Instant::now(), Mailbox::new());
     }
 
-    /// True where a majority is connected and votes.
+    /// Returns true if a majority is connected and can vote.
     pub fn can_vote(&self) -> bool {
         self.all.iter().filter(|node| node.votes()).count() >= self.quorum()
     }
 
-    /// Returns true if the other nodes that are connected and vote are no majority.
+    /// Returns true if the nodes that can vote do not form a majority without the node at `index`.
     pub fn is_needed(&self, index: usize) -> bool {
         let others = (0..self.size()).filter(|&node| node != index && self.all[node].votes());
         others.count() < self.quorum()
     }
 
-    /// True where a majority is connected and votes, and no node that is there is about to.
+    /// Returns true if a majority can vote, and no connected node is waiting for the restart guard's decision.
     pub fn is_connected(&self) -> bool {
         let votes = self.all.iter().filter(|node| node.votes()).count();
         votes == self.size()
@@ -144,14 +151,16 @@ impl NodeSet {
         nodes.any(|node| node.address() == address && (node.is_unsettled() || node.votes()))
     }
 
-    /// Waits until a majority is connected and votes, or can no longer, or `by`. A connection being made
-    /// must not eat the time of a round; a node that cannot be reached, or may not vote for a while, must
-    /// not delay the others.
+    /// Waits until a majority can vote, until that becomes impossible, or until `deadline`.
+    ///
+    /// Call this before a round, so that connecting does not use up the round's timeout. It does not wait for nodes
+    /// that are unreachable or that the restart guard is holding back.
     pub async fn wait_connected(&self, by: Instant) {
         if self.is_connected() {
             return;
         }
-        // One that connected with the others is asked with them: it is settled at once, or not soon.
+        // Briefly wait for undecided nodes too, so that they get the lock's key. The restart guard decides either
+        // almost immediately or much later.
         let settled_by = by.min(Instant::now() + SETTLE_MAX);
         loop {
             let (mut up, mut unsettled) = (0, false);
@@ -174,7 +183,7 @@ impl NodeSet {
                     ConnectionState::Connecting => {}
                     ConnectionState::Up { .. } | ConnectionState::Down(_) => continue,
                 }
-                // Its driver is gone, and nothing will change: waiting for it would never wait.
+                // The node's driver has exited. Waiting on its closed channel would be a busy loop.
                 if link.has_changed().is_err() {
                     continue;
                 }
@@ -195,8 +204,7 @@ impl NodeSet {
         }
     }
 
-    /// The node that keeps the queue for `keys`: the resource's own, or the next that is connected, able, and
-    /// not `avoided`.
+    /// Returns the queue node of `keys`: the highest-ranked node that can keep a queue now and is not `avoided`.
     pub fn queue_node(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
         let is_home = |node| !avoided(node) && self.keeps_queues(node);
         self.ranking.first(keys.hash(), is_home)
@@ -209,12 +217,12 @@ impl NodeSet {
         node.capabilities().is_some_and(|can| can.queue) && votes
     }
 
-    /// The number of the connection to the node at `index`, if it is up.
+    /// Returns a number that identifies the current connection to the node at `index`, or `None` if it is disconnected.
     pub fn epoch(&self, index: usize) -> Option<u64> {
         self.all[index].epoch()
     }
 
-    /// An outcome of the node at `index`.
+    /// Creates an outcome for the node at `index`.
     pub fn outcome(&self, index: usize, status: NodeStatus, elapsed: Duration) -> NodeOutcome {
         NodeOutcome {
             node: self.all[index].address().to_owned(),
@@ -223,7 +231,7 @@ impl NodeSet {
         }
     }
 
-    /// Ends once `is_so` says yes, which is asked whenever the way to a node changes.
+    /// Waits until `condition` returns true. Checks it whenever the connection state of a node changes.
     pub async fn wait_until(&self, is_so: impl Fn() -> bool) {
         loop {
             let mut links: Vec<_> = self
@@ -240,13 +248,13 @@ impl NodeSet {
             let changes = links.iter_mut().map(|link| Box::pin(link.changed()));
             let (changed, _, _) = select_all(changes).await;
             if changed.is_err() {
-                // Its driver is gone, which the others must not be asked about without end.
+                // A node's driver has exited, so its channel is always ready. Sleep to avoid a busy loop.
                 sleep(SETTLE_MAX).await;
             }
         }
     }
 
-    /// Why the node at `index` does not vote, where that is so.
+    /// Returns the reason why the node at `index` cannot vote, or `None` if it can.
     pub fn voting_fault(&self, index: usize) -> Option<Fault> {
         match &*self.all[index].connection_state().borrow() {
             ConnectionState::Up {
@@ -272,32 +280,32 @@ impl NodeSet {
         (0..self.size()).map(outcome).collect()
     }
 
-    /// Begins a clean-up on the node at `index`, which [`Nodes::cleaned`] ends.
+    /// Registers a cleanup on the node at `index`. Each call needs a matching [`NodeSet::end_cleanup`].
     pub(super) fn begin_cleanup(&self, index: usize) {
         self.unclean[index].fetch_add(1, Ordering::AcqRel);
     }
 
-    /// A clean-up on the node at `index` has ended.
+    /// Records that a cleanup on the node at `index` has finished.
     pub(super) fn end_cleanup(&self, index: usize) {
         if self.unclean[index].fetch_sub(1, Ordering::AcqRel) == 1 {
             self.env.tasks.notify();
         }
     }
 
-    /// The nodes that are still being cleaned up.
+    /// Returns the indices of the nodes with unfinished cleanups.
     pub fn unclean(&self) -> Vec<usize> {
         let is_open = |node: &usize| self.unclean[*node].load(Ordering::Acquire) > 0;
         (0..self.size()).filter(is_open).collect()
     }
 
-    /// Ends once nothing is under way in the client but clean-up on `most` of these nodes.
+    /// Waits until the client has no running operations, and at most `max_unclean` nodes have unfinished cleanups.
     pub async fn wait_idle_except(&self, most: usize) {
         let is_over = || self.env.tasks.is_idle() && self.unclean().len() <= most;
         self.env.tasks.wait_until(is_over).await;
     }
 }
 
-/// A clean-up that takes longer than one answer. Dropped, it has ended.
+/// A guard that calls [`NodeSet::end_cleanup`] when it is dropped, even if the cleanup task is cancelled.
 pub(super) struct CleanupGuard {
     pub(super) nodes: Arc<NodeSet>,
     pub(super) index: usize,
@@ -309,10 +317,10 @@ impl Drop for CleanupGuard {
     }
 }
 
-/// One value for each node. The usual lists need no allocation for it.
+/// One value for each node. Lists of up to five nodes need no allocation.
 pub(super) type PerNode<T> = SmallVec<[T; 5]>;
 
-/// A set of nodes, by their index in the list.
+/// A bit set of node indices.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct NodeMask(u32);
 
@@ -331,21 +339,25 @@ impl NodeMask {
     }
 }
 
-/// What the nodes' scores are made of.
+/// A ranking of the nodes for each lock, from which the lock's queue node is chosen.
+///
+/// This is rendezvous hashing (Thaler and Ravishankar, 1996): each pair of lock and node address has a pseudorandom
+/// score. Clients agree on the ranking even if they list the nodes in different orders. Adding or removing a node moves
+/// only the queues of that node.
 pub struct NodeRanking(Vec<u64>);
 
 impl NodeRanking {
-    /// For nodes at these addresses.
+    /// Creates the ranking for nodes with these addresses.
     pub fn new<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
         NodeRanking(addresses.into_iter().map(fnv_1a).collect())
     }
 
-    /// The first node by score that is `able`, for the resource with this hash.
+    /// Returns the highest-ranked node that is `eligible`, for the lock with this hash.
     pub fn first(&self, hash: u64, able: impl Fn(usize) -> bool) -> Option<usize> {
         self.ranked(hash).find(|node| able(*node))
     }
 
-    /// Returns all nodes by descending score for the resource with this hash.
+    /// Returns all nodes by descending score, for the lock with this hash.
     pub fn ranked(&self, hash: u64) -> impl Iterator<Item = usize> {
         let mut passed = None;
         std::iter::from_fn(move || {
@@ -360,7 +372,8 @@ impl NodeRanking {
     }
 }
 
-/// The last steps of SplitMix64 (Steele, Lea and Flood, 2014): neighbours end up far apart.
+/// Mixes `bits` so that similar inputs get unrelated scores. This is the finalizer of SplitMix64 (Steele, Lea and
+/// Flood, 2014).
 const fn score(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

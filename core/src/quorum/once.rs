@@ -1,8 +1,11 @@
-//! Whether a job that runs once is done: a mark that a majority of the nodes keeps.
+//! Checks whether a run-once job is done.
 //!
-//! The worker writes the mark when it releases the lock, on a majority of nodes that still had its key. The next holder
-//! needs "not done" from a majority of nodes that have its own key. One node is in both majorities, and there the mark
-//! was written before the next holder's key. A client that finds the mark copies it to a majority before reporting it.
+//! The worker that completes the job writes a *mark* when it releases the job's lock, on a majority of nodes that still
+//! had its key. The next holder needs "not done" from a majority of nodes that have its own key. One node is in both
+//! majorities, and there the mark was written before the next holder's key.
+//!
+//! A client that finds the mark copies it to a majority before reporting it. A later check therefore cannot report "not
+//! done" after an earlier check reported "done". See "Jobs that run once" in `docs/proofs.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +18,20 @@ use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
 use crate::types::{InjectedBug, Keys, OwnerToken};
 
-/// Why it could not be told whether a job is done.
+/// A check that could not determine whether a job is done.
 #[derive(Debug)]
 pub struct DoneCheckFailure {
-    /// True where asking again cannot help.
+    /// True if retrying cannot help.
     pub permanent: bool,
-    /// What each node said.
+    /// The outcome on each node.
     pub outcomes: Vec<NodeOutcome>,
 }
 
 /// Returns true if the job of `keys` is done. Without an `owner`, false may already be out of date. With an `owner`,
 /// false means that no earlier holder completed the job: it requires a majority of nodes on which `owner` has the lock.
 ///
-/// Waits one node timeout for the majority, and briefly for the other nodes after that: the more nodes respond, the fewer
-/// must have kept their data.
+/// Waits one node timeout for the majority, and briefly for the other nodes after that: the more nodes respond, the
+/// fewer must have kept their data.
 pub async fn is_job_done(
     nodes: &Arc<NodeSet>,
     keys: &Keys,
@@ -93,11 +96,11 @@ pub async fn is_job_done(
     let Some(left_ms) = left_ms else {
         return Ok(false);
     };
-    // As long as it was going to last, and by no more than clocks run apart: a mark that clients
-    // keep copying must not outlive its retention. One about to end is not passed on.
+    // Give the copies only the remaining retention, so that repeated copying cannot keep a mark alive indefinitely. A
+    // mark that is about to expire is not copied.
     let spent = nodes.env.clock.now().since(asked_at) + grace;
     let left = Duration::from_millis(left_ms).saturating_sub(spent);
-    // Somebody else may have written it, for ever.
+    // Another program may have written the mark without an expiry.
     let left = left.min(RETENTION_MAX);
     let ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     if ms == 0 {

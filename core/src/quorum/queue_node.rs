@@ -1,11 +1,12 @@
-//! Which nodes know that a lock has waiters.
+//! Finds the nodes that keep a lock's waiters in order, and maintains the waiters' state there.
 //!
-//! Only the queue node (the *home*) knows the order of the waiters, but a majority can grant a lock without that node.
-//! Waiters therefore keep a *waiting flag* on the *witnesses*: the nodes that rank highest for the lock, so many that
-//! every majority contains one. A newcomer that sees no flag needs no response from the queue node, so a slow queue node
-//! does not delay an uncontended lock. A newcomer that sees the flag waits for that response.
+//! Each lock has one *queue node*, which stores its first-in, first-out wait queue. But a majority can grant the lock
+//! without that node. Waiters therefore keep a *waiting flag* on the *witnesses*: the nodes that rank highest for the
+//! lock, so many that every majority contains one. A newcomer that sees no flag needs no response from the queue node,
+//! so a slow queue node does not delay an uncontended lock. A newcomer that sees the flag waits for that response.
 //!
-//! The flag is a hint. It never denies a lock, and mutual exclusion does not depend on it.
+//! The queue and the flag only provide fairness. Mutual exclusion does not depend on them. See "The order of waiters"
+//! in `docs/proofs.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,8 +20,8 @@ use crate::quorum::node_set::{NodeMask, NodeSet};
 use crate::quorum::round::Round;
 use crate::types::Keys;
 
-/// Returns the node in whose queue to wait for `keys`. Unlike [`Nodes::home`] it accepts a node to which the first
-/// connection is still being made, because other clients already wait there.
+/// Returns the node in whose queue to wait for `keys`. Unlike [`NodeSet::queue_node`], it accepts a node whose first
+/// connection is still in progress, because other clients already wait there.
 pub fn pick_queue_node(
     nodes: &NodeSet,
     keys: &Keys,
@@ -63,7 +64,7 @@ pub(super) fn witnesses(nodes: &NodeSet, keys: &Keys) -> NodeMask {
     set
 }
 
-/// Sets the waiting flag of `keys` for `duration` on every witness except the queue node `home`.
+/// Sets the waiting flag of `keys` for `duration` on every witness except `queue_node`.
 pub fn announce_waiter(nodes: &NodeSet, keys: &Keys, home: usize, duration: Duration) {
     let announce = Arc::<Request>::from(Command::SetWaitingFlag {
         keys: keys.clone(),
@@ -97,7 +98,7 @@ pub async fn has_waiters(nodes: &NodeSet, keys: &Keys) -> Option<bool> {
 /// How long a holder may remain in the queue.
 const WINDOW: Duration = Duration::from_millis(10);
 
-/// The position of a holder that has not left the queue yet.
+/// The queue position of a waiter that has acquired the lock but has not left the queue yet.
 #[derive(Debug)]
 pub struct HolderPosition {
     nodes: Weak<NodeSet>,
@@ -119,7 +120,8 @@ impl HolderPosition {
         }
     }
 
-    /// Returns what a release to the queue node `home` must remove. Leaves immediately if the position is elsewhere.
+    /// Returns the position that a release to `queue_node` must remove. If the position is on another node or another
+    /// node list, removes it immediately and returns `None`.
     pub(super) fn leave_with_release(
         &self,
         nodes: &Arc<NodeSet>,
@@ -138,7 +140,7 @@ impl HolderPosition {
         !self.has_left.load(Ordering::Acquire)
     }
 
-    /// Removes the position now, unless that has been done.
+    /// Removes the position now, unless it was already removed.
     pub fn leave(&self) {
         if !self.has_left.swap(true, Ordering::AcqRel)
             && let Some(nodes) = self.nodes.upgrade()
@@ -152,7 +154,11 @@ impl HolderPosition {
     }
 }
 
-/// The positions that one client removes at the end of the current window; `None` if no window is open.
+/// The queue positions that one client removes at the end of the current window, or `None` if no window is open.
+///
+/// A waiter keeps its position until a majority has granted the lock, so that no other caller can overtake it. Leaving
+/// therefore takes a separate request. When a client acquires contended locks in quick succession, it saves that
+/// request: the release removes the position, or a timer does after [`WINDOW`] if the lock is held for longer.
 #[derive(Default)]
 pub struct QueueDepartures(Mutex<Option<Vec<Arc<HolderPosition>>>>);
 

@@ -1,4 +1,8 @@
-//! Giving a lock back, and undoing what failed.
+//! Releases a held lock, downgrades it, or undoes a failed acquire.
+//!
+//! Each function here builds a command and passes it to a [`Cleanup`], which delivers it in the background. A node
+//! deletes a key only if it still has the caller's owner token, so a late release cannot affect the next holder. The
+//! *queue node*, which stores the lock's wait queue, also notifies the next waiter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,27 +17,29 @@ use crate::quorum::lease::HeldLock;
 use crate::quorum::node_set::{NodeSet, PerNode};
 use crate::types::{BootTime, InjectedBug, Mode, RwState, Ttl};
 
-/// What became of a release.
+/// The result of releasing a lock.
 ///
-/// Closed: programs match it without `_`, so it gets no further variant.
+/// This enum is exhaustive: no variants will be added.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Released {
-    /// It was given back: a majority deleted the key, or the next caller of the same client has the
-    /// lock, and no node was asked (`local_handover`).
+    /// The lock was released. Either a majority of the nodes deleted the key, or the lock passed directly to the next
+    /// caller of the same client (`local_handover`).
     Released,
-    /// The lease was already gone on a majority; there was nothing to give back. Also where a lock of a job
-    /// that is done once, or one that came by a ticket, was given up before: its work does not count as done.
+    /// The lease had already expired on a majority of the nodes, so there was nothing to release.
+    ///
+    /// Also returned if the lock of a run-once job or an adopted ticket was abandoned earlier. The job then does not
+    /// count as done.
     AlreadyExpired,
-    /// Other guards of the lock are left, which was re-entered: it is held until the last is released.
+    /// The lock was re-entered and other guards remain. It is held until the last guard is released.
     StillHeld,
-    /// Too few nodes answered to tell. The engine goes on releasing on the nodes named here until
-    /// they answer or the ttl has passed.
+    /// Too few nodes responded to determine the result. The client keeps retrying on the listed nodes in the
+    /// background, until they respond or the key has expired.
     Unknown(Vec<NodeOutcome>),
 }
 
 impl Released {
     words! {
-        /// The result in one stable lower-case word, as logs and metrics show it.
+        /// Returns the stable lowercase name that logs and metrics use, such as `already_expired`.
         &self;
         Released::Released => "released",
         Released::AlreadyExpired => "already_expired",
@@ -42,7 +48,8 @@ impl Released {
     }
 }
 
-/// Starts giving `held` back on every node; what is not waited for goes on by itself.
+/// Sends the release of `held` to every node that may have its keys. The release continues in the background if the
+/// result is dropped.
 pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
     let forgotten = nodes.env.bugs.has(InjectedBug::FenceFromGrantsOnly);
     held.cancel.set();
@@ -64,8 +71,8 @@ pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
         ..held.plain_release()
     };
     let command = held.wrap_command(Command::Release(release));
-    // A publisher's key may live as long as its job was to wait in the queue, and the mark of a job that is done
-    // longer still. A node that was away is waited for, though not for hours.
+    // Retry for at least a minute if there is a mark to write. The publisher's key may live as long as the job could
+    // wait in its queue, and the mark lives longer still. Retrying for that long could take hours.
     let matters = match held.ticket {
         Some(_) => held.ttl.max(Ttl::MINUTE),
         None => held.ttl,
@@ -73,7 +80,7 @@ pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
     Cleanup::start(nodes, &held.sent, matters, home, command)
 }
 
-/// What became of a release that was `started` just now, after one node timeout at most.
+/// Waits at most `timeout` for the result of a release that was sent at `started`.
 pub async fn release_outcome(
     nodes: &Arc<NodeSet>,
     held: &HeldLock,
@@ -126,8 +133,8 @@ pub async fn release_outcome(
     Released::Unknown(open.collect())
 }
 
-/// Undoes a claim on every node that may have received it. With `put_back`, the caller keeps that position in the queue
-/// of `home`, and no waiter is notified.
+/// Undoes an acquire on every node that may have received it. With `put_back`, the caller keeps that position in the
+/// queue on `queue_node`, and no waiter is notified.
 pub fn undo_claim(
     nodes: &Arc<NodeSet>,
     held: &HeldLock,
@@ -142,8 +149,8 @@ pub fn undo_claim(
     drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
 }
 
-/// Makes the owner of a place in a read/write lock weaker, on every node that may know it otherwise:
-/// at once, or to `undo` an upgrade.
+/// Moves the owner of a read/write lock to the weaker state `to`, without waiting for replies. Set `undo` if this rolls
+/// back a failed upgrade.
 pub fn downgrade(nodes: &Arc<NodeSet>, held: &HeldLock, to: RwState, undo: bool) {
     let home = nodes.queue_node(&held.keys, |_| false);
     let command = Command::Downgrade {

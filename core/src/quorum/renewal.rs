@@ -1,6 +1,17 @@
-//! Renewing leases, with one command per node for many of them; and setting the keys of a valid lease again on nodes that
-//! lost them, so that a long lease outlives the restart of every node, one after another, and the nodes that were out of
-//! reach when it was won.
+//! Renews a batch of leases with one command per node, and restores keys that a node has lost.
+//!
+//! A [`RenewalRound`] collects the votes for each lease. The caller applies them to the lease's state, and decides when
+//! to renew. [`restore_keys`] recreates the keys of a valid lease on nodes that restarted or were unreachable when the
+//! lock was acquired. A long lease can therefore survive a rolling restart of all nodes.
+//!
+//! Two cases need extra care:
+//!
+//! * A *guarded* node may have lost data, so the restart guard keeps it from voting. Its renewal counts only under the
+//!   conditions of [`Backing`].
+//! * A semaphore or read/write lock that was handed over with a ticket has a *worker lock*: a mutex that excludes other
+//!   workers of that ticket. Such a lease is renewed only if its worker lock is renewed too.
+//!
+//! See "Renewal" in `docs/proofs.md`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,48 +25,51 @@ use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::{Round, Sent};
 use crate::types::{BootTime, FencingToken, InjectedBug, TicketId};
 
-/// What the nodes said about each lease of a batch.
+/// The votes on a batch of renewals, at the time when every lease was decided or the round timed out.
 pub struct RenewalVotes {
-    /// When the renewals were sent.
+    /// The time just before the renewals were sent. The new validity starts here.
     pub sent_at: BootTime,
-    /// Per lease, in the order asked.
+    /// The votes for each lease, in batch order.
     pub votes: Vec<LeaseVotes>,
-    /// What each node said, for reports.
+    /// The outcome on each node, for errors and events.
     pub outcomes: Vec<crate::error::NodeOutcome>,
 }
 
-/// What came of a batch once no node is waited for any more.
+/// The details of all replies to a batch of renewals, including replies that arrived after the majority.
 pub struct RenewalReport {
-    /// Which lease has no key on which of all nodes, by their numbers, and whether another has it there.
+    /// The keys that are missing or have another owner, as (lease index, node index, status).
     pub missing: Vec<(usize, usize, RenewStatus)>,
-    /// Per lease the nodes that renewed it and have its token, one bit for each.
+    /// For each lease, a bit mask of the nodes that renewed it and have its fencing token.
     pub confirmed: Vec<u32>,
-    /// Per lease the nodes whose confirmation counts, including guarded nodes, one bit for each.
+    /// For each lease, a bit mask of the nodes whose confirmation counts, including guarded nodes.
     pub renewed_by: Vec<u32>,
-    /// Per lease: true if a node reported that the key expires later than requested.
+    /// For each lease, true if a node reported that the key expires later than requested.
     pub outlives_ttl: Vec<bool>,
-    /// The connections that it went over.
+    /// The connections on which the renewals were sent.
     pub connections: Arc<ConnectionEpochs>,
 }
 
-/// A batch of renewals under way.
+/// A batch of renewals in progress.
 pub struct RenewalRound<'a> {
     nodes: &'a Arc<NodeSet>,
     round: Round<'a>,
     sent_at: BootTime,
     lease_count: usize,
-    /// Set before a hand-over, which also waits this long for the nodes that the majority does not need.
+    /// How long to wait for the remaining nodes after the majority. Set only before a lease is detached into a ticket,
+    /// because the ticket should be on as many nodes as possible.
     wait_for_all: Option<Duration>,
-    /// Per lease, in the order asked. A guarded node does not count for a lease without an entry.
+    /// The backing of each lease, in batch order. A guarded node does not count for a lease without an entry.
     backings: Vec<Backing>,
     report: RenewalReport,
     workers: Option<Box<WorkerRenewals<'a>>>,
 }
 
 impl<'a> RenewalRound<'a> {
-    /// Sends the renewal of `leases` to every node and waits for answers for `timeout` at most. The nodes of the
-    /// bits `unsure` may not have all of their keys and fencing tokens. Ahead of a hand-over with the ticket `fill_in` it
-    /// sets missing keys again, which only a lease still valid may ask for.
+    /// Sends the renewal of `leases` to every node. The round waits at most `timeout` for replies.
+    ///
+    /// `unconfirmed` is a bit mask of the nodes that may lack a key or a fencing token; see [`LastRenewal`]. `fill_in`
+    /// is the ticket into which the lease is being detached. It makes the nodes recreate missing keys, so pass it only
+    /// for a lease that is still valid.
     pub fn start(
         nodes: &'a Arc<NodeSet>,
         mut leases: Vec<Renewal>,
@@ -111,7 +125,7 @@ impl<'a> RenewalRound<'a> {
         }
     }
 
-    /// Lets guarded nodes confirm the leases that they back. `backings` has one entry per lease, in the order asked.
+    /// Lets guarded nodes confirm the leases that they back. `backings` has one entry per lease, in batch order.
     pub fn set_backings(&mut self, backings: Vec<Backing>) {
         if let Some(workers) = &mut self.workers {
             workers.set_backings(&backings);
@@ -119,7 +133,7 @@ impl<'a> RenewalRound<'a> {
         self.backings = backings;
     }
 
-    /// Counts the answers until every lease's fate is known, or the time is up.
+    /// Counts replies until every lease is decided or the round times out.
     pub async fn finish(&mut self) -> RenewalVotes {
         let quorum = if self.nodes.env.bugs.has(InjectedBug::ExtendByOne) {
             1
@@ -150,7 +164,7 @@ impl<'a> RenewalRound<'a> {
                         votes.renewed += 1;
                     }
                     RenewStatus::Missing | RenewStatus::OtherOwner => votes.gone += 1,
-                    // Set again: it helps from now on, and is no vote that the lease held till now.
+                    // A recreated key helps future renewals, but does not prove that the lease was held until now.
                     RenewStatus::Restored | RenewStatus::Unconfirmed => {}
                 }
             }
@@ -183,7 +197,7 @@ impl<'a> RenewalRound<'a> {
         }
     }
 
-    /// Listens to the nodes that were not needed, for `most` at most.
+    /// Waits at most `timeout` for the nodes that have not replied yet, and returns the details of all replies.
     pub async fn collect_remaining(mut self, most: Duration) -> RenewalReport {
         let by = Instant::now() + most;
         while let Ok(Some(answered)) = timeout_at(by, self.round.next()).await {
@@ -195,7 +209,7 @@ impl<'a> RenewalRound<'a> {
         self.report
     }
 
-    /// What a node said about each lease, if it did.
+    /// Adds one node's reply to the report. Returns the status of each lease, or an empty list if the node failed.
     fn record_reply(&mut self, answered: Response) -> Vec<RenewStatus> {
         let Ok(Reply::Extended(mut words)) = answered.result else {
             return Vec::new();
@@ -233,19 +247,21 @@ impl<'a> RenewalRound<'a> {
     }
 }
 
-/// Claims what is held once more on `nodes`, which said that they have no key of it. Only for a lease that is
-/// valid; and ahead of its release, which must go to where this went.
+/// Acquires the keys of `held` again on the `missing` nodes, which reported that they lack them. Returns where the
+/// requests went.
 ///
-/// A node that missed the adoption of a lease has its publisher's key still: there it is adopted first.
+/// Call this only for a valid lease, and before its release. The release must also go to the returned nodes.
 ///
-/// It is as if the first claim arrived there now, so all that is true of a late claim is true of this. The answer is no
-/// vote: a node counts again once it has renewed the key.
+/// A node that missed the adoption of the lease still has the publisher's key, so the adoption is repeated first.
+///
+/// The request behaves like a late arrival of the original acquire, so the same cleanup rules cover it. Its reply is
+/// not a vote. The node counts again after it has renewed the key.
 pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<Sent> {
     let claim = Claim {
         keys: held.keys.clone(),
         token: held.token.clone(),
         ttl: held.ttl,
-        // The counter gets the lease's own token with the next renewal.
+        // The next renewal raises the counter to the lease's fencing token.
         proposal: None,
         respects_queue: false,
         queued_since: None,
@@ -281,11 +297,11 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
     sent
 }
 
-/// Notes in `sent`, which says where a lock's keys may be, where they were set again.
+/// Merges the result of [`restore_keys`] into `sent`, the list of nodes that may have the lock's keys.
 pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent]) {
     for new in refilled {
         match sent.iter_mut().find(|old| old.node == new.node) {
-            // What may still arrive decides how carefully it is released there.
+            // Keep the old entry: its request may still arrive, so the release needs a tombstone on this node.
             Some(old) if old.may_arrive_late(nodes) => {
                 old.raised = false;
                 old.require_cleanup();
@@ -296,7 +312,12 @@ pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent])
     }
 }
 
-/// A set of nodes that grant the lock to no other client before a deadline. The default is the empty set.
+/// The nodes that confirmed a lease's current deadline. The default is the empty set.
+///
+/// A guarded node may have lost a grant to another client, and may still have a stale key of this lease. Its key alone
+/// therefore proves nothing. But a node that confirmed the current deadline grants the lock to no other client before
+/// that deadline: either the node has the key, or the restart guard blocks it. Such a node may extend its own
+/// confirmation. See "Renewal on a guarded node" in `docs/proofs.md`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Backing {
     /// One bit for each node of the list that the lease uses.
@@ -316,14 +337,14 @@ impl Backing {
     }
 }
 
-/// The connections over which leases were renewed.
+/// A snapshot that identifies the connection to each node at the time of a renewal.
 pub struct ConnectionEpochs {
     nodes: Weak<NodeSet>,
     epochs: Vec<Option<u64>>,
 }
 
 impl ConnectionEpochs {
-    /// The present ones.
+    /// Records the current connections of `nodes`.
     pub fn snapshot(nodes: &Arc<NodeSet>) -> Arc<Self> {
         Arc::new(ConnectionEpochs {
             nodes: Arc::downgrade(nodes),
@@ -331,7 +352,7 @@ impl ConnectionEpochs {
         })
     }
 
-    /// True where this is the list, and the connection to `node` is still the same.
+    /// Returns true if the snapshot was taken of this node list, and `node` has not reconnected since.
     fn is_current(&self, nodes: &Arc<NodeSet>, node: usize) -> bool {
         self.nodes.as_ptr() == Arc::as_ptr(nodes)
             && self.epochs[node].is_some()
@@ -339,7 +360,11 @@ impl ConnectionEpochs {
     }
 }
 
-/// What was found out when one lease was renewed last; by itself that it never was.
+/// The nodes that confirmed the last renewal of a lease. The default describes a lease that was never renewed.
+///
+/// The next renewal is cheaper on these nodes. It needs no script to check the owner first, because the key is known to
+/// be ours. It also omits the fencing token, because counters never decrease. Both facts hold only until the node
+/// reconnects: a server that loses its data also closes its connections.
 #[derive(Default)]
 pub struct LastRenewal {
     token: Option<FencingToken>,
@@ -349,7 +374,7 @@ pub struct LastRenewal {
 }
 
 impl LastRenewal {
-    /// The nodes of the bits `by` renewed a lease, and have `token`, if it has one.
+    /// Records that the nodes in the bit mask `confirmed_by` renewed the lease and have its fencing token, if any.
     pub fn new(token: Option<FencingToken>, by: u32, over: Arc<ConnectionEpochs>) -> Self {
         LastRenewal {
             token,
@@ -358,7 +383,7 @@ impl LastRenewal {
         }
     }
 
-    /// The other nodes, one bit for each: another may have the keys there, and they may not have `token`.
+    /// Returns a bit mask of the nodes that may have another owner's key, or may lack the fencing `token`.
     pub fn unconfirmed(&self, nodes: &Arc<NodeSet>, token: Option<FencingToken>) -> u32 {
         let is_sure = |node: usize| {
             let over = self.connections.as_ref().filter(|_| self.token == token);
@@ -423,7 +448,8 @@ impl<'a> WorkerRenewals<'a> {
         }
     }
 
-    /// Waits for the remaining nodes until `by`. Treats a node without the worker lock as a node without the lease.
+    /// Waits for the remaining nodes until `deadline`, and merges their replies into `report`. Treats a node without
+    /// the worker lock as a node without the lease.
     async fn add_to(self, heard: &mut RenewalReport, by: Instant) {
         let left = by.saturating_duration_since(Instant::now());
         let workers = self.round.collect_remaining(left).await;

@@ -1,4 +1,11 @@
-//! One round: commands out to several nodes at once, answers in as they come.
+//! Sends requests to several nodes concurrently, and yields their replies until a timeout.
+//!
+//! A [`Round`] does not interpret replies; its caller counts the votes. A round can have a second *step*, such as the
+//! write-back of a fencing token, and can send several requests to one node.
+//!
+//! A timeout does not mean that a request failed: the server may have run it, or may still run it. The round therefore
+//! keeps a [`Sent`] record for each node, from which `cleanup.rs` decides how to undo the request. An *epoch*
+//! identifies one connection to a node. Requests are ordered only within an epoch.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,13 +23,13 @@ use crate::protocol::{RefusalKind, Reply, Request};
 use crate::quorum::node_set::NodeSet;
 use crate::types::{BootTime, Keys};
 
-/// A round under way. Dropping it leaves the commands to run to their ends unheard.
+/// A round in progress. Dropping it does not cancel its requests, but their replies are ignored.
 pub struct Round<'a> {
     nodes: &'a NodeSet,
     deadline: Instant,
-    /// However many steps it takes, it ends here.
+    /// The limit beyond which [`Round::extend_timeout`] cannot move the deadline.
     hard_deadline: Instant,
-    /// How long it continues once a majority has responded; see [`Round::with_grace`].
+    /// How long the round continues after a majority has responded; see [`Round::with_grace`].
     grace: Option<Duration>,
     timer: Pin<Box<Sleep>>,
     void: CancelFlag,
@@ -31,12 +38,12 @@ pub struct Round<'a> {
     pending: u32,
 }
 
-/// Where a round's answers arrive; also those that come when it is over.
+/// The receiver of a round's replies. It also gets the replies that arrive after the round was dropped.
 #[derive(Default)]
 struct ReplyListener {
     mailbox: Mailbox,
     contention: Option<(Arc<NodeSet>, Keys)>,
-    /// See [`Sent`]: also by answers that come when the round is over.
+    /// A bit mask of the nodes that certainly did not run a request. It is shared with [`Sent`], so late replies count.
     not_run: Arc<AtomicU32>,
 }
 
@@ -45,8 +52,8 @@ impl Listener for ReplyListener {
         if let (Some((nodes, keys)), Ok(Reply::Refused(refusal))) =
             (&self.contention, &answered.result)
         {
-            // The majority may have won without the home, which alone knows that others wait. Next
-            // time they go first.
+            // Only the queue node knows about waiters, and the majority may have granted without it. Record the
+            // contention so that the next acquire goes through the queue.
             if refusal.has_waiters_ahead() {
                 nodes.env.contention.insert(keys);
             }
@@ -61,32 +68,32 @@ impl Listener for ReplyListener {
     }
 }
 
-/// What comes next in a round.
+/// The result of waiting on a round.
 pub enum RoundEvent {
-    /// A node's answer.
+    /// A node replied or failed.
     Reply(Response),
-    /// The pause asked for is over.
+    /// The caller's timer fired.
     Timer,
-    /// The time is up, or nothing more can come.
+    /// The round timed out, or no reply is pending.
     Finished,
 }
 
-/// Where a command went: enough to tell later whether it may still arrive.
+/// The record of a request to one node. Cleanup uses it to decide whether the request ran or may still arrive.
 #[derive(Debug, Clone)]
 pub struct Sent {
-    /// The node.
+    /// The index of the node.
     pub node: usize,
-    /// The connection that was up when it was sent.
+    /// The connection that was open when the request was sent.
     epoch: Option<u64>,
-    /// True once the node answered it.
+    /// True if the node gave a definite reply.
     answered: bool,
-    /// True where an earlier copy of it was lost with its connection, whatever became of this one.
+    /// True if an earlier copy of the request got no definite reply, so that copy may still arrive.
     lost: bool,
-    /// Which nodes have certainly not run what they were asked, one bit each.
+    /// A bit mask of the nodes that certainly did not run the request.
     not_run: Arc<AtomicU32>,
-    /// This node's bit.
+    /// This node's bit in `not_run`. It stays the same if the node gets another index in a new list.
     bit: u32,
-    /// True where the node's fencing counter need not be raised any more.
+    /// True if the node's fencing counter does not need to be raised any more.
     pub raised: bool,
 }
 
@@ -105,29 +112,29 @@ impl Sent {
         }
     }
 
-    /// An earlier owner's key may be there, or one that was set again: whether this command ran says nothing
-    /// of what is to be cleaned up.
+    /// Requires a cleanup on this node even if the request did not run. The node may have the key of a previous owner,
+    /// or a key that was restored.
     pub fn require_cleanup(&mut self) {
         self.not_run = Arc::default();
     }
 
-    /// A hand-over that came to nothing went there behind it. It sets a missing key again, and may do so late.
+    /// Records that a failed detach was sent to this node. That request recreates a missing key, and may arrive late.
     pub fn record_failed_detach(&mut self) {
         self.require_cleanup();
         self.lost = true;
     }
 
-    /// True where the node certainly did not run it: there is nothing to clean up.
+    /// Returns true if the node certainly did not run the request, so there is nothing to clean up.
     pub fn did_not_run(&self) -> bool {
         self.not_run.load(Ordering::Acquire) & self.bit != 0
     }
 
-    /// True where it certainly never left this process: its node was out of reach before and is so now.
+    /// Returns true if the request certainly never left this process: the node was disconnected then, and still is.
     pub fn was_never_sent(&self, nodes: &NodeSet) -> bool {
         self.did_not_run() && self.epoch.is_none() && nodes.epoch(self.node).is_none()
     }
 
-    /// The same as another list has it; `None` where its node is not in that.
+    /// Translates this record from the list `from` to the list `to`. Returns `None` if the node is not in `to`.
     pub fn reindexed(&self, from: &NodeSet, to: &NodeSet) -> Option<Sent> {
         let node = to.index_of(&*from.all[self.node])?;
         Some(Sent {
@@ -136,15 +143,15 @@ impl Sent {
         })
     }
 
-    /// True where the command was never answered and its connection is not the present one: it
-    /// may still arrive, behind whatever is sent now.
+    /// Returns true if the request may still reach the server after a command that is sent now. That is possible if it
+    /// got no reply and was not sent on the current connection.
     pub fn may_arrive_late(&self, nodes: &NodeSet) -> bool {
         self.lost
             || !self.answered && (self.epoch.is_none() || self.epoch != nodes.epoch(self.node))
     }
 }
 
-/// What one node was asked, and what it said last.
+/// The requests that a round has sent to one node, and the node's latest reply.
 #[derive(Clone)]
 struct NodeProgress {
     epoch: Option<u64>,
@@ -152,18 +159,18 @@ struct NodeProgress {
     lost: bool,
     sent_at: Option<BootTime>,
     requests: u32,
-    /// Answers still to come.
+    /// The number of requests without a reply.
     pending: u32,
     last: Option<(NodeStatus, Duration)>,
 }
 
 impl<'a> Round<'a> {
-    /// A round that waits for answers for `timeout` at most.
+    /// Creates a round that waits at most `timeout` for replies.
     pub fn new(nodes: &'a NodeSet, timeout: Duration) -> Self {
         Round::with_listener(ReplyListener::default(), nodes, timeout)
     }
 
-    /// A round that also notices, however late, that others wait for `keys`.
+    /// Creates a round that also marks `keys` as contended if any reply reports waiters, even a reply after the round.
     pub fn tracking_contention(nodes: &'a Arc<NodeSet>, timeout: Duration, keys: &Keys) -> Self {
         let answers = ReplyListener {
             contention: Some((Arc::clone(nodes), keys.queue_key())),
@@ -187,7 +194,7 @@ impl<'a> Round<'a> {
         Round {
             nodes,
             deadline: by,
-            // The default timeout is a share of the validity, so it covers all steps together.
+            // The default timeout is a fraction of the TTL, so it must cover all steps together.
             hard_deadline: match nodes.env.settings.node_timeout {
                 Some(_) => by + timeout,
                 None => by,
@@ -201,7 +208,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The same, given up when `void` is.
+    /// Replaces the round's cancel flag with `cancel`. Call this before sending a request.
     pub fn cancelled_by(mut self, void: &CancelFlag) -> Self {
         self.void = void.clone();
         self
@@ -213,7 +220,7 @@ impl<'a> Round<'a> {
         self
     }
 
-    /// The mark that tells the nodes that this round was given up.
+    /// Returns the flag that, once set, stops the nodes from resending this round's requests.
     pub fn void(&self) -> CancelFlag {
         self.void.clone()
     }
@@ -242,12 +249,12 @@ impl<'a> Round<'a> {
         });
     }
 
-    /// How often `node` was asked.
+    /// Returns how many requests were sent to `node`.
     pub fn request_count(&self, node: usize) -> u32 {
         self.progress[node].requests
     }
 
-    /// Where commands went so far.
+    /// Returns a record for each node that was sent a request.
     pub fn sent(&self) -> Vec<Sent> {
         let asked = self
             .progress
@@ -263,7 +270,7 @@ impl<'a> Round<'a> {
                 not_run: if asked.requests == 1 {
                     Arc::clone(&self.replies.not_run)
                 } else {
-                    // One of several answers says nothing of the others.
+                    // One request that did not run proves nothing about the other requests.
                     Arc::default()
                 },
                 bit: bit(node),
@@ -306,7 +313,7 @@ impl<'a> Round<'a> {
         self.timer.as_mut().reset(self.deadline);
     }
 
-    /// The next answer; `None` once the time is up or every node has answered.
+    /// Returns the next reply, or `None` if the round has timed out or no reply is pending.
     pub async fn next(&mut self) -> Option<Response> {
         match self.next_or(None).await {
             RoundEvent::Reply(answered) => Some(answered),
@@ -314,7 +321,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The next answer, or that `pause` has come first.
+    /// Waits for the next reply, the end of the round, or the time `wake_at`, whichever comes first.
     pub async fn next_or(&mut self, pause: Option<Instant>) -> RoundEvent {
         if self.pending == 0 && pause.is_none_or(|pause| pause >= self.deadline) {
             return RoundEvent::Finished;
@@ -338,14 +345,14 @@ impl<'a> Round<'a> {
         RoundEvent::Reply(answered)
     }
 
-    /// One outcome per configured node.
+    /// Returns one outcome for each configured node.
     pub fn outcomes(&self) -> Vec<NodeOutcome> {
         let now = self.nodes.env.clock.now();
         let is_strict = self.nodes.env.settings.node_timeout.is_some();
         let of = |(node, asked): (usize, &NodeProgress)| {
             let (status, elapsed) = match (&asked.last, asked.sent_at) {
                 (Some((status, elapsed)), _) if asked.pending == 0 => (status.clone(), *elapsed),
-                // Settled before its time was up: it was in no way late.
+                // The round was decided before its timeout, so this node is not at fault.
                 (_, Some(sent)) if Instant::now() < self.deadline => {
                     (NodeStatus::Unheard, now.since(sent))
                 }
@@ -364,7 +371,7 @@ impl<'a> Round<'a> {
     }
 }
 
-/// Why a node has not answered in time, by the way to it.
+/// Returns the fault of a node that did not reply in time, based on its connection state.
 fn timeout_fault(link: &ConnectionState, is_strict: bool) -> Fault {
     let timeout = |why| Fault::unresolved(FaultClass::Timeout, why);
     match link {
@@ -373,7 +380,7 @@ fn timeout_fault(link: &ConnectionState, is_strict: bool) -> Fault {
         }
         ConnectionState::Up { .. } => timeout("no answer in time"),
         ConnectionState::Connecting => timeout("no connection yet"),
-        // Another is being made, and this is what became of the last.
+        // The node is reconnecting. Report why its last connection failed.
         ConnectionState::Down(fault) => Fault {
             may_have_run: true,
             ..fault.clone()
@@ -381,12 +388,12 @@ fn timeout_fault(link: &ConnectionState, is_strict: bool) -> Fault {
     }
 }
 
-/// A node's bit; there are 31 nodes at most.
+/// Returns the bit of `node` in a mask. A list has at most 31 nodes.
 fn bit(node: usize) -> u32 {
     1 << node
 }
 
-/// What an answer means for the report of an operation.
+/// Converts a reply to the status that errors and events report.
 fn status_of(result: &Result<Reply, Fault>) -> NodeStatus {
     match result {
         Err(fault) if fault.class == FaultClass::ForeignFormat => NodeStatus::HeldByAnother {

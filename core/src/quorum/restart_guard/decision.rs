@@ -1,4 +1,17 @@
-//! What is to be done about nodes that were found without their data, from what is seen of all nodes.
+//! Decides when nodes that may have lost data can vote again. This is a pure function of all nodes' restart markers.
+//!
+//! A *restart marker* is a key in which a node records the longest TTL in use and one of these states:
+//!
+//! | State | Meaning |
+//! |---|---|
+//! | `New` | The marker was missing. No decision has been made yet. |
+//! | `Lost` | The marker is from an earlier run of the server. No decision has been made yet. |
+//! | `Blank` | The node is waiting, but may vote immediately if all other nodes turn out to be empty too. |
+//! | `NotVoting` | The node is waiting for the longest TTL to pass, so that every lock that it forgot has expired. |
+//! | `Open` | The node votes. |
+//!
+//! A node starts waiting only after the markers of a majority have been read. Every valid lease has recorded its TTL on
+//! a majority, so the wait covers that TTL unless those markers were lost too.
 
 use std::sync::Arc;
 
@@ -6,22 +19,22 @@ use crate::node::{ConnectionState, VoteStatus};
 use crate::protocol::{Marker, MarkerOp, MarkerState};
 use crate::types::Ttl;
 
-/// One node as the warden sees it.
+/// The state of one node's restart marker, as far as this client knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NodeView {
-    /// A connection is being made.
+    /// The first connection attempt is still in progress.
     Connecting,
-    /// Out of reach.
+    /// The node is not connected.
     Unreachable,
-    /// It votes without a marker.
+    /// The node votes without a marker: it cannot lose data, or its ACL denies access to the marker.
     Unguarded,
-    /// Its marker could not be read.
+    /// The node is connected, but its marker could not be read.
     Unreadable,
-    /// Its marker.
+    /// The marker as it was last read.
     Marked(Arc<Marker>),
 }
 
-/// What the warden wants of one node.
+/// An operation on the restart marker of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MarkerRequest {
     pub(super) node: usize,
@@ -29,34 +42,34 @@ pub(super) struct MarkerRequest {
     pub(super) ttl_max: Ttl,
 }
 
-/// What is to be done.
+/// The next action of the restart monitor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// Nothing.
+    /// No marker needs a change.
     Idle,
-    /// All nodes are blank: see whether they still are, and open them.
+    /// All nodes are empty, so the deployment is new. Confirm that they still are, and let them vote immediately.
     Bootstrap,
-    /// This.
+    /// Send these marker operations.
     Send(Vec<MarkerRequest>),
 }
 
-/// What the decision depends on besides the nodes.
+/// The inputs of [`decide`] other than the markers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
     pub(super) quorum: usize,
-    /// How many blank nodes make a new cluster: all.
+    /// The number of empty nodes that identifies a new deployment. This is all nodes, unless a bug is injected.
     pub(super) blank_needed: usize,
-    /// Whether a new cluster may begin without waiting.
+    /// True if the nodes of a new deployment may vote without waiting.
     pub(super) assume_fresh: bool,
-    /// True where this client has seen the cluster in use.
+    /// True if this client has seen a voting marker. Empty nodes then mean data loss, not a new deployment.
     pub(super) in_use: bool,
-    /// The longest ttl this client uses.
+    /// The longest TTL that this client uses.
     pub(super) ttl_max: Ttl,
-    /// The longest ttl of the others is left out.
+    /// Injected bug: ignore the TTLs that other clients have recorded in the markers.
     pub(super) own_ttl_only: bool,
 }
 
-/// What is to be done, given what is seen of all nodes.
+/// Returns the marker operations that are needed, given one view for each configured node.
 pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
     let markers = || {
         views
@@ -101,7 +114,8 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
         };
         let with = begun.iter().find(|other| other.opened_with.contains(&id));
         let word = match (marker.state, with) {
-            // The cluster began without it, because whoever opened the others was stopped.
+            // The node belongs to a new deployment, but the client that enabled the other nodes stopped before this
+            // one.
             (MarkerState::New | MarkerState::Blank, Some(other)) if rules.assume_fresh => {
                 MarkerOp::Open {
                     id,
@@ -110,7 +124,8 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
             }
             (MarkerState::New | MarkerState::Lost, _) if all_asked => not_voting,
             (MarkerState::Blank, _) if in_use => not_voting,
-            // A node that votes is told by those who use a ttl, and forgets it after them.
+            // Only clients that use a TTL record it on a voting node. If TTLs were copied between voting nodes, an
+            // unused TTL would never expire.
             (MarkerState::Open, _) => return None,
             _ if marker.ttl_max_ms < ttl_max.as_millis() => MarkerOp::Refresh,
             _ => return None,
@@ -129,7 +144,7 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
     }
 }
 
-/// One node, by the state of the way to it.
+/// Returns the view of a node with this connection state.
 pub(super) fn view(link: &ConnectionState) -> NodeView {
     match link {
         ConnectionState::Connecting => NodeView::Connecting,
@@ -207,7 +222,7 @@ mod tests {
             ..rules()
         };
         assert_eq!(requests(&all, waits)[0], (0, not_voting("a", false), 10));
-        // One is missing: the others wait for a ttl, and stay blank.
+        // One node is unreachable, so the other two wait for one TTL and stay blank.
         let two = [new("a"), new("b"), NodeView::Unreachable];
         let expected = [
             (0, not_voting("a", false), 10),
@@ -232,7 +247,7 @@ mod tests {
                 marked("b", Open, 70, &[]),
                 marked("c", Open, 20, &[]),
             ];
-            // The others are not told: they would tell it one another for ever.
+            // The voting nodes get no request. Otherwise they would keep an unused TTL alive for each other.
             assert_eq!(requests(&views, rules()), [(0, not_voting("a", true), 70)]);
         }
         let views = [
@@ -255,7 +270,7 @@ mod tests {
             id: "b".to_owned(),
             with: with.map(str::to_owned).to_vec(),
         };
-        // The third has lost its data since.
+        // The third node has lost its data since the deployment was enabled.
         let expected = [(1, open, 10), (2, not_voting("x", true), 10)];
         assert_eq!(requests(&views, rules()), expected);
     }

@@ -1,9 +1,18 @@
-//! The warden: it decides, over all nodes, when one that was found without its data votes again. Each
-//! node keeps its own time; what is decided here is only what no single node can know.
+//! The restart guard: keeps a node that may have lost data from voting until its forgotten locks have expired.
 //!
-//! * All nodes are there and all are blank: the cluster is new, and nobody waits.
-//! * Else a node waits for the longest ttl that any node knows of. They are asked for it once the node was seen: each
-//!   forgets a ttl that is not used any more, and what was heard of them before may be too little.
+//! Without the guard, a server that restarts empty could grant a lock that it has already granted to another client.
+//! Each node stores a *restart marker*: a key with the server's run id, the longest TTL in use, and whether the node
+//! may vote. Each connection checks the marker, and stops counting the node's votes if it is missing or from another
+//! run.
+//!
+//! The background task in this file makes the decisions that need the markers of all nodes:
+//!
+//! * If all nodes are reachable and empty (*blank*), the deployment is new, and they may vote immediately.
+//! * Otherwise the node waits for the longest TTL that any marker records. The other markers are reread after the
+//!   restart was detected, because a cached marker may lack a TTL that was recorded since.
+//!
+//! The node measures the waiting period on its own clock. `decision.rs` has the rules, and this file does the I/O. See
+//! "Restarted servers" in `docs/proofs.md`.
 
 mod decision;
 
@@ -23,22 +32,23 @@ use crate::quorum::restart_guard::decision::{
 };
 use crate::types::InjectedBug;
 
-/// How often a node that does not vote is looked at: others may have admitted it.
+/// How often the marker of a non-voting node is polled. An operator may have admitted the node early.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two tries at what did not change anything.
+/// The delay before repeating an action that had no effect.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// A node stops voting, or votes again.
+/// A change in whether the node at an index may vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VotingChange {
-    /// Its answers do not count for so long.
+    /// The node may not vote for this long.
     NotVoting(usize, Duration),
-    /// They count again.
+    /// The node may vote again.
     Voting(usize),
 }
 
-/// Watches over the nodes of the newest list until the client is closed; tells what changes.
+/// Runs the restart guard for the newest node list until the client is closed. Calls `report` when a node stops or
+/// resumes voting.
 pub async fn monitor_restarts(
     newest: Receiver<Arc<NodeSet>>,
     terms: MarkerConfig,
@@ -58,23 +68,25 @@ pub async fn monitor_restarts(
     while warden.step(&tell).await {}
 }
 
+/// The state of [`monitor_restarts`]. Each vector has one entry per node.
 struct RestartMonitor {
     nodes: Arc<NodeSet>,
     newest: Receiver<Arc<NodeSet>>,
     terms: MarkerConfig,
-    /// The nodes of which it was told that they do not vote.
+    /// True if the node was reported as not voting.
     reported: Vec<bool>,
-    /// When a node that does not vote is to be looked at, and as what it was seen.
+    /// When to poll a non-voting node next, and the view for which that time was computed.
     next_poll: Vec<Option<(Instant, NodeView)>>,
-    /// As what each node that does not vote was seen when the others were asked.
+    /// The marker id of each non-voting node at the time when the other markers were last refreshed.
     refreshed_for: Vec<Option<String>>,
+    /// True once this client has seen a voting marker.
     in_use: bool,
-    /// What was done last: twice the same changes nothing.
+    /// The previous decision. If the same decision follows, it had no effect and is retried only after a delay.
     last_decision: Decision,
 }
 
 impl RestartMonitor {
-    /// Looks at all nodes once and does what is to be done; false where the client is closed.
+    /// Acts on the current state of the nodes, or waits for it to change. Returns false if the client is closed.
     async fn step(&mut self, tell: &(impl Fn(&NodeSet, VotingChange) + Send)) -> bool {
         let newest = Arc::clone(&self.newest.borrow());
         if !Arc::ptr_eq(&newest, &self.nodes) {
@@ -122,12 +134,12 @@ impl RestartMonitor {
         tokio::select! {
             biased;
             (changed, _, _) = select_all(changes) => {
-                // The node is gone without a word: with all of them, nobody is left to watch.
+                // A node's driver has exited, so its channel is always ready. Sleep to avoid a busy loop.
                 if changed.is_err() {
                     sleep(RETRY_DELAY).await;
                 }
             }
-            // What ends with the client is told by the nodes.
+            // Ignore a closed channel here. The connection states show when the client is closed.
             Ok(()) = self.newest.changed() => {}
             () = sleep_until(next.unwrap_or(now)), if next.is_some() => {
                 self.last_decision = Decision::Idle;
@@ -137,7 +149,7 @@ impl RestartMonitor {
         true
     }
 
-    /// Goes on with another list of nodes, and with what was told of those that it has in common with the last.
+    /// Switches to a new node list. Nodes in both lists are not reported a second time.
     fn switch_to(&mut self, next: Arc<NodeSet>) {
         let place_before = |node: &Arc<dyn Node>| self.nodes.index_of(&**node);
         let was_told = |node| place_before(node).is_some_and(|place| self.reported[place]);
@@ -148,7 +160,8 @@ impl RestartMonitor {
         self.nodes = next;
     }
 
-    /// Asks all nodes that were ever in use, where one that does not vote has come; false where there is nothing to ask.
+    /// Rereads all markers that are not blank, if a new non-voting node has appeared. Returns false if there was no
+    /// need.
     async fn refresh_markers(&mut self, views: &[NodeView]) -> bool {
         let marker = |view: &NodeView| match view {
             NodeView::Marked(marker) => Some(Arc::clone(marker)),
@@ -174,7 +187,8 @@ impl RestartMonitor {
             return false;
         }
         let silent = looks.len() - self.send_all(&looks).await.len();
-        // The marker of a silent node is from before the restart was seen, so it may lack the longest ttl.
+        // The cached marker of a silent node predates the restart, so it may lack the longest TTL. Retry until the
+        // markers of a majority are current.
         let current = markers.iter().flatten().count() - silent;
         if silent > 0 && current < self.nodes.quorum() {
             self.refreshed_for.fill(None);
@@ -210,6 +224,7 @@ impl RestartMonitor {
         decide(views, rules)
     }
 
+    /// Reports the nodes that stopped or resumed voting, and records whether the deployment is in use.
     fn report_changes(&mut self, seen: &[ConnectionState], tell: &impl Fn(&NodeSet, VotingChange)) {
         for (node, link) in seen.iter().enumerate() {
             let ConnectionState::Up {
@@ -236,7 +251,7 @@ impl RestartMonitor {
         }
     }
 
-    /// Notes when nodes that do not vote are to be looked at. Each counts its time itself.
+    /// Schedules the next poll of each non-voting node. The node's own clock decides when it may vote again.
     fn schedule_polls(&mut self, views: &[NodeView]) {
         let now = Instant::now();
         for (due, view) in self.next_poll.iter_mut().zip(views) {
@@ -261,7 +276,7 @@ impl RestartMonitor {
         }
     }
 
-    /// Asks the nodes whose time should be over.
+    /// Reads the markers whose poll is due. Reading a marker also lets its node vote if the waiting period is over.
     async fn poll_due(&mut self) {
         let now = Instant::now();
         let is_over =
@@ -273,15 +288,17 @@ impl RestartMonitor {
             over.iter().map(|&node| self.read_request(node)).collect();
         self.send_all(&requests).await;
         for node in over {
-            // Where it was not over, or no answer came: again soon.
+            // Poll again soon, in case the node did not reply or its waiting period is not over.
             if let Some((end, _)) = &mut self.next_poll[node] {
                 *end = Instant::now() + RETRY_DELAY;
             }
         }
     }
 
-    /// Opens all nodes of a new cluster, once it was seen twice that all are blank: so there was a moment
-    /// when all of them were, and not each at another.
+    /// Lets all nodes of a new deployment vote.
+    ///
+    /// Reads the markers a second time first. Two matching reads prove that all nodes were empty at the same moment,
+    /// and not just one after another.
     async fn bootstrap(&self, views: &[NodeView]) {
         let ids: Vec<(usize, &str)> = views
             .iter()
@@ -322,7 +339,7 @@ impl RestartMonitor {
         self.send_all(&requests(&open)).await;
     }
 
-    /// Sends what is wanted and waits for the answers, for as long as a connection may take.
+    /// Sends `requests` and returns the markers that arrive within the connect timeout.
     async fn send_all(&self, requests: &[MarkerRequest]) -> Vec<(usize, Marker)> {
         let nodes = &self.nodes;
         let by = Instant::now() + nodes.env.settings.connect_timeout;
@@ -343,7 +360,7 @@ impl RestartMonitor {
                 }
             }
         };
-        // Who has not answered by then is asked again when its link changes.
+        // Ignore a timeout. A node that did not reply is asked again when its connection state changes.
         let _ = timeout(limit, gather).await;
         markers
     }
