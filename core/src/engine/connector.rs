@@ -24,7 +24,7 @@ static MEMORY_SERVERS: ProcessLocal<MemoryServers> = ProcessLocal::empty();
 
 /// The factory for the nodes of one client.
 pub(crate) struct Connector {
-    pub(crate) environment: Arc<Environment>,
+    pub(crate) env: Arc<Environment>,
     pub(crate) id: ClientId,
     /// The channel on which nodes deliver the numbers of notified waiters.
     pub(crate) wake: mpsc::UnboundedSender<u64>,
@@ -50,7 +50,7 @@ impl Connector {
             entropy,
             markers,
             ..
-        } = &*self.environment;
+        } = &*self.env;
         if let Target::Memory { name } = &address.target {
             let servers = MEMORY_SERVERS.get_or_try_init(|| Ok(MemoryServers::default()))?;
             let make = || MemoryServer::new(Arc::new(SystemClock));
@@ -94,18 +94,14 @@ impl Connector {
 ///
 /// Call this before creating the node. For a worker or a forked child, only the first client of the process should
 /// warn, and that is detected by the absence of embedded servers.
-pub(super) fn is_unshared(
-    address: &NodeAddress,
-    is_beside_servers: bool,
-    is_one_of_several: bool,
-) -> bool {
+pub(super) fn is_unshared(address: &NodeAddress, has_servers: bool, is_pool_worker: bool) -> bool {
     let (is_first, is_forked) = (
         MEMORY_SERVERS.get().is_none(),
         MEMORY_SERVERS.was_initialized(),
     );
     // In a list with real servers, an embedded node looks like one shared vote, but each process has a separate copy.
-    let is_several = is_beside_servers || is_first && (is_one_of_several || is_forked);
-    !is_server(address) && is_several
+    let expects_sharing = has_servers || is_first && (is_pool_worker || is_forked);
+    !is_server(address) && expects_sharing
 }
 
 /// Returns true unless `address` is an embedded node.

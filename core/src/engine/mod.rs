@@ -92,29 +92,29 @@ impl Engine {
     pub(crate) fn start(
         nodes: NodeSet,
         connector: Connector,
-        numbers: mpsc::UnboundedReceiver<u64>,
-        host: HostHooks,
+        notifications: mpsc::UnboundedReceiver<u64>,
+        hooks: HostHooks,
         closed: Arc<AtomicBool>,
     ) -> Arc<Self> {
-        let nodes = Arc::new(Membership::new(Arc::clone(&connector.environment), nodes));
+        let nodes = Arc::new(Membership::new(Arc::clone(&connector.env), nodes));
         let wakeups = Arc::new(WakeUps::default());
         nodes
             .env
             .spawner
-            .spawn(Box::pin(Arc::clone(&wakeups).run(numbers)));
-        let events = Arc::new(EventEmitter::new(host.observer));
-        if let Some(terms) = nodes.env.markers.clone() {
-            let told = Arc::clone(&events);
-            let tell = move |of: &NodeSet, change| told.node_voting_changed(of, change);
+            .spawn(Box::pin(Arc::clone(&wakeups).run(notifications)));
+        let events = Arc::new(EventEmitter::new(hooks.observer));
+        if let Some(config) = nodes.env.markers.clone() {
+            let emitter = Arc::clone(&events);
+            let report = move |list: &NodeSet, change| emitter.node_voting_changed(list, change);
             nodes
                 .env
                 .spawner
-                .spawn(Box::pin(monitor_restarts(nodes.newest(), terms, tell)));
+                .spawn(Box::pin(monitor_restarts(nodes.newest(), config, report)));
         }
         let calls = Arc::new(Calls::new(Arc::clone(&nodes), closed));
-        let context = LeaseContext::start(&nodes, &events, &calls, host.watchdog, &connector.id);
+        let context = LeaseContext::start(&nodes, &events, &calls, hooks.watchdog, &connector.id);
         Arc::new(Engine {
-            env: Arc::clone(&connector.environment),
+            env: Arc::clone(&connector.env),
             membership: nodes,
             connector,
             change_lock: Mutex::default(),
@@ -142,8 +142,9 @@ impl Engine {
             self.events.unverified(address.to_string());
         }
         if is_server(address) {
-            let telling = warn_on_first_connect(Arc::clone(nodes), Arc::clone(&self.events), index);
-            nodes.env.spawner.spawn(Box::pin(telling));
+            let warnings =
+                warn_on_first_connect(Arc::clone(nodes), Arc::clone(&self.events), index);
+            nodes.env.spawner.spawn(Box::pin(warnings));
         }
     }
 
@@ -153,7 +154,7 @@ impl Engine {
     /// Returns false early if only a minority of the nodes has not responded. Keys on a minority cannot block a lock,
     /// and expire with their TTL. Their cleanup continues in the background until `limit`.
     pub(crate) async fn close(self: &Arc<Self>, limit: Duration) -> bool {
-        let by = Instant::now().checked_add(limit);
+        let deadline = Instant::now().checked_add(limit);
         if self.calls.close() {
             for lease in self.context.leases.all() {
                 // Report the loss first, because the holder may still be working under the lock.
@@ -161,22 +162,22 @@ impl Engine {
                 lease.abandon_in_background();
             }
         }
-        let is_over = timeout(limit, self.drain()).await.is_ok();
+        let is_finished = timeout(limit, self.drain()).await.is_ok();
         let nodes = self.membership.current();
         let unclean = nodes.unclean();
         for node in &unclean {
             self.events.left_behind(&nodes, *node);
         }
-        let drained = is_over && unclean.is_empty();
-        if drained || !is_over {
+        let drained = is_finished && unclean.is_empty();
+        if drained || !is_finished {
             self.calls.disconnect();
             return drained;
         }
         let engine = Arc::clone(self);
         self.env.spawner.spawn(Box::pin(async move {
             let cleaned = nodes.wait_idle_except(0);
-            match by {
-                Some(by) => drop(timeout_at(by, cleaned).await),
+            match deadline {
+                Some(deadline) => drop(timeout_at(deadline, cleaned).await),
                 None => cleaned.await,
             }
             engine.calls.disconnect();
@@ -191,8 +192,8 @@ impl Engine {
         let minority = nodes.size() - nodes.quorum();
         loop {
             nodes.wait_idle_except(minority).await;
-            let patience = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
-            let is_clean = timeout(patience, nodes.wait_idle_except(0)).await.is_ok();
+            let grace = nodes.env.settings.minority_timeout(nodes.env.settings.ttl);
+            let is_clean = timeout(grace, nodes.wait_idle_except(0)).await.is_ok();
             if is_clean || nodes.env.tasks.is_idle() && nodes.unclean().len() <= minority {
                 return;
             }
@@ -205,7 +206,7 @@ pub(crate) fn start_engine(
     addresses: &[NodeAddress],
     settings: &Settings,
     runtime: Option<&Handle>,
-    host: HostHooks,
+    hooks: HostHooks,
     closed: Arc<AtomicBool>,
 ) -> Result<Arc<Engine>> {
     let executor = match runtime {
@@ -222,7 +223,7 @@ pub(crate) fn start_engine(
         &settings.language,
         &settings.label,
     );
-    let environment = Arc::new(Environment {
+    let env = Arc::new(Environment {
         clock: Arc::new(SystemClock),
         entropy,
         spawner,
@@ -234,24 +235,24 @@ pub(crate) fn start_engine(
         label,
         bugs: InjectedBugs::default(),
     });
-    let (wake, numbers) = mpsc::unbounded_channel();
+    let (wake, notifications) = mpsc::unbounded_channel();
     let connector = Connector {
-        environment: Arc::clone(&environment),
+        env: Arc::clone(&env),
         id,
         wake,
         #[cfg(feature = "testing")]
         node_factory: None,
     };
-    let is_beside_servers = addresses.iter().any(is_server);
+    let has_servers = addresses.iter().any(is_server);
     let (mut all, mut unshared) = (Vec::with_capacity(addresses.len()), None);
     for address in addresses {
-        if is_unshared(address, is_beside_servers, host.pool_worker) {
+        if is_unshared(address, has_servers, hooks.pool_worker) {
             unshared = Some(address.to_string());
         }
         all.push(connector.connect(address)?);
     }
-    let nodes = NodeSet::new(environment, all, addresses.to_vec());
-    let engine = Engine::start(nodes, connector, numbers, host, Arc::clone(&closed));
+    let nodes = NodeSet::new(env, all, addresses.to_vec());
+    let engine = Engine::start(nodes, connector, notifications, hooks, Arc::clone(&closed));
     if runtime.is_none() {
         let context = Arc::downgrade(&engine.context);
         notify_on_runtime_lost(context);
@@ -260,12 +261,12 @@ pub(crate) fn start_engine(
     for index in 0..nodes.size() {
         engine.report_node_warnings(&nodes, index);
     }
-    let watching = watch_nodes(
+    let monitor = watch_nodes(
         engine.membership.newest(),
         Arc::clone(&engine.events),
         closed,
     );
-    engine.env.spawner.spawn(Box::pin(watching));
+    engine.env.spawner.spawn(Box::pin(monitor));
     local_holders::register_client(&engine.context);
     if let Some(node) = unshared {
         engine.events.unshared(node);
@@ -312,9 +313,9 @@ impl Engine {
     /// Starts an engine from a test's `parts`.
     pub(crate) fn from_parts(parts: Parts, closed: Arc<AtomicBool>) -> Arc<Self> {
         let id = client_id(&*parts.entropy);
-        let (wake, numbers) = mpsc::unbounded_channel();
+        let (wake, notifications) = mpsc::unbounded_channel();
         let all = (parts.nodes)(id.clone(), wake.clone());
-        let environment = Arc::new(Environment {
+        let env = Arc::new(Environment {
             markers: marker_config(&parts.settings, all.len()),
             clock: parts.clock,
             entropy: parts.entropy,
@@ -327,14 +328,20 @@ impl Engine {
             bugs: parts.planted,
         });
         let addresses = parse_nodes((0..all.len()).map(|node| format!("memory://node-{node}")));
-        let addresses = addresses.expect("as many as there may be");
-        let nodes = NodeSet::new(Arc::clone(&environment), all, addresses);
+        let addresses = addresses.expect("the test has a valid number of nodes");
+        let nodes = NodeSet::new(Arc::clone(&env), all, addresses);
         let connector = Connector {
-            environment,
+            env,
             id,
             wake,
             node_factory: parts.more,
         };
-        Engine::start(nodes, connector, numbers, HostHooks::default(), closed)
+        Engine::start(
+            nodes,
+            connector,
+            notifications,
+            HostHooks::default(),
+            closed,
+        )
     }
 }

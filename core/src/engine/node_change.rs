@@ -31,12 +31,12 @@ impl Engine {
         &self,
         wanted: Vec<NodeAddress>,
         wait: Duration,
-        keep: impl FnOnce(&[NodeAddress]),
+        on_switch: impl FnOnce(&[NodeAddress]),
     ) -> Result<()> {
         let limit = Instant::now() + wait;
         tokio::select! {
             biased;
-            done = self.change_nodes_until(limit, wanted, keep) => done,
+            done = self.change_nodes_until(limit, wanted, on_switch) => done,
             closed = self.calls.closed() => Err(closed),
         }
     }
@@ -45,26 +45,26 @@ impl Engine {
         &self,
         limit: Instant,
         wanted: Vec<NodeAddress>,
-        keep: impl FnOnce(&[NodeAddress]),
+        on_switch: impl FnOnce(&[NodeAddress]),
     ) -> Result<()> {
-        let Ok(_turn) = timeout_at(limit, self.change_lock.lock()).await else {
+        let Ok(_guard) = timeout_at(limit, self.change_lock.lock()).await else {
             return Err(Error::new(
                 ErrorKind::Timeout,
                 "another call is still changing the list",
             ));
         };
-        let step = self.validate_change(&wanted)?;
-        if step.changes {
+        let change = self.validate_change(&wanted)?;
+        if change.changes {
             let next = self
-                .prepare_list(&self.membership.current(), &step, limit)
+                .prepare_list(&self.membership.current(), &change, limit)
                 .await?;
-            keep(&next.addresses);
+            on_switch(&next.addresses);
             self.membership.switch_to(next);
         }
-        let Some(before) = self.membership.before() else {
+        let Some(previous) = self.membership.previous() else {
             return Ok(());
         };
-        if timeout_at(limit, self.wait_for_migration(&before))
+        if timeout_at(limit, self.wait_for_migration(&previous))
             .await
             .is_err()
         {
@@ -73,68 +73,68 @@ impl Engine {
             return Err(Error::new(ErrorKind::Timeout, message));
         }
         self.membership.clear_previous();
-        self.close_removed_nodes(before);
+        self.close_removed_nodes(previous);
         Ok(())
     }
 
     /// Validates the change to the `wanted` list without I/O. Returns an error if this client cannot make it now.
     pub(crate) fn validate_change(&self, wanted: &[NodeAddress]) -> Result<ListChange> {
         let newest = Arc::clone(&self.membership.newest().borrow());
-        let most = match self.env.bugs.has(InjectedBug::NodesChangedTogether) {
+        let max_changes = match self.env.bugs.has(InjectedBug::NodesChangedTogether) {
             true => usize::MAX,
             false => 1,
         };
-        let mut step = ListChange::new(&newest, wanted, most)?;
-        if step.changes
-            && (!self.membership.is_current(&newest) || self.membership.before().is_some())
+        let mut change = ListChange::new(&newest, wanted, max_changes)?;
+        if change.changes
+            && (!self.membership.is_current(&newest) || self.membership.previous().is_some())
         {
             let message = "another change is under way: not every lock of this client stands on the list before this one yet";
             return Err(Error::config("nodes", message));
         }
         // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
-        let size = step.wanted.len();
+        let size = change.wanted.len();
         if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
             let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
                            off, and make a new client once";
-            step.require_rename(Error::config("restart_guard", message))?;
+            change.require_rename(Error::config("restart_guard", message))?;
         }
-        Ok(step)
+        Ok(change)
     }
 
     /// Connects the added node and returns the next list once that list can vote. Reuses the connections of the other
     /// nodes. The current list stays in use, so an error leaves the client unchanged.
     async fn prepare_list(
         &self,
-        present: &Arc<NodeSet>,
-        step: &ListChange,
+        current: &Arc<NodeSet>,
+        change: &ListChange,
         limit: Instant,
     ) -> Result<Arc<NodeSet>> {
-        let mut joining = PendingList {
+        let mut pending = PendingList {
             engine: self,
-            current: present,
+            current,
             added: Vec::new(),
             is_ready: false,
         };
-        let mut all: Vec<Arc<dyn Node>> = Vec::with_capacity(step.wanted.len());
-        for (address, place) in step.wanted.iter().zip(&step.indices) {
-            let node = match place {
-                Some(place) => Arc::clone(&present.all[*place]),
+        let mut all: Vec<Arc<dyn Node>> = Vec::with_capacity(change.wanted.len());
+        for (address, index) in change.wanted.iter().zip(&change.indices) {
+            let node = match index {
+                Some(index) => Arc::clone(&current.all[*index]),
                 None => self.connector.connect(address)?,
             };
-            joining
+            pending
                 .added
-                .extend(place.is_none().then(|| Arc::clone(&node)));
+                .extend(index.is_none().then(|| Arc::clone(&node)));
             all.push(node);
         }
         let added_to = |list: &NodeSet| -> Vec<usize> {
-            let added = joining.added.iter();
+            let added = pending.added.iter();
             added.filter_map(|node| list.index_of(&**node)).collect()
         };
-        let added_vote = || joining.added.iter().all(|node| node.votes());
-        if let Some(added) = step.added_server() {
+        let added_vote = || pending.added.iter().all(|node| node.votes());
+        if let Some(added) = change.added_server() {
             // The new address can be compared with the others only after it is connected.
-            let listed = Arc::new(present.successor(all.clone(), step.wanted.clone()));
-            if step.unless_renamed.is_some() {
+            let listed = Arc::new(current.successor(all.clone(), change.wanted.clone()));
+            if change.unless_renamed.is_some() {
                 let has_tried =
                     || *all[added].connection_state().borrow() != ConnectionState::Connecting;
                 let _ = timeout_at(limit, listed.wait_until(has_tried)).await;
@@ -148,29 +148,32 @@ impl Engine {
                 }
             }
         }
-        let next = Arc::new(resolve_identities(present, step, all, limit).await?);
+        let next = Arc::new(resolve_identities(current, change, all, limit).await?);
         let added = added_to(&next);
         self.membership.monitor(Arc::clone(&next));
         for node in &added {
             self.report_node_warnings(&next, *node);
         }
-        let can_serve = || next.can_vote() && added_vote();
-        if timeout_at(limit, next.wait_until(can_serve)).await.is_err() {
+        let is_usable = || next.can_vote() && added_vote();
+        if timeout_at(limit, next.wait_until(is_usable)).await.is_err() {
             return Err(not_ready_error(&next, &added));
         }
-        joining.is_ready = true;
+        pending.is_ready = true;
         Ok(next)
     }
 
     /// Waits until no vote or lease depends on the `previous` list.
-    async fn wait_for_migration(&self, before: &NodeSet) {
-        let planted = &self.env.bugs;
+    async fn wait_for_migration(&self, previous: &NodeSet) {
+        let bugs = &self.env.bugs;
         let leases = || self.context.leases.all();
         for lease in leases() {
             lease.schedule_migration();
         }
-        before.voting.wait_until(|| before.voting.is_idle()).await;
-        if planted.has(InjectedBug::ChangedBeforeMigration) {
+        previous
+            .voting
+            .wait_until(|| previous.voting.is_idle())
+            .await;
+        if bugs.has(InjectedBug::ChangedBeforeMigration) {
             return;
         }
         // Repeat for leases that were still being acquired during the first pass, possibly on another thread.
@@ -183,20 +186,25 @@ impl Engine {
     }
 
     /// Closes the connections to removed nodes in the background, after their pending cleanups.
-    fn close_removed_nodes(&self, before: Arc<NodeSet>) {
-        let present = self.membership.current();
-        let is_left = |node: &usize| present.index_of(&*before.all[*node]).is_none();
-        let left: Vec<usize> = (0..before.size()).filter(is_left).collect();
-        if left.is_empty() {
+    fn close_removed_nodes(&self, previous: Arc<NodeSet>) {
+        let current = self.membership.current();
+        let is_removed = |node: &usize| current.index_of(&*previous.all[*node]).is_none();
+        let removed: Vec<usize> = (0..previous.size()).filter(is_removed).collect();
+        if removed.is_empty() {
             return;
         }
         self.env.spawner.spawn(Box::pin(async move {
-            let is_clean = || before.unclean().iter().all(|node| !left.contains(node));
-            let cleaning = before.env.tasks.wait_until(is_clean);
+            let is_clean = || {
+                previous
+                    .unclean()
+                    .iter()
+                    .all(|node| !removed.contains(node))
+            };
+            let cleanup = previous.env.tasks.wait_until(is_clean);
             // Keys that remain after the timeout are on a node that no longer votes, and expire with their TTL.
-            let _ = timeout(before.env.settings.connect_timeout, cleaning).await;
-            for node in &left {
-                before.all[*node].close();
+            let _ = timeout(previous.env.settings.connect_timeout, cleanup).await;
+            for node in &removed {
+                previous.all[*node].close();
             }
         }));
     }
@@ -251,44 +259,45 @@ pub(crate) struct ListChange {
 
 impl ListChange {
     /// Validates the change from `current` to `wanted`, which may differ by `max_changes` nodes. Does no I/O.
-    fn new(present: &NodeSet, wanted: &[NodeAddress], most: usize) -> Result<ListChange> {
-        let alias = present.aliases.alias.as_ref();
+    fn new(current: &NodeSet, wanted: &[NodeAddress], max_changes: usize) -> Result<ListChange> {
+        let alias = current.aliases.alias.as_ref();
         if let Some(Alias { old, new }) = alias {
-            let mut listed = present.addresses.clone();
+            let mut listed = current.addresses.clone();
             listed.push(old.clone());
-            let places = map_node_change(&listed, wanted, most)?;
+            let indices = map_node_change(&listed, wanted, max_changes)?;
             if wanted.contains(old) && wanted.contains(new) {
-                if places.len() != listed.len() {
+                if indices.len() != listed.len() {
                     let message = format!(
                         "{old} and {new} are the same server. Remove one of the two addresses before any other change"
                     );
                     return Err(Error::config("nodes", message));
                 }
                 return Ok(ListChange {
-                    wanted: present.addresses.clone(),
-                    indices: (0..present.size()).map(Some).collect(),
+                    wanted: current.addresses.clone(),
+                    indices: (0..current.size()).map(Some).collect(),
                     changes: false,
                     unless_renamed: None,
                 });
             }
         }
-        let (places, unless_renamed) = match map_node_change(&present.addresses, wanted, most) {
-            Ok(places) => (places, None),
-            Err(error) => match map_node_change(&present.addresses, wanted, 2) {
-                Ok(places) if places.len() == present.size() => (places, Some(error)),
-                _ => return Err(error),
-            },
-        };
-        let mut step = ListChange {
+        let (indices, unless_renamed) =
+            match map_node_change(&current.addresses, wanted, max_changes) {
+                Ok(indices) => (indices, None),
+                Err(error) => match map_node_change(&current.addresses, wanted, 2) {
+                    Ok(indices) if indices.len() == current.size() => (indices, Some(error)),
+                    _ => return Err(error),
+                },
+            };
+        let mut change = ListChange {
             wanted: wanted.to_vec(),
-            changes: alias.is_some() || places.len() != present.size() || places.contains(&None),
-            indices: places,
+            changes: alias.is_some() || indices.len() != current.size() || indices.contains(&None),
+            indices,
             unless_renamed: None,
         };
         if let Some(error) = unless_renamed {
-            step.require_rename(error)?;
+            change.require_rename(error)?;
         }
-        Ok(step)
+        Ok(change)
     }
 
     /// Makes the change fail with `error` unless it renames a server.
@@ -307,45 +316,45 @@ impl ListChange {
     }
 
     /// Returns the index in `current` of the address that is removed.
-    fn removed(&self, present: &NodeSet) -> Option<usize> {
-        (0..present.size()).find(|place| !self.indices.contains(&Some(*place)))
+    fn removed(&self, current: &NodeSet) -> Option<usize> {
+        (0..current.size()).find(|index| !self.indices.contains(&Some(*index)))
     }
 }
 
 /// Compares the added or removed server with the other nodes, and returns the list to use. `all` has a node for each
 /// wanted address.
 async fn resolve_identities(
-    present: &NodeSet,
-    step: &ListChange,
+    current: &NodeSet,
+    change: &ListChange,
     mut all: Vec<Arc<dyn Node>>,
     limit: Instant,
 ) -> Result<NodeSet> {
     // Leave half of the time for the leases to move to the new list.
     let now = Instant::now();
     let limit = now + limit.saturating_duration_since(now) / 2;
-    let (mut wanted, removed) = (step.wanted.clone(), step.removed(present));
-    let mut naming = Aliases {
-        added: step.added_server(),
+    let (mut wanted, removed) = (change.wanted.clone(), change.removed(current));
+    let mut aliases = Aliases {
+        added: change.added_server(),
         ..Aliases::default()
     };
-    if let Some(added) = naming.added {
-        let (node, address) = (Arc::clone(&all[added]), &step.wanted[added]);
-        let found = compare_with_list(present, &*node, address, limit).await;
-        let same = same_server(present, &*node, address, &found, removed)?;
-        match (same, &step.unless_renamed) {
+    if let Some(added) = aliases.added {
+        let (node, address) = (Arc::clone(&all[added]), &change.wanted[added]);
+        let found = compare_with_list(current, &*node, address, limit).await;
+        let same = same_server(current, &*node, address, &found, removed)?;
+        match (same, &change.unless_renamed) {
             (None, Some(error)) => return Err(not_a_rename(error, address)),
             (None, None) => {
-                let unknown = present.all.iter().zip(found);
+                let unknown = current.all.iter().zip(found);
                 let unknown = unknown.filter(|(_, found)| *found == Identity::Unknown);
                 let pair = |(old, _)| UnverifiedPair::new(Arc::clone(old), Arc::clone(&node));
-                naming.unverified = unknown.map(pair).collect();
+                aliases.unverified = unknown.map(pair).collect();
             }
             (Some(same), _) => {
-                naming.keeps_removed_keys = true;
-                if let Some(old) = step.indices.iter().position(|place| *place == Some(same)) {
+                aliases.keeps_removed_keys = true;
+                if let Some(old) = change.indices.iter().position(|index| *index == Some(same)) {
                     all.remove(old);
-                    naming.added = Some(added - usize::from(old < added));
-                    naming.alias = Some(Alias {
+                    aliases.added = Some(added - usize::from(old < added));
+                    aliases.alias = Some(Alias {
                         old: wanted.remove(old),
                         new: address.clone(),
                     });
@@ -353,18 +362,18 @@ async fn resolve_identities(
             }
         }
     } else if let Some(removed) = removed {
-        let (node, address) = (&*present.all[removed], &present.addresses[removed]);
-        let found = compare_with_list(present, node, address, limit).await;
-        naming.keeps_removed_keys = found.iter().any(|found| *found != Identity::Distinct);
+        let (node, address) = (&*current.all[removed], &current.addresses[removed]);
+        let found = compare_with_list(current, node, address, limit).await;
+        aliases.keeps_removed_keys = found.iter().any(|found| *found != Identity::Distinct);
     }
-    for pair in &naming.unverified {
-        let verifying = Arc::clone(pair).verify(Arc::clone(&present.env));
-        present.env.spawner.spawn(Box::pin(verifying));
+    for pair in &aliases.unverified {
+        let verifying = Arc::clone(pair).verify(Arc::clone(&current.env));
+        current.env.spawner.spawn(Box::pin(verifying));
     }
-    let inherited = present.aliases.unverified_among(&all);
-    naming.unverified.extend(inherited);
-    let mut next = present.successor(all, wanted);
-    next.aliases = naming;
+    let inherited = current.aliases.unverified_among(&all);
+    aliases.unverified.extend(inherited);
+    let mut next = current.successor(all, wanted);
+    next.aliases = aliases;
     Ok(next)
 }
 
@@ -388,7 +397,7 @@ async fn compare_with_list(
 /// Returns the index of the entry of `current` that is the same server as the added `node`. If the change also removes
 /// an entry, only that entry is considered.
 fn same_server(
-    present: &NodeSet,
+    current: &NodeSet,
     node: &dyn Node,
     address: &NodeAddress,
     found: &[Identity],
@@ -396,10 +405,10 @@ fn same_server(
 ) -> Result<Option<usize>> {
     let run = node.last_server_id();
     let mut same = None;
-    for (place, old) in present.addresses.iter().enumerate() {
+    for (index, old) in current.addresses.iter().enumerate() {
         // An unreachable node is identified by the run id of its last connection.
-        let is_same_run = run.is_some() && run == present.all[place].last_server_id();
-        let is_same = match found[place] {
+        let is_same_run = run.is_some() && run == current.all[index].last_server_id();
+        let is_same = match found[index] {
             Identity::Same => true,
             _ if is_same_run && old.db != address.db => {
                 let message = format!(
@@ -411,8 +420,8 @@ fn same_server(
             Identity::Distinct => false,
             Identity::Unknown => is_same_run,
         };
-        if is_same && removed.is_none_or(|removed| removed == place) {
-            same = same.or(Some(place));
+        if is_same && removed.is_none_or(|removed| removed == index) {
+            same = same.or(Some(index));
         }
     }
     Ok(same)

@@ -30,12 +30,12 @@ impl WakeUps {
     /// Registers a waiter under a new number.
     pub(crate) fn listen(self: &Arc<Self>) -> WakeListener {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
-        let called = Arc::new(Notify::new());
-        locked(&self.waiters).insert(number, Arc::clone(&called));
+        let notified = Arc::new(Notify::new());
+        locked(&self.waiters).insert(number, Arc::clone(&notified));
         WakeListener {
             wakeups: Arc::clone(self),
             number,
-            notified: called,
+            notified,
         }
     }
 
@@ -44,8 +44,8 @@ impl WakeUps {
         while let Some(number) = numbers.recv().await {
             // An unknown number belongs to a waiter that has just given up. Its request to leave the queue handles
             // that.
-            if let Some(called) = locked(&self.waiters).get(&number) {
-                called.notify_one();
+            if let Some(notified) = locked(&self.waiters).get(&number) {
+                notified.notify_one();
             }
         }
     }

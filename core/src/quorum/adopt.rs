@@ -58,17 +58,17 @@ pub async fn adopt(
     nodes: &Arc<NodeSet>,
     keys: &crate::types::Keys,
     ticket: &Ticket,
-    terms: &LeaseOptions,
+    options: &LeaseOptions,
     token: OwnerToken,
 ) -> Result<Acquired, AdoptFailure> {
-    let mut ballot = Ballot::new(nodes, keys, terms, token);
+    let mut ballot = Ballot::new(nodes, keys, options, token);
     ballot.held.rw_state = ticket.mode().map(RwState::initial);
     // A rollback must not leave the ticket with a shorter TTL than it had.
-    ballot.held.ttl = terms.ttl.max(ticket.ttl);
-    let used = SpentTicket {
+    ballot.held.ttl = options.ttl.max(ticket.ttl);
+    let spent = SpentTicket {
         ticket: ticket.id.clone(),
         from: ticket.token.clone(),
-        retention_ms: terms.ticket_retention_ms,
+        retention_ms: options.ticket_retention_ms,
     };
     let first_only = nodes.env.bugs.has(InjectedBug::AdoptFirstOfMulti);
     let claim = Claim {
@@ -77,15 +77,15 @@ pub async fn adopt(
     };
     let command = Arc::<Request>::from(ballot.held.wrap_command(Command::Adopt {
         claim,
-        from: used.from.clone(),
-        ticket: used.ticket.clone(),
-        retention_ms: used.retention_ms,
+        from: spent.from.clone(),
+        ticket: spent.ticket.clone(),
+        retention_ms: spent.retention_ms,
         takes_free: false,
     }));
-    ballot.held.ticket = Some(used.clone());
+    ballot.held.ticket = Some(spent.clone());
     let mut adoption = Adoption {
         ballot,
-        ticket: used,
+        ticket: spent,
         refusals: AdoptRefusals::new(nodes),
         claimed: 0,
         won: false,
@@ -149,15 +149,15 @@ impl Adoption<'_> {
             // expired.
         }
         self.ballot.tally.close(|_| false);
-        let defeat = AdoptFailReason::NoQuorum(FailReason::Vote(self.ballot.tally.failure()));
-        let why = self.refusals.reason().unwrap_or(defeat);
-        Err(self.failure(why))
+        let failure = AdoptFailReason::NoQuorum(FailReason::Vote(self.ballot.tally.failure()));
+        let reason = self.refusals.reason().unwrap_or(failure);
+        Err(self.failure(reason))
     }
 
     /// Returns true if `node` got only one request, so it cannot have this attempt's token from an earlier request.
     fn is_first_reply(&self, node: usize) -> bool {
-        let planted = &self.ballot.nodes.env.bugs;
-        self.ballot.round.request_count(node) == 1 && !planted.has(InjectedBug::AdoptWithOneToken)
+        let bugs = &self.ballot.nodes.env.bugs;
+        self.ballot.round.request_count(node) == 1 && !bugs.has(InjectedBug::AdoptWithOneToken)
     }
 
     /// Claims the nodes that have no key, once the ticket's keys are known to block every majority.
@@ -193,13 +193,13 @@ impl Adoption<'_> {
                 won.held.sent.iter_mut().for_each(Sent::require_cleanup);
                 Ok(won)
             }
-            Err(why) => Err(self.failure(AdoptFailReason::NoQuorum(why))),
+            Err(reason) => Err(self.failure(AdoptFailReason::NoQuorum(reason))),
         }
     }
 
-    fn failure(&mut self, why: AdoptFailReason) -> AdoptFailure {
+    fn failure(&mut self, reason: AdoptFailReason) -> AdoptFailure {
         AdoptFailure {
-            reason: why,
+            reason,
             outcomes: self.ballot.round.outcomes(),
         }
     }
@@ -217,7 +217,7 @@ impl Drop for Adoption<'_> {
         {
             return;
         }
-        self.ballot.round.void().set();
+        self.ballot.round.cancel_flag().set();
         let held = &self.ballot.held;
         drop(Cleanup::start(
             self.ballot.nodes,
@@ -267,14 +267,14 @@ impl AdoptRefusals {
     /// Returns the reason why the ticket cannot be adopted, or `None` if the refusals do not determine it.
     fn reason(&self) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
-        // A refusal has a `place` if the node knows that its owner adopted this ticket. A node that missed the adoption
+        // A refusal sets `waiters_ahead` if the node knows that the owner adopted this ticket. A node that missed the adoption
         // does not know that, so one such refusal is enough.
-        let is_adopter = |one: &Refusal| {
-            all().any(|other| other.waiters_ahead.is_some() && other.owner == one.owner)
+        let is_adopter = |refusal: &Refusal| {
+            all().any(|other| other.waiters_ahead.is_some() && other.owner == refusal.owner)
         };
-        let has_majority = |one: &&Refusal| {
-            let same = all().filter(|other| other.owner == one.owner);
-            one.owner.is_some() && same.count() >= self.quorum
+        let has_majority = |refusal: &&Refusal| {
+            let same = all().filter(|other| other.owner == refusal.owner);
+            refusal.owner.is_some() && same.count() >= self.quorum
         };
         if let Some(holder) = all().find(has_majority) {
             return Some(match is_adopter(holder) {
@@ -283,18 +283,20 @@ impl AdoptRefusals {
             });
         }
         // Another adopter may still roll back. Any other owner has replaced the ticket's key permanently.
-        let is_gone = |one: &&Refusal| match one.kind {
+        let is_gone = |refusal: &&Refusal| match refusal.kind {
             RefusalKind::Missing | RefusalKind::Newer => true,
-            RefusalKind::Held | RefusalKind::Foreign => !is_adopter(one),
+            RefusalKind::Held | RefusalKind::Foreign => !is_adopter(refusal),
             RefusalKind::Queued | RefusalKind::Tombstoned | RefusalKind::Spent => false,
         };
         if all().filter(is_gone).count() < self.blocking_count() {
             return None;
         }
-        Some(match all().any(|one| one.kind == RefusalKind::Newer) {
-            true => AdoptFailReason::NewerFormat,
-            false => AdoptFailReason::Expired,
-        })
+        Some(
+            match all().any(|refusal| refusal.kind == RefusalKind::Newer) {
+                true => AdoptFailReason::NewerFormat,
+                false => AdoptFailReason::Expired,
+            },
+        )
     }
 }
 
@@ -341,19 +343,16 @@ pub async fn register_worker(nodes: &Arc<NodeSet>, held: &HeldLock) -> Result<()
         }
     }
     tally.close(|_| false);
-    let why = match spent.or_else(|| refusals.reason()) {
+    let reason = match spent.or_else(|| refusals.reason()) {
         // These refer to the reacquired lock, not to the ticket: its keys are already gone.
         Some(AdoptFailReason::Expired | AdoptFailReason::Overtaken) => {
             AdoptFailReason::NoQuorum(FailReason::ValidityExpired)
         }
-        Some(why) => why,
+        Some(reason) => reason,
         None => AdoptFailReason::NoQuorum(FailReason::Vote(tally.failure())),
     };
     let outcomes = round.outcomes();
-    Err(AdoptFailure {
-        reason: why,
-        outcomes,
-    })
+    Err(AdoptFailure { reason, outcomes })
 }
 
 /// Releases only the worker lock of `held`, whose other keys now belong to a new ticket.

@@ -89,10 +89,10 @@ impl UnverifiedPair {
     }
 
     /// Compares the nodes as soon as both can vote. Returns when the result is known or either node is closed.
-    pub async fn verify(self: Arc<Self>, environment: Arc<Environment>) {
+    pub async fn verify(self: Arc<Self>, env: Arc<Environment>) {
         while self.both_vote().await {
             let limit = Instant::now() + COMPARE_TIMEOUT;
-            match compare_servers(&environment, &*self.old, &*self.new, limit).await {
+            match compare_servers(&env, &*self.old, &*self.new, limit).await {
                 Identity::Same => return,
                 Identity::Unknown if !self.report_different_runs() => sleep(RETRY_DELAY).await,
                 // Run ids decide for a server that rejects the probe, for example because its memory is full.
@@ -110,14 +110,17 @@ impl UnverifiedPair {
 
     /// Waits until both nodes can vote. Returns false if either node is closed.
     async fn both_vote(&self) -> bool {
-        let is_closed = |link: &ConnectionState| matches!(link, ConnectionState::Down(fault) if fault.class == FaultClass::Closed);
+        let is_closed = |state: &ConnectionState| match state {
+            ConnectionState::Down(fault) => fault.class == FaultClass::Closed,
+            _ => false,
+        };
         let (mut old, mut new) = (self.old.connection_state(), self.new.connection_state());
         loop {
-            let links = [&mut old, &mut new].map(|link| link.borrow_and_update().clone());
-            if links.iter().any(is_closed) {
+            let states = [&mut old, &mut new].map(|state| state.borrow_and_update().clone());
+            if states.iter().any(is_closed) {
                 return false;
             }
-            if links.iter().all(ConnectionState::votes) {
+            if states.iter().all(ConnectionState::votes) {
                 return true;
             }
             let changed = tokio::select! {
@@ -150,7 +153,7 @@ pub enum Identity {
 ///
 /// This needs no permission beyond those of a lock, and works behind proxies that hide the run id.
 pub async fn compare_servers(
-    environment: &Environment,
+    env: &Environment,
     first: &dyn Node,
     second: &dyn Node,
     limit: Instant,
@@ -159,11 +162,11 @@ pub async fn compare_servers(
         return Identity::Unknown;
     }
     // A writable replica sees the writes of its primary, so one direction is not enough.
-    let forward = Probe::new(environment, limit).run(first, second).await;
+    let forward = Probe::new(env, limit).run(first, second).await;
     if forward != Identity::Same {
         return forward;
     }
-    match Probe::new(environment, limit).run(second, first).await {
+    match Probe::new(env, limit).run(second, first).await {
         Identity::Same => Identity::Same,
         Identity::Distinct | Identity::Unknown => Identity::Unknown,
     }
@@ -177,12 +180,12 @@ struct Probe {
 }
 
 impl Probe {
-    fn new(environment: &Environment, limit: Instant) -> Self {
-        let (settings, entropy) = (&environment.settings, &*environment.entropy);
+    fn new(env: &Environment, limit: Instant) -> Self {
+        let (settings, entropy) = (&env.settings, &*env.entropy);
         Probe {
             claim: Claim {
                 keys: Keys::identity_probe(&settings.key_prefix, &random_hex(entropy)),
-                token: OwnerToken::random(entropy, &environment.label),
+                token: OwnerToken::random(entropy, &env.label),
                 ttl: settings.ttl,
                 proposal: None,
                 respects_queue: false,
@@ -235,7 +238,7 @@ impl Probe {
     /// Returns whether the node deleted the key.
     async fn release(&self, node: &dyn Node) -> Option<bool> {
         match self.request(node, self.release_command()).await? {
-            Reply::Released(word) => Some(word == ReleaseStatus::Done),
+            Reply::Released(status) => Some(status == ReleaseStatus::Done),
             _ => None,
         }
     }
@@ -253,9 +256,9 @@ impl Probe {
     }
 
     async fn request(&self, node: &dyn Node, command: Command) -> Option<Reply> {
-        let by = self.limit.min(Instant::now() + self.timeout);
+        let deadline = self.limit.min(Instant::now() + self.timeout);
         let mailbox = self.submit(node, command);
-        timeout_at(by, mailbox.next()).await.ok()?.result.ok()
+        timeout_at(deadline, mailbox.next()).await.ok()?.result.ok()
     }
 
     fn submit(&self, node: &dyn Node, command: Command) -> Arc<Mailbox> {

@@ -85,30 +85,30 @@ impl<'a> Ballot<'a> {
     pub(crate) fn new(
         nodes: &'a Arc<NodeSet>,
         keys: &Keys,
-        terms: &LeaseOptions,
+        options: &LeaseOptions,
         token: OwnerToken,
     ) -> Self {
-        let timeout = nodes.env.settings.node_timeout(terms.ttl);
+        let timeout = nodes.env.settings.node_timeout(options.ttl);
         let start = nodes.env.now();
         let no_drift = nodes.env.bugs.has(InjectedBug::NoDrift);
-        let end = if no_drift {
-            start + terms.ttl.as_duration()
+        let valid_until = if no_drift {
+            start + options.ttl.as_duration()
         } else {
-            deadline(start, terms.ttl)
+            deadline(start, options.ttl)
         };
         Ballot {
             nodes,
             // A split vote holds keys that block other clients, so do not wait long for the deciding node.
             round: Round::tracking_contention(nodes, timeout, keys)
-                .with_grace(nodes.env.settings.stall_timeout(terms.ttl)),
+                .with_grace(nodes.env.settings.stall_timeout(options.ttl)),
             tally: Tally::new(nodes.size(), nodes.quorum()),
             held: HeldLock {
                 keys: keys.clone(),
-                ticket: terms
+                ticket: options
                     .once_retention_ms
                     .map(|ms| SpentTicket::once(token.clone(), ms)),
                 token,
-                ttl: terms.ttl,
+                ttl: options.ttl,
                 rw_state: None,
                 fence: None,
                 sent: Vec::new(),
@@ -118,7 +118,7 @@ impl<'a> Ballot<'a> {
             counters: smallvec![FenceStatus::Unused; nodes.size()],
             proposed: None,
             start,
-            deadline: end,
+            deadline: valid_until,
             timeout,
             _voting: nodes.voting.token(),
         }
@@ -140,10 +140,10 @@ impl<'a> Ballot<'a> {
     }
 
     /// Records a grant and the state of the node's fencing counter.
-    pub(crate) fn record_grant(&mut self, node: usize, counted: FenceStatus) {
+    pub(crate) fn record_grant(&mut self, node: usize, counter: FenceStatus) {
         self.tally.set(node, Vote::For);
         let unchanged = self.nodes.env.bugs.has(InjectedBug::UnchangedCounterCounts);
-        self.counters[node] = match counted {
+        self.counters[node] = match counter {
             // Without a script, setting the key and raising the counter are two commands. The counter is valid only if
             // the key had not expired between them. Distrust a reply that took more than half the TTL, so that this
             // holds even with a badly drifting clock.
@@ -155,7 +155,7 @@ impl<'a> Ballot<'a> {
             FenceStatus::ProposalTooLow if unchanged => self
                 .proposed
                 .map_or(FenceStatus::Unused, FenceStatus::Raised),
-            counted => counted,
+            counter => counter,
         };
     }
 
@@ -185,7 +185,7 @@ impl<'a> Ballot<'a> {
         for sent in &mut self.held.sent {
             sent.raised = token.is_none_or(|token| token == self.counters[sent.node]);
         }
-        self.held.cancel = self.round.void();
+        self.held.cancel = self.round.cancel_flag();
         let sent = std::mem::take(&mut self.held.sent);
         let granted = (0..self.nodes.size()).filter(|&node| self.tally.vote(node) == Vote::For);
         Ok(Acquired {
@@ -235,7 +235,7 @@ impl<'a> Ballot<'a> {
 
     /// Returns the highest counter value that a node reached for this attempt.
     fn highest_counter(&self) -> Option<FencingToken> {
-        let tokens = self.counters.iter().filter_map(|counted| match counted {
+        let tokens = self.counters.iter().filter_map(|counter| match counter {
             FenceStatus::Raised(token) => Some(*token),
             FenceStatus::Unused | FenceStatus::ProposalTooLow => None,
         });
@@ -249,40 +249,40 @@ impl<'a> Ballot<'a> {
     async fn write_back(&mut self) -> Result<FencingToken, FailReason> {
         self.extend_timeout();
         let quorum = self.nodes.quorum();
-        let uncounted = self.raise_request(self.nodes.env.proposal().unwrap_or(0), true);
+        let increase = self.raise_request(self.nodes.env.proposal().unwrap_or(0), true);
         // The last request to each node: `Some(None)` to increase the counter, `Some(Some(target))` to raise it to a
         // target.
-        let mut asked = vec![None; self.counters.len()];
+        let mut last_request = vec![None; self.counters.len()];
         loop {
             let target = self.highest_counter();
             let raise = target.map(|target| self.raise_request(target.get(), false));
-            for (node, asked) in asked.iter_mut().enumerate() {
+            for (node, last_request) in last_request.iter_mut().enumerate() {
                 if self.tally.vote(node) != Vote::For {
                     continue;
                 }
                 match (self.counters[node], &raise) {
-                    (FenceStatus::ProposalTooLow, _) if asked.is_none() => {
-                        *asked = Some(None);
-                        self.round.send(node, &uncounted);
+                    (FenceStatus::ProposalTooLow, _) if last_request.is_none() => {
+                        *last_request = Some(None);
+                        self.round.send(node, &increase);
                     }
                     (FenceStatus::Raised(token), Some(raise))
-                        if Some(token) != target && *asked != Some(target) =>
+                        if Some(token) != target && *last_request != Some(target) =>
                     {
-                        *asked = Some(target);
+                        *last_request = Some(target);
                         self.round.send(node, raise);
                     }
                     _ => {}
                 }
             }
-            let Some(answered) = self.round.next().await else {
+            let Some(reply) = self.round.next().await else {
                 return Err(FailReason::Vote(VoteFailure::Unavailable));
             };
-            match answered.result {
+            match reply.result {
                 Ok(Reply::Raised(Some(counter))) => {
-                    self.counters[answered.node] = FenceStatus::Raised(counter);
+                    self.counters[reply.node] = FenceStatus::Raised(counter);
                 }
                 // A grant that arrives after the majority can still contribute to the agreement.
-                Ok(Reply::Granted(grant)) => self.record_grant(answered.node, grant.fence),
+                Ok(Reply::Granted(grant)) => self.record_grant(reply.node, grant.fence),
                 _ => {}
             }
             if let Some(target) = self.highest_counter() {
@@ -295,14 +295,15 @@ impl<'a> Ballot<'a> {
     }
 
     /// Returns a request that raises the counter to at least `to`. With `past`, the counter must also increase.
-    fn raise_request(&self, to: u64, past: bool) -> Arc<Request> {
+    fn raise_request(&self, to: u64, must_increase: bool) -> Arc<Request> {
         let first_only = self.nodes.env.bugs.has(InjectedBug::RaiseFirstOfMulti);
         let keys = &self.held.keys;
         Arc::from(self.held.wrap_command(Command::RaiseFence {
             keys: keys.first_only_if(first_only),
             token: self.held.token.clone(),
             to,
-            must_increase: past && !self.nodes.env.bugs.has(InjectedBug::RaiseWithoutCounting),
+            must_increase: must_increase
+                && !self.nodes.env.bugs.has(InjectedBug::RaiseWithoutCounting),
         }))
     }
 }
@@ -324,7 +325,7 @@ pub async fn reserve_tokens(nodes: &NodeSet, held: &HeldLock, to: FencingToken) 
     }
     let mut raised = 0;
     while raised < nodes.quorum() {
-        match round.next().await.map(|answered| answered.result) {
+        match round.next().await.map(|reply| reply.result) {
             Some(Ok(Reply::Raised(Some(counter)))) if counter >= to => raised += 1,
             Some(_) => {}
             None => return false,
@@ -406,11 +407,11 @@ impl Tally {
 
     /// Returns the number of nodes with this vote.
     pub fn count(&self, vote: Vote) -> usize {
-        let counted = self.votes.iter().filter(|&&one| one == vote).count();
+        let counter = self.votes.iter().filter(|&&other| other == vote).count();
         if vote == Vote::For {
-            counted + self.surplus
+            counter + self.surplus
         } else {
-            counted
+            counter
         }
     }
 

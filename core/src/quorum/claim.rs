@@ -4,7 +4,7 @@
 //! upgrade of a read/write lock keeps its owner. An attempt that fails or is cancelled is undone on every node that may
 //! have received it.
 //!
-//! Only the majority decides who holds the lock. The rest of this file provides fairness. Each lock has a *queue node*,
+//! Only the majority decides who holds the lock. The queue logic here adds fairness. Each lock has a *queue node*,
 //! which stores its wait queue. A *newcomer*, which is not in the queue, asks all nodes concurrently. It waits for the
 //! queue node only if another node, a *witness*, reports the *waiting flag* that waiters set (see `queue_node.rs`). A
 //! waiter needs the queue node to confirm that no other waiter is ahead. [`Strategy`] selects between these cases.
@@ -57,19 +57,19 @@ pub enum Strategy {
 impl Strategy {
     /// Returns the node in whose queue the caller waits.
     pub fn queue_node(&self) -> Option<usize> {
-        self.queue_entry().map(|(home, _)| home)
+        self.queue_entry().map(|(queue_node, _)| queue_node)
     }
 
     fn queue_position(&self) -> Option<&QueuePosition> {
-        self.queue_entry().map(|(_, place)| place)
+        self.queue_entry().map(|(_, position)| position)
     }
 
     fn queue_entry(&self) -> Option<(usize, &QueuePosition)> {
         match self {
             Strategy::Newcomer => None,
-            Strategy::QueueFirst(home, place)
-            | Strategy::Notified(home, place)
-            | Strategy::BypassQueueNode(home, place) => Some((*home, place)),
+            Strategy::QueueFirst(queue_node, position)
+            | Strategy::Notified(queue_node, position)
+            | Strategy::BypassQueueNode(queue_node, position) => Some((*queue_node, position)),
         }
     }
 }
@@ -122,14 +122,14 @@ pub struct Refusals {
 
 impl Refusals {
     /// Adds the refusal of one node.
-    fn record(&mut self, refusal: &Refusal, is_home: bool) {
+    fn record(&mut self, refusal: &Refusal, is_queue_node: bool) {
         self.foreign |= refusal.kind == RefusalKind::Foreign;
         let left = refusal.ttl_ms.map(Duration::from_millis);
         self.holder_ttl = self.holder_ttl.max(left);
-        if is_home || self.blocked_index.is_none() || refusal.kind == RefusalKind::Queued {
+        if is_queue_node || self.blocked_index.is_none() || refusal.kind == RefusalKind::Queued {
             self.blocked_index = refusal.key_index.or(self.blocked_index);
         }
-        if is_home {
+        if is_queue_node {
             self.waiters_ahead = refusal.waiters_ahead;
             self.score = refusal.score.or(self.score);
         }
@@ -144,11 +144,11 @@ const RETRY_WINDOW: Duration = Duration::from_millis(30);
 /// A failed or cancelled attempt is undone in the background.
 pub fn claim(
     nodes: &Arc<NodeSet>,
-    bid: ClaimTarget<'_>,
-    terms: &LeaseOptions,
-    approach: Strategy,
+    target: ClaimTarget<'_>,
+    options: &LeaseOptions,
+    strategy: Strategy,
 ) -> impl Future<Output = Result<Acquired, ClaimFailure>> {
-    let mut attempt = Attempt::start(nodes, &bid, terms, approach);
+    let mut attempt = Attempt::start(nodes, &target, options, strategy);
     // An `async fn` would also store the arguments, and make the future too large for the allocator's fast path.
     async move { attempt.collect_votes().await }
 }
@@ -181,38 +181,41 @@ struct Attempt<'a> {
 impl<'a> Attempt<'a> {
     fn start(
         nodes: &'a Arc<NodeSet>,
-        bid: &ClaimTarget<'_>,
-        terms: &LeaseOptions,
-        approach: Strategy,
+        target: &ClaimTarget<'_>,
+        options: &LeaseOptions,
+        strategy: Strategy,
     ) -> Self {
-        let approach = match approach {
+        let strategy = match strategy {
             // The other nodes cannot be asked until the queue node has picked the semaphore's slots.
-            Strategy::Notified(home, place) | Strategy::BypassQueueNode(home, place)
-                if bid.keys.is_slot_choice_pending() =>
+            Strategy::Notified(queue_node, position)
+            | Strategy::BypassQueueNode(queue_node, position)
+                if target.keys.is_slot_choice_pending() =>
             {
-                Strategy::QueueFirst(home, place)
+                Strategy::QueueFirst(queue_node, position)
             }
-            approach => approach,
+            strategy => strategy,
         };
-        let owner = bid.upgrade.map(|(owner, _)| owner.clone());
+        let owner = target.upgrade.map(|(owner, _)| owner.clone());
         let token = owner.unwrap_or_else(|| nodes.env.fresh_token());
-        let mut ballot = Ballot::new(nodes, bid.keys, terms, token);
-        ballot.held.rw_state = bid.rw_state;
+        let mut ballot = Ballot::new(nodes, target.keys, options, token);
+        ballot.held.rw_state = target.rw_state;
         // A waiting writer registers its intent on every node, and newcomers yield to it on every node. A waiting
         // writer must skip that check, because its own intent would block it.
-        let heeds_writers = bid.rw_state.is_some_and(|stance| match approach {
+        let yields_to_writers = target.rw_state.is_some_and(|rw_state| match strategy {
             Strategy::Newcomer => true,
-            Strategy::BypassQueueNode(..) => stance.mode != Mode::Write,
+            Strategy::BypassQueueNode(..) => rw_state.mode != Mode::Write,
             Strategy::QueueFirst(..) | Strategy::Notified(..) => false,
         });
         // Each name of a multi-lock has its own queue. A waiter is in one, and yields to earlier waiters in the others.
-        let heeds_names = bid.keys.has_multiple_queues()
-            && !(approach.queue_node().is_some()
+        let checks_other_queues = target.keys.has_multiple_queues()
+            && !(strategy.queue_node().is_some()
                 && nodes.env.bugs.has(InjectedBug::OtherQueuesIgnored));
-        let score = approach.queue_position().and_then(|place| place.score);
+        let score = strategy
+            .queue_position()
+            .and_then(|position| position.score);
         let claim = Claim {
-            respects_queue: heeds_writers || heeds_names,
-            queued_since: score.filter(|_| heeds_names),
+            respects_queue: yields_to_writers || checks_other_queues,
+            queued_since: score.filter(|_| checks_other_queues),
             ..ballot.new_claim()
         };
         let mut attempt = Attempt {
@@ -221,8 +224,8 @@ impl<'a> Attempt<'a> {
                 .wrap_command(Command::Acquire(claim.clone()))
                 .into(),
             ballot,
-            strategy: approach,
-            rollback_state: bid.upgrade.map(|(_, back)| back),
+            strategy,
+            rollback_state: target.upgrade.map(|(_, rollback)| rollback),
             queue_node_granted: false,
             queue_nodes: NodeMask::default(),
             saw_flag: false,
@@ -245,41 +248,41 @@ impl<'a> Attempt<'a> {
     /// Returns true if the caller is a waiter and its queue node has not replied yet.
     fn queue_node_is_pending(&self) -> bool {
         self.queue_node()
-            .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Pending)
+            .is_some_and(|queue_node| self.ballot.tally.vote(queue_node) == Vote::Pending)
     }
 
     /// Sends the requests with which the strategy starts.
     fn send_first_requests(&mut self, claim: Claim) {
-        let Some((home, place)) = self.strategy.queue_entry() else {
+        let Some((queue_node, position)) = self.strategy.queue_entry() else {
             return self.send_as_newcomer(&claim);
         };
         let nodes = self.ballot.nodes;
         if claim.keys.has_multiple_queues() {
             self.queue_nodes = queue_nodes(nodes, &claim.keys);
         }
-        let is_called = matches!(self.strategy, Strategy::Notified(..));
-        if is_called && self.ballot.held.rw_state.is_none() && !claim.keys.is_multi() {
+        let is_notified = matches!(self.strategy, Strategy::Notified(..));
+        if is_notified && self.ballot.held.rw_state.is_none() && !claim.keys.is_multi() {
             // The notification shows that this waiter is first, and it stays first until it leaves the queue.
-            self.ballot.round.send(home, &self.claim);
+            self.ballot.round.send(queue_node, &self.claim);
             if self.has_bug(InjectedBug::PositionLeftEarly) {
-                let (keys, waiter) = (claim.keys, place.waiter.clone());
-                nodes.send_and_forget(home, &Command::Leave { keys, waiter }.into());
+                let (keys, waiter) = (claim.keys, position.waiter.clone());
+                nodes.send_and_forget(queue_node, &Command::Leave { keys, waiter }.into());
             }
         } else {
-            self.queue_nodes.insert(home);
+            self.queue_nodes.insert(queue_node);
             let poll = self
                 .ballot
                 .held
-                .wrap_command(Command::Poll(claim, place.clone()));
-            self.ballot.round.send(home, &poll.into());
+                .wrap_command(Command::Poll(claim, position.clone()));
+            self.ballot.round.send(queue_node, &poll.into());
         }
         match self.strategy {
-            Strategy::QueueFirst(..) if nodes.is_needed(home) => {}
+            Strategy::QueueFirst(..) if nodes.is_needed(queue_node) => {}
             Strategy::QueueFirst(..) => {
                 let timeout = nodes.env.settings.stall_timeout(self.ballot.held.ttl);
                 self.ballot.round.shorten(timeout);
             }
-            _ => self.send_to_all_except(Some(home)),
+            _ => self.send_to_all_except(Some(queue_node)),
         }
     }
 
@@ -290,16 +293,16 @@ impl<'a> Attempt<'a> {
         self.queue_nodes = queue_nodes(nodes, &claim.keys);
         let witnesses = witnesses(nodes, &claim.keys);
         // With several queue nodes, each may be a witness for another.
-        let is_both = self.queue_nodes.iter().nth(1).is_some();
-        let request = |heed_queue, checks_flag| {
+        let has_several_queue_nodes = self.queue_nodes.iter().nth(1).is_some();
+        let request = |respects_queue, checks_flag| {
             let claim = Claim {
-                respects_queue: heed_queue,
+                respects_queue,
                 checks_flag,
                 ..claim.clone()
             };
             Arc::<Request>::from(self.ballot.held.wrap_command(Command::Acquire(claim)))
         };
-        let for_queue_nodes = request(true, is_both);
+        let for_queue_nodes = request(true, has_several_queue_nodes);
         let is_witness = |node: &usize| witnesses.contains(*node);
         let is_other = |node: &usize| !self.queue_nodes.contains(*node);
         let has_witness = (0..nodes.size())
@@ -318,13 +321,13 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn send_to_all_except(&mut self, home: Option<usize>) {
-        let planted = &self.ballot.nodes.env.bugs;
-        if planted.has(InjectedBug::SlotsPickedPerNode) {
+    fn send_to_all_except(&mut self, queue_node: Option<usize>) {
+        let bugs = &self.ballot.nodes.env.bugs;
+        if bugs.has(InjectedBug::SlotsPickedPerNode) {
             self.claim = picked_per_node(&self.claim);
         }
         for node in 0..self.ballot.nodes.size() {
-            if Some(node) != home {
+            if Some(node) != queue_node {
                 self.ballot.round.send(node, &self.claim);
             }
         }
@@ -333,38 +336,38 @@ impl<'a> Attempt<'a> {
     /// Counts replies until the attempt is decided.
     async fn collect_votes(&mut self) -> Result<Acquired, ClaimFailure> {
         loop {
-            let insisting = self.may_retry() && !self.to_retry.is_empty();
-            let pause = self.retry_at.filter(|_| insisting);
-            match self.ballot.round.next_or(pause).await {
-                RoundEvent::Reply(answered) => {
-                    if let Some(why) = self.record_reply(answered) {
-                        return Err(self.failure(why));
+            let is_retrying = self.may_retry() && !self.to_retry.is_empty();
+            let retry_at = self.retry_at.filter(|_| is_retrying);
+            match self.ballot.round.next_or(retry_at).await {
+                RoundEvent::Reply(reply) => {
+                    if let Some(reason) = self.record_reply(reply) {
+                        return Err(self.failure(reason));
                     }
                     match self.ballot.tally.verdict() {
                         Verdict::Won if self.awaits_queue_node() => {}
                         Verdict::Won => return self.finish().await,
                         Verdict::Lost if !self.may_retry() && !self.queue_node_is_pending() => {
-                            let defeat = self.ballot.tally.failure();
-                            return Err(self.failure(FailReason::Vote(defeat)));
+                            let failure = self.ballot.tally.failure();
+                            return Err(self.failure(FailReason::Vote(failure)));
                         }
                         _ => {}
                     }
                 }
                 RoundEvent::Timer => self.retry_refused(),
                 RoundEvent::Finished => {
-                    let home_is_open = self.queue_node_is_pending();
+                    let is_pending = self.queue_node_is_pending();
                     // A queue node that does not respond cannot keep the order, and must not block the lock.
-                    if self.ballot.tally.verdict() == Verdict::Won && !home_is_open {
+                    if self.ballot.tally.verdict() == Verdict::Won && !is_pending {
                         return self.finish().await;
                     }
                     self.ballot.tally.close(|node| self.retried.contains(&node));
-                    let defeat = self.ballot.tally.failure();
-                    let why = if home_is_open {
+                    let failure = self.ballot.tally.failure();
+                    let reason = if is_pending {
                         FailReason::QueueNodeFailed
                     } else {
-                        FailReason::Vote(defeat)
+                        FailReason::Vote(failure)
                     };
-                    return Err(self.failure(why));
+                    return Err(self.failure(reason));
                 }
             }
         }
@@ -376,8 +379,8 @@ impl<'a> Attempt<'a> {
             Strategy::Newcomer => self.saw_flag && !self.has_bug(InjectedBug::WaitingFlagIgnored),
             _ => true,
         };
-        let is_open = |node| self.ballot.tally.vote(node) == Vote::Pending;
-        may_overtake && self.queue_nodes.iter().any(is_open)
+        let is_pending = |node| self.ballot.tally.vote(node) == Vote::Pending;
+        may_overtake && self.queue_nodes.iter().any(is_pending)
     }
 
     /// Returns true if a newcomer asked for semaphore slots that a waiter may be acquiring. Such a waiter has the slots
@@ -390,11 +393,11 @@ impl<'a> Attempt<'a> {
     }
 
     /// Records one reply. Returns a reason if this reply alone fails the attempt.
-    fn record_reply(&mut self, answered: Response) -> Option<FailReason> {
-        let node = answered.node;
-        let (is_home, keys) = (self.queue_node() == Some(node), &self.ballot.held.keys);
-        match answered.result {
-            Ok(Reply::Granted(grant)) if is_home && !are_valid_slots(keys, &grant.slots) => {
+    fn record_reply(&mut self, reply: Response) -> Option<FailReason> {
+        let node = reply.node;
+        let (is_queue_node, keys) = (self.queue_node() == Some(node), &self.ballot.held.keys);
+        match reply.result {
+            Ok(Reply::Granted(grant)) if is_queue_node && !are_valid_slots(keys, &grant.slots) => {
                 self.ballot.tally.set(node, Vote::Faulted);
             }
             Ok(Reply::Granted(grant)) => {
@@ -429,13 +432,13 @@ impl<'a> Attempt<'a> {
                 // The server may have run the command before the connection broke. Repeating the request on a new
                 // connection shows whether the key is ours.
                 let lost_reply = fault.may_have_run && fault.class == FaultClass::Disconnected;
-                if lost_reply && !is_home && self.ballot.round.request_count(node) == 1 {
+                if lost_reply && !is_queue_node && self.ballot.round.request_count(node) == 1 {
                     self.ballot.tally.set(node, Vote::Pending);
                     self.ballot.round.send(node, &self.claim);
                 }
             }
         }
-        is_home.then_some(FailReason::QueueNodeFailed)
+        is_queue_node.then_some(FailReason::QueueNodeFailed)
     }
 
     /// Retries on the nodes that refused, because the previous holder's release may not have reached them yet.
@@ -489,26 +492,27 @@ impl<'a> Attempt<'a> {
 
     /// Records a refusal. Returns true if this refusal alone fails the attempt.
     fn record_refusal(&mut self, node: usize, refusal: Refusal) -> bool {
-        let some_count = self.has_bug(InjectedBug::SomeOfMultiCount);
-        if some_count && refusal.key_index > Some(0) && refusal.kind == RefusalKind::Held {
+        let counts_partial_grant = self.has_bug(InjectedBug::SomeOfMultiCount);
+        if counts_partial_grant && refusal.key_index > Some(0) && refusal.kind == RefusalKind::Held
+        {
             self.ballot
                 .record_grant(node, self.ballot.counter_at_proposal());
             return false;
         }
         self.ballot.tally.set(node, Vote::Against);
-        let is_home = self.queue_node() == Some(node);
-        self.refusals.record(&refusal, is_home);
-        if is_home {
+        let is_queue_node = self.queue_node() == Some(node);
+        self.refusals.record(&refusal, is_queue_node);
+        if is_queue_node {
             // The queue node decides the order of waiters. But its key may be stale, so the majority decides whether
             // the lock is held, if the other nodes were asked too. A notified waiter of a read/write lock is an
             // exception: a refusal means that it missed its turn.
-            let asks_home_only = match self.strategy {
+            let queue_node_decides = match self.strategy {
                 Strategy::QueueFirst(..) => true,
                 Strategy::Notified(..) => self.ballot.held.rw_state.is_some(),
                 Strategy::Newcomer | Strategy::BypassQueueNode(..) => false,
             };
-            let is_believed = self.has_bug(InjectedBug::QueueNodeTrustedAlone);
-            return asks_home_only || is_believed || refusal.has_waiters_ahead();
+            let trusts_queue_node = self.has_bug(InjectedBug::QueueNodeTrustedAlone);
+            return queue_node_decides || trusts_queue_node || refusal.has_waiters_ahead();
         }
         self.to_retry.push(node);
         // Waiters of a read/write lock are ordered by their queue node alone.
@@ -532,19 +536,19 @@ impl<'a> Attempt<'a> {
         match self.ballot.finish().await {
             Ok(won) => {
                 self.won = true;
-                let home = self.queue_node().map(|home| self.ballot.tally.vote(home));
+                let vote = self.queue_node().map(|node| self.ballot.tally.vote(node));
                 Ok(Acquired {
-                    bypassed_queue_node: home == Some(Vote::Against),
+                    bypassed_queue_node: vote == Some(Vote::Against),
                     ..won
                 })
             }
-            Err(why) => Err(self.failure(why)),
+            Err(reason) => Err(self.failure(reason)),
         }
     }
 
-    fn failure(&mut self, why: FailReason) -> ClaimFailure {
+    fn failure(&mut self, reason: FailReason) -> ClaimFailure {
         ClaimFailure {
-            reason: why,
+            reason,
             refusals: self.refusals,
             outcomes: self.ballot.round.outcomes(),
         }
@@ -556,17 +560,17 @@ impl Drop for Attempt<'_> {
         if self.won || self.has_bug(InjectedBug::NoCleanUp) {
             return;
         }
-        let not_undone = self.has_bug(InjectedBug::MultiWithoutRollBack);
-        if not_undone && self.ballot.held.keys.is_multi() {
+        let skips_rollback = self.has_bug(InjectedBug::MultiWithoutRollBack);
+        if skips_rollback && self.ballot.held.keys.is_multi() {
             return;
         }
-        self.ballot.round.void().set();
+        self.ballot.round.cancel_flag().set();
         self.ballot.held.sent = self.ballot.round.sent();
         let asked_one = self.ballot.held.sent.len() == 1;
         if asked_one
             && self
                 .queue_node()
-                .is_some_and(|home| self.ballot.tally.vote(home) == Vote::Against)
+                .is_some_and(|queue_node| self.ballot.tally.vote(queue_node) == Vote::Against)
         {
             // Only the queue node was asked, and it refused. There is nothing to undo.
             return;
@@ -578,28 +582,28 @@ impl Drop for Attempt<'_> {
                 .sent
                 .retain(|sent| tally.vote(sent.node) == Vote::For);
         }
-        if let Some(back) = self.rollback_state {
+        if let Some(rollback) = self.rollback_state {
             if self.has_bug(InjectedBug::UpgradeUndoneByRelease) {
                 undo_claim(self.ballot.nodes, &self.ballot.held, None, None);
             } else {
-                downgrade(self.ballot.nodes, &self.ballot.held, back, true);
+                downgrade(self.ballot.nodes, &self.ballot.held, rollback, true);
             }
             return;
         }
-        let place = self
+        let position = self
             .strategy
             .queue_position()
             .filter(|_| self.queue_node_granted);
-        let put_back = place.map(|place| QueuePosition {
-            score: self.refusals.score.or(place.score),
-            ..place.clone()
+        let requeue = position.map(|position| QueuePosition {
+            score: self.refusals.score.or(position.score),
+            ..position.clone()
         });
-        let home = self.queue_node().or_else(|| {
+        let queue_node = self.queue_node().or_else(|| {
             self.ballot
                 .nodes
                 .queue_node(&self.ballot.held.keys, |_| false)
         });
-        undo_claim(self.ballot.nodes, &self.ballot.held, home, put_back);
+        undo_claim(self.ballot.nodes, &self.ballot.held, queue_node, requeue);
     }
 }
 
@@ -616,11 +620,11 @@ fn amended(request: &Arc<Request>, change: impl FnOnce(&mut Claim)) -> Arc<Reque
 /// Returns true if the queue node picked the requested number of distinct slots, all within the semaphore's limit. Also
 /// returns true if there were no slots to pick.
 fn are_valid_slots(keys: &Keys, slots: &[u32]) -> bool {
-    let different: BTreeSet<&u32> = slots.iter().collect();
+    let distinct: BTreeSet<&u32> = slots.iter().collect();
     let wanted =
         usize::try_from(keys.requested_permits()).is_ok_and(|wanted| wanted == slots.len());
     let possible =
-        different.len() == slots.len() && slots.iter().all(|slot| *slot < keys.total_permits());
+        distinct.len() == slots.len() && slots.iter().all(|slot| *slot < keys.total_permits());
     !keys.is_slot_choice_pending() || wanted && possible
 }
 
@@ -631,7 +635,7 @@ fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
         _ => return Arc::clone(claim),
     };
     let id = &claim.token.id()[..12];
-    let place = QueuePosition {
+    let position = QueuePosition {
         waiter: WaiterId {
             client: ClientId("planted".into()),
             number: u64::from_str_radix(id, 16).unwrap_or(0),
@@ -645,5 +649,5 @@ fn picked_per_node(claim: &Arc<Request>) -> Arc<Request> {
         keys,
         ..claim.clone()
     };
-    Command::Poll(any, place).into()
+    Command::Poll(any, position).into()
 }

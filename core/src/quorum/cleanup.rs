@@ -68,7 +68,7 @@ impl Cleanup {
         nodes: &Arc<NodeSet>,
         asked: &[Sent],
         ttl: Ttl,
-        home: Option<usize>,
+        queue_node: Option<usize>,
         command: Command,
     ) -> Self {
         // Skip nodes that never got the request because they are down. Retrying there would only delay closing the
@@ -77,57 +77,66 @@ impl Cleanup {
             .iter()
             .filter(|sent| !sent.was_never_sent(nodes))
             .cloned();
-        let (mut late, mut behind) = (Vec::new(), PerNode::new());
+        let (mut late, mut in_order) = (Vec::new(), PerNode::new());
         for sent in asked {
             match sent.may_arrive_late(nodes) {
                 true => late.push(sent),
-                false => behind.push(sent),
+                false => in_order.push(sent),
             }
         }
         // Send to the queue node first, because it notifies the next waiter.
-        if let Some(at) = behind.iter().position(|sent| home == Some(sent.node)) {
-            behind[..=at].rotate_right(1);
+        if let Some(at) = in_order
+            .iter()
+            .position(|sent| queue_node == Some(sent.node))
+        {
+            in_order[..=at].rotate_right(1);
         }
-        let since = Instant::now();
-        let open = late.len() + behind.len();
-        if open < nodes.size() && command.marks_done() {
+        let started_at = Instant::now();
+        let pending = late.len() + in_order.len();
+        if pending < nodes.size() && command.marks_done() {
             let is_skipped =
-                |node: &usize| late.iter().chain(&behind).all(|sent| sent.node != *node);
+                |node: &usize| late.iter().chain(&in_order).all(|sent| sent.node != *node);
             for node in (0..nodes.size()).filter(is_skipped) {
-                send_mark_later(nodes, node, &command, since);
+                send_mark_later(nodes, node, &command, started_at);
             }
         }
         let job = Arc::new(Job {
             nodes: Arc::clone(nodes),
             command,
             ttl,
-            in_order: behind,
+            in_order,
             late,
-            started_at: since,
+            started_at,
             // The original request may arrive up to one TTL late, and its key then lives for another TTL.
-            deadline: since + 2 * ttl.as_duration(),
+            deadline: started_at + 2 * ttl.as_duration(),
             mailbox: Mailbox::default(),
         });
         for sent in job.late.iter().chain(&job.in_order) {
             nodes.begin_cleanup(sent.node);
         }
         if !job.late.is_empty() {
-            let entombed = job.with_tombstone();
+            let with_tombstone = job.with_tombstone();
             for sent in &job.late {
-                nodes.submit(sent.node, &entombed, job.deadline, Arc::clone(&job) as _);
+                nodes.submit(
+                    sent.node,
+                    &with_tombstone,
+                    job.deadline,
+                    Arc::clone(&job) as _,
+                );
             }
         }
-        let alike = job.command.is_same_for_all_nodes();
+        let is_uniform = job.command.is_same_for_all_nodes();
         // The command has four variants: for the queue node or not, and with the fencing token or not. Build each at
         // most once.
         let mut requests: [Option<Arc<Request>>; 4] = Default::default();
         for sent in &job.in_order {
-            let (is_home, raised) = (alike || home == Some(sent.node), sent.raised);
-            let request = requests[usize::from(is_home) * 2 + usize::from(raised)]
-                .get_or_insert_with(|| job.command.for_node(is_home, raised).into());
+            let (is_queue_node, raised) =
+                (is_uniform || queue_node == Some(sent.node), sent.raised);
+            let request = requests[usize::from(is_queue_node) * 2 + usize::from(raised)]
+                .get_or_insert_with(|| job.command.for_node(is_queue_node, raised).into());
             nodes.submit(sent.node, request, job.deadline, Arc::clone(&job) as _);
         }
-        Cleanup { job, pending: open }
+        Cleanup { job, pending }
     }
 
     /// Returns the next node's index and first reply, or `None` after all nodes have replied. An error means that the
@@ -136,57 +145,64 @@ impl Cleanup {
         if self.pending == 0 {
             return None;
         }
-        let answered = self.job.mailbox.next().await;
+        let reply = self.job.mailbox.next().await;
         self.pending -= 1;
-        Some((answered.node, release_status(answered.result)))
+        Some((reply.node, release_status(reply.result)))
     }
 }
 
 impl Listener for Job {
-    fn on_response(&self, answered: Response) {
-        let node = answered.node;
+    fn on_response(&self, reply: Response) {
+        let node = reply.node;
         // If the connection broke while the cleanup was queued, it was sent on the next connection. It may then have
         // overtaken the request that it undoes.
-        let mut behind = self.in_order.iter();
-        let overtook = behind.any(|sent| sent.node == node && sent.may_arrive_late(&self.nodes));
+        let mut in_order = self.in_order.iter();
+        let overtook = in_order.any(|sent| sent.node == node && sent.may_arrive_late(&self.nodes));
         // Replies arrive in order, so it is known by now whether the original request ran. If it did not, a failed
         // cleanup needs no retry. Otherwise a node that rejects everything would be retried for every lock. A mark must
         // still be written, though.
-        let marks = self.command.marks_done();
-        let is_clean = |sent: &Sent| match marks {
+        let writes_mark = self.command.marks_done();
+        let is_clean = |sent: &Sent| match writes_mark {
             true => sent.was_never_sent(&self.nodes),
             false => sent.did_not_run(),
         };
-        let mut sents = self.in_order.iter().chain(&self.late);
-        let is_clean = sents.any(|sent| sent.node == node && is_clean(sent));
-        let resolved = match &answered.result {
+        let mut targets = self.in_order.iter().chain(&self.late);
+        let is_clean = targets.any(|sent| sent.node == node && is_clean(sent));
+        let resolved = match &reply.result {
             Err(_) if is_clean => true,
             Ok(Reply::Released(_) | Reply::ReleasedWithWaiters(_)) => !overtook,
             Ok(_) => false,
             Err(fault) => matches!(fault.class, FaultClass::ForeignFormat | FaultClass::Closed),
         };
-        if let (Ok(Reply::ReleasedWithWaiters(word)), Command::Release(release)) =
-            (&answered.result, &self.command)
+        if let (Ok(Reply::ReleasedWithWaiters(status)), Command::Release(release)) =
+            (&reply.result, &self.command)
         {
-            self.notify_waiter(node, &release.keys, *word);
+            self.notify_waiter(node, &release.keys, *status);
         }
-        if is_clean && answered.result.is_err() {
+        if is_clean && reply.result.is_err() {
             send_mark_later(&self.nodes, node, &self.command, self.started_at);
         }
-        self.mailbox.on_response(answered);
+        self.mailbox.on_response(reply);
         if resolved {
             self.nodes.end_cleanup(node);
             return;
         }
-        let cleaning = CleanupGuard {
+        let guard = CleanupGuard {
             nodes: Arc::clone(&self.nodes),
             index: node,
         };
-        let entombed = self.command.with_tombstone(self.ttl.as_millis());
-        let (since, until, ttl) = (self.started_at, self.deadline, self.ttl);
+        let with_tombstone = self.command.with_tombstone(self.ttl.as_millis());
+        let (started_at, deadline, ttl) = (self.started_at, self.deadline, self.ttl);
         self.nodes.env.spawner.spawn(Box::pin(async move {
-            retry_on_node(&cleaning.nodes, node, (&entombed, since), until, ttl).await;
-            drop(cleaning);
+            retry_on_node(
+                &guard.nodes,
+                node,
+                (&with_tombstone, started_at),
+                deadline,
+                ttl,
+            )
+            .await;
+            drop(guard);
         }));
     }
 }
@@ -214,32 +230,33 @@ impl Job {
 async fn retry_on_node(
     nodes: &Arc<NodeSet>,
     index: usize,
-    (entombed, since): (&Command, Instant),
-    until: Instant,
+    (with_tombstone, started_at): (&Command, Instant),
+    deadline: Instant,
     ttl: Ttl,
 ) {
     let node = &nodes.all[index];
     let mut due = Instant::now();
     // Allow time for one attempt, even if the first reply came after the deadline.
-    let mut until = until.max(due + nodes.env.settings.connect_timeout.min(ttl.as_duration()));
-    let look_every =
-        SUSPEND_CHECK_INTERVAL.max(until.saturating_duration_since(due) / SUSPEND_CHECKS_MAX);
-    let mut was_stopped = false;
-    let mut pause = Duration::from_millis(10) + nodes.env.jitter(Duration::from_millis(20));
+    let mut deadline =
+        deadline.max(due + nodes.env.settings.connect_timeout.min(ttl.as_duration()));
+    let check_interval =
+        SUSPEND_CHECK_INTERVAL.max(deadline.saturating_duration_since(due) / SUSPEND_CHECKS_MAX);
+    let mut was_suspended = false;
+    let mut delay = Duration::from_millis(10) + nodes.env.jitter(Duration::from_millis(20));
     loop {
         let now = Instant::now();
-        was_stopped |= now > due + SUSPEND_THRESHOLD;
-        if now >= until {
-            if !was_stopped {
+        was_suspended |= now > due + SUSPEND_THRESHOLD;
+        if now >= deadline {
+            if !was_suspended {
                 // The keys have expired, but a mark is needed for much longer.
-                return send_mark_later(nodes, index, entombed, since);
+                return send_mark_later(nodes, index, with_tombstone, started_at);
             }
             // The original request may have arrived while the process was suspended, so wait for another TTL.
-            (until, was_stopped) = (now + ttl.as_duration(), false);
+            (deadline, was_suspended) = (now + ttl.as_duration(), false);
         }
-        due = until.min(now + look_every);
-        let mut link = node.connection_state();
-        let up = link.wait_for(|link| matches!(link, ConnectionState::Up { .. }));
+        due = deadline.min(now + check_interval);
+        let mut state = node.connection_state();
+        let up = state.wait_for(|state| matches!(state, ConnectionState::Up { .. }));
         match timeout_at(due, up).await {
             Ok(Ok(_)) => {}
             Err(_) => continue,
@@ -248,9 +265,9 @@ async fn retry_on_node(
         }
         let (mailbox, asked) = (Mailbox::new(), Instant::now());
         // Make the mark expire at the same time as on the nodes that got it immediately.
-        let entombed = with_remaining_retention(entombed, since.elapsed()).into();
-        nodes.submit(index, &entombed, until, Arc::clone(&mailbox) as _);
-        let (least, most) = match release_status(mailbox.next().await.result) {
+        let with_tombstone = with_remaining_retention(with_tombstone, started_at.elapsed()).into();
+        nodes.submit(index, &with_tombstone, deadline, Arc::clone(&mailbox) as _);
+        let (min_delay, max_delay) = match release_status(mailbox.next().await.result) {
             Ok(_) => return,
             Err(fault) if fault.class == FaultClass::Closed => return,
             Err(fault) if fault.class == FaultClass::Operator => {
@@ -258,20 +275,20 @@ async fn retry_on_node(
             }
             Err(_) => (Duration::ZERO, RETRY_DELAY_MAX),
         };
-        was_stopped |= asked.elapsed() > REPLY_TIME_MAX;
-        due = Instant::now() + pause;
-        sleep(pause).await;
-        pause = (pause * 2).clamp(least, most);
+        was_suspended |= asked.elapsed() > REPLY_TIME_MAX;
+        due = Instant::now() + delay;
+        sleep(delay).await;
+        delay = (delay * 2).clamp(min_delay, max_delay);
     }
 }
 
 /// Returns `command` with the retention of its mark, if any, reduced by `elapsed`.
-fn with_remaining_retention(command: &Command, by: Duration) -> Command {
+fn with_remaining_retention(command: &Command, elapsed: Duration) -> Command {
     let mut command = command.clone();
     if let Command::Release(release) = &mut command
         && let Some(spent) = &mut release.spent
     {
-        let left = Duration::from_millis(spent.retention_ms).saturating_sub(by);
+        let left = Duration::from_millis(spent.retention_ms).saturating_sub(elapsed);
         spent.retention_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     }
     command
@@ -280,7 +297,7 @@ fn with_remaining_retention(command: &Command, by: Duration) -> Command {
 /// Converts a reply to the status of a release. A key of another Redis type counts as another owner's key.
 fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> {
     match result {
-        Ok(Reply::Released(word) | Reply::ReleasedWithWaiters(word)) => Ok(word),
+        Ok(Reply::Released(status) | Reply::ReleasedWithWaiters(status)) => Ok(status),
         Ok(_) => Err(Fault::unresolved(
             FaultClass::Protocol,
             "the reply does not fit a release",
@@ -291,8 +308,8 @@ fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> 
 }
 
 /// The shortest and longest delay before marks are sent again to a node that is connected but rejects them.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const MARK_RETRY_MIN: Duration = Duration::from_millis(100);
+const MARK_RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Sends the mark of `release` to `node` when the node is reachable again. Does nothing if `release` writes no mark.
 fn send_mark_later(nodes: &Arc<NodeSet>, node: usize, release: &Command, released_at: Instant) {
@@ -310,18 +327,18 @@ fn send_mark_later(nodes: &Arc<NodeSet>, node: usize, release: &Command, release
         nodes
             .env
             .spawner
-            .spawn(Box::pin(drain(Arc::clone(nodes), node)));
+            .spawn(Box::pin(send_backlog(Arc::clone(nodes), node)));
     }
 }
 
-/// Sends marks until none is left or the node is closed.
-async fn drain(nodes: Arc<NodeSet>, node: usize) {
+/// Sends the marks in the backlog of `node` until none is left or the node is closed.
+async fn send_backlog(nodes: Arc<NodeSet>, node: usize) {
     let backlog = &nodes.backlogs[node];
-    let mut delay = RETRY_MIN;
+    let mut delay = MARK_RETRY_MIN;
     loop {
-        let mut link = nodes.all[node].connection_state();
-        let is_up = |link: &ConnectionState| matches!(link, ConnectionState::Up { .. });
-        if link.wait_for(is_up).await.is_err() {
+        let mut state = nodes.all[node].connection_state();
+        let is_up = |state: &ConnectionState| matches!(state, ConnectionState::Up { .. });
+        if state.wait_for(is_up).await.is_err() {
             return;
         }
         let batch = backlog.next_batch();
@@ -352,9 +369,9 @@ async fn drain(nodes: Arc<NodeSet>, node: usize) {
         }
         if has_failed {
             sleep(delay).await;
-            delay = RETRY_MAX.min(delay * 2);
+            delay = MARK_RETRY_MAX.min(delay * 2);
         } else {
-            delay = RETRY_MIN;
+            delay = MARK_RETRY_MIN;
         }
     }
 }

@@ -41,13 +41,13 @@ impl ContentionCache {
     /// Adds `keys` for `duration`.
     pub fn insert_for(&self, keys: &Keys, duration: Duration) {
         let now = Instant::now();
-        let mut wanted = self.entries();
-        if wanted.expiry.len() >= wanted.prune_at.max(PRUNE_MIN) {
-            wanted.expiry.retain(|_, until| *until > now);
+        let mut entries = self.entries();
+        if entries.expiry.len() >= entries.prune_at.max(PRUNE_MIN) {
+            entries.expiry.retain(|_, expiry| *expiry > now);
             // Doubling the threshold avoids a full scan on every insert when thousands of entries are live.
-            wanted.prune_at = 2 * wanted.expiry.len();
+            entries.prune_at = 2 * entries.expiry.len();
         }
-        wanted.expiry.insert(keys.clone(), now + duration);
+        entries.expiry.insert(keys.clone(), now + duration);
     }
 
     /// Removes `keys`.
@@ -57,9 +57,9 @@ impl ContentionCache {
 
     /// Returns true if `keys` has an entry that has not expired.
     pub fn contains(&self, keys: &Keys) -> bool {
-        let wanted = self.entries();
-        let until = wanted.expiry.get(keys);
-        until.is_some_and(|until| *until > Instant::now())
+        let entries = self.entries();
+        let expiry = entries.expiry.get(keys);
+        expiry.is_some_and(|expiry| *expiry > Instant::now())
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
@@ -73,22 +73,25 @@ mod tests {
 
     /// A scan on every insert would block the engine's thread for about 140 µs with 3,000 live entries.
     #[tokio::test(start_paused = true)]
-    async fn thousands_that_are_wanted_are_not_swept_for_each_note() {
-        let crowd = ContentionCache::default();
+    async fn inserts_do_not_rescan_thousands_of_live_entries() {
+        let cache = ContentionCache::default();
         let keys = |name: usize| Keys::new("", &name.to_string()).expect("valid");
         for name in 0..10_000 {
-            crowd.insert(&keys(name));
+            cache.insert(&keys(name));
         }
-        assert!(crowd.entries().prune_at > 10_000, "the next note sweeps");
-        assert!(crowd.contains(&keys(0)));
+        assert!(
+            cache.entries().prune_at > 10_000,
+            "the next insert would scan"
+        );
+        assert!(cache.contains(&keys(0)));
         tokio::time::advance(DEFAULT_LIFETIME).await;
         for name in 10_000..30_000 {
-            crowd.insert(&keys(name));
+            cache.insert(&keys(name));
             tokio::time::advance(DEFAULT_LIFETIME / 100).await;
         }
         assert!(
-            crowd.entries().expiry.len() <= PRUNE_MIN,
-            "what is over is dropped"
+            cache.entries().expiry.len() <= PRUNE_MIN,
+            "expired entries are removed"
         );
     }
 }

@@ -79,10 +79,10 @@ pub struct Environment {
 impl Environment {
     /// Starts a background task. Closing the client waits for it.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let work = self.tasks.token();
+        let token = self.tasks.token();
         self.spawner.spawn(Box::pin(async move {
             task.await;
-            drop(work);
+            drop(token);
         }));
     }
 
@@ -106,11 +106,11 @@ impl Environment {
     }
 
     /// Returns a uniformly random duration between zero and `max`.
-    pub fn jitter(&self, most: Duration) -> Duration {
+    pub fn jitter(&self, max: Duration) -> Duration {
         let mut bytes = [0; 8];
         self.entropy.fill(&mut bytes);
-        let share = u64::from_le_bytes(bytes) >> 11;
-        most.mul_f64(share as f64 / (1u64 << 53) as f64)
+        let fraction = u64::from_le_bytes(bytes) >> 11;
+        max.mul_f64(fraction as f64 / (1u64 << 53) as f64)
     }
 
     /// Returns the next fencing token to propose, or `None` if fencing is off.
@@ -149,13 +149,13 @@ impl TaskTracker {
     }
 
     /// Waits until `condition` returns true. Checks it whenever the tracker becomes idle or is notified.
-    pub async fn wait_until(&self, is_over: impl Fn() -> bool) {
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
-            let less = self.progress.notified();
-            if is_over() {
+            let progress = self.progress.notified();
+            if condition() {
                 return;
             }
-            less.await;
+            progress.await;
         }
     }
 }

@@ -62,13 +62,13 @@ pub(crate) fn agree(
     granted: impl Iterator<Item = FenceStatus> + Clone,
     quorum: usize,
 ) -> Agreement {
-    let able = granted
+    let supported = granted
         .clone()
-        .filter(|&counted| counted != FenceStatus::Unused);
-    if able.count() < quorum {
+        .filter(|&counter| counter != FenceStatus::Unused);
+    if supported.count() < quorum {
         return Agreement::Impossible;
     }
-    let tokens = granted.filter_map(|counted| match counted {
+    let tokens = granted.filter_map(|counter| match counter {
         FenceStatus::Raised(token) => Some(token),
         FenceStatus::Unused | FenceStatus::ProposalTooLow => None,
     });
@@ -84,15 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_of_equals_settles_it() {
+    fn majority_of_equal_counters_is_the_token() {
         let at = |number| FencingToken::new(number).expect("in range");
         let agree = |numbers: &[u64], quorum| {
-            let counted = numbers.iter().map(|&number| match number {
+            let counter = numbers.iter().map(|&number| match number {
                 0 => FenceStatus::Unused,
                 1 => FenceStatus::ProposalTooLow,
                 number => FenceStatus::Raised(at(number)),
             });
-            agree(counted, quorum)
+            agree(counter, quorum)
         };
         assert_eq!(agree(&[7, 7, 9], 2), Agreement::Token(at(7)));
         assert_eq!(agree(&[7, 8, 9], 2), Agreement::WriteBack);

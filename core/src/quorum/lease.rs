@@ -238,7 +238,7 @@ impl HeldLock {
     pub(crate) fn wrap_command(&self, command: Command) -> Command {
         match self.rw_state {
             None => command,
-            Some(stance) => Command::RwLock(stance, Box::new(command)),
+            Some(rw_state) => Command::RwLock(rw_state, Box::new(command)),
         }
     }
 

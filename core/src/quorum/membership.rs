@@ -23,7 +23,7 @@ pub struct Membership {
     pub env: Arc<Environment>,
     current: ArcSwap<NodeSet>,
     /// The previous list, for as long as a lease or a vote may still depend on it.
-    before: Mutex<Option<Arc<NodeSet>>>,
+    previous: Mutex<Option<Arc<NodeSet>>>,
     /// The list that background tasks monitor. During a change this is the next list, before it becomes current.
     newest: watch::Sender<Arc<NodeSet>>,
 }
@@ -35,7 +35,7 @@ impl Membership {
         Membership {
             env,
             current: ArcSwap::new(Arc::clone(&first)),
-            before: Mutex::default(),
+            previous: Mutex::default(),
             newest: watch::Sender::new(first),
         }
     }
@@ -77,12 +77,12 @@ impl Membership {
     /// Makes `next` the current list. Running operations keep the list with which they started.
     pub fn switch_to(&self, next: Arc<NodeSet>) {
         self.monitor(Arc::clone(&next));
-        let before = self.current.swap(next);
-        *self.lock_previous() = Some(before);
+        let previous = self.current.swap(next);
+        *self.lock_previous() = Some(previous);
     }
 
     /// Returns the previous list, if a lease or a vote may still depend on it.
-    pub fn before(&self) -> Option<Arc<NodeSet>> {
+    pub fn previous(&self) -> Option<Arc<NodeSet>> {
         self.lock_previous().clone()
     }
 
@@ -94,12 +94,12 @@ impl Membership {
     /// Returns the nodes of the previous, current and next lists. A node may appear more than once.
     pub fn all_nodes(&self) -> Vec<Arc<dyn Node>> {
         let newest = Arc::clone(&self.newest.borrow());
-        let lists = [Some(self.current()), Some(newest), self.before()];
+        let lists = [Some(self.current()), Some(newest), self.previous()];
         let lists = lists.iter().flatten();
         lists.flat_map(|list| list.all.iter().cloned()).collect()
     }
 
     fn lock_previous(&self) -> MutexGuard<'_, Option<Arc<NodeSet>>> {
-        self.before.lock().unwrap_or_else(PoisonError::into_inner)
+        self.previous.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

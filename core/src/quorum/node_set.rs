@@ -79,9 +79,9 @@ impl NodeSet {
     pub fn successor(&self, all: Vec<Arc<dyn Node>>, addresses: Vec<NodeAddress>) -> Self {
         let mut changed = NodeSet::new(Arc::clone(&self.env), all, addresses);
         for (index, node) in changed.all.iter().enumerate() {
-            if let Some(place) = self.index_of(&**node) {
-                changed.unclean[index] = Arc::clone(&self.unclean[place]);
-                changed.backlogs[index] = Arc::clone(&self.backlogs[place]);
+            if let Some(old_index) = self.index_of(&**node) {
+                changed.unclean[index] = Arc::clone(&self.unclean[old_index]);
+                changed.backlogs[index] = Arc::clone(&self.backlogs[old_index]);
             }
         }
         changed
@@ -89,8 +89,8 @@ impl NodeSet {
 
     /// Returns the index of `node` in this list.
     pub fn index_of(&self, node: &dyn Node) -> Option<usize> {
-        let is_it = |one: &Arc<dyn Node>| std::ptr::addr_eq(Arc::as_ptr(one), node);
-        self.all.iter().position(is_it)
+        let is_same = |one: &Arc<dyn Node>| std::ptr::addr_eq(Arc::as_ptr(one), node);
+        self.all.iter().position(is_same)
     }
 
     /// Returns the number of configured nodes.
@@ -155,13 +155,13 @@ impl NodeSet {
     ///
     /// Call this before a round, so that connecting does not use up the round's timeout. It does not wait for nodes
     /// that are unreachable or that the restart guard is holding back.
-    pub async fn wait_connected(&self, by: Instant) {
+    pub async fn wait_connected(&self, deadline: Instant) {
         if self.is_connected() {
             return;
         }
         // Briefly wait for undecided nodes too, so that they get the lock's key. The restart guard decides either
         // almost immediately or much later.
-        let settled_by = by.min(Instant::now() + SETTLE_MAX);
+        let settled_by = deadline.min(Instant::now() + SETTLE_MAX);
         loop {
             let (mut up, mut unsettled) = (0, false);
             let mut connecting = Vec::new();
@@ -170,35 +170,31 @@ impl NodeSet {
                     up += 1;
                     continue;
                 }
-                let mut link = node.connection_state();
-                match &*link.borrow_and_update() {
-                    ConnectionState::Up {
-                        vote_status: standing,
-                        ..
-                    } if standing.votes() => up += 1,
-                    ConnectionState::Up {
-                        vote_status: standing,
-                        ..
-                    } if standing.is_unsettled() => unsettled = true,
+                let mut state = node.connection_state();
+                match &*state.borrow_and_update() {
+                    ConnectionState::Up { vote_status, .. } if vote_status.votes() => up += 1,
+                    ConnectionState::Up { vote_status, .. } if vote_status.is_unsettled() => {
+                        unsettled = true
+                    }
                     ConnectionState::Connecting => {}
                     ConnectionState::Up { .. } | ConnectionState::Down(_) => continue,
                 }
                 // The node's driver has exited. Waiting on its closed channel would be a busy loop.
-                if link.has_changed().is_err() {
+                if state.has_changed().is_err() {
                     continue;
                 }
-                connecting.push(link);
+                connecting.push(state);
             }
             let has_quorum = up >= self.quorum();
             if has_quorum && !unsettled || up + connecting.len() < self.quorum() {
                 return;
             }
-            let by = if has_quorum { settled_by } else { by };
-            if connecting.is_empty() || Instant::now() >= by {
+            let deadline = if has_quorum { settled_by } else { deadline };
+            if connecting.is_empty() || Instant::now() >= deadline {
                 return;
             }
-            let changes = connecting.iter_mut().map(|link| Box::pin(link.changed()));
-            if timeout_at(by, select_all(changes)).await.is_err() {
+            let changes = connecting.iter_mut().map(|state| Box::pin(state.changed()));
+            if timeout_at(deadline, select_all(changes)).await.is_err() {
                 return;
             }
         }
@@ -206,15 +202,17 @@ impl NodeSet {
 
     /// Returns the queue node of `keys`: the highest-ranked node that can keep a queue now and is not `avoided`.
     pub fn queue_node(&self, keys: &Keys, avoided: impl Fn(usize) -> bool) -> Option<usize> {
-        let is_home = |node| !avoided(node) && self.keeps_queues(node);
-        self.ranking.first(keys.hash(), is_home)
+        let is_eligible = |node| !avoided(node) && self.keeps_queues(node);
+        self.ranking.first(keys.hash(), is_eligible)
     }
 
     /// Returns true if the node at `index` votes and its user may run the commands of a queue.
     pub(super) fn keeps_queues(&self, index: usize) -> bool {
         let node = &self.all[index];
         let votes = node.votes() && !self.aliases.suspends(&**node);
-        node.capabilities().is_some_and(|can| can.queue) && votes
+        node.capabilities()
+            .is_some_and(|capabilities| capabilities.queue)
+            && votes
     }
 
     /// Returns a number that identifies the current connection to the node at `index`, or `None` if it is disconnected.
@@ -232,20 +230,20 @@ impl NodeSet {
     }
 
     /// Waits until `condition` returns true. Checks it whenever the connection state of a node changes.
-    pub async fn wait_until(&self, is_so: impl Fn() -> bool) {
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
-            let mut links: Vec<_> = self
+            let mut states: Vec<_> = self
                 .all
                 .iter()
                 .map(|node| node.connection_state())
                 .collect();
-            for link in &mut links {
-                link.borrow_and_update();
+            for state in &mut states {
+                state.borrow_and_update();
             }
-            if is_so() {
+            if condition() {
                 return;
             }
-            let changes = links.iter_mut().map(|link| Box::pin(link.changed()));
+            let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
             let (changed, _, _) = select_all(changes).await;
             if changed.is_err() {
                 // A node's driver has exited, so its channel is always ready. Sleep to avoid a busy loop.
@@ -257,13 +255,10 @@ impl NodeSet {
     /// Returns the reason why the node at `index` cannot vote, or `None` if it can.
     pub fn voting_fault(&self, index: usize) -> Option<Fault> {
         match &*self.all[index].connection_state().borrow() {
-            ConnectionState::Up {
-                vote_status: standing,
-                ..
-            } => standing.fault(),
+            ConnectionState::Up { vote_status, .. } => vote_status.fault(),
             ConnectionState::Connecting => {
-                let why = "no connection yet";
-                Some(Fault::refused(FaultClass::Timeout, why))
+                let reason = "no connection yet";
+                Some(Fault::refused(FaultClass::Timeout, reason))
             }
             ConnectionState::Down(fault) => Some(fault.clone()),
         }
@@ -294,14 +289,14 @@ impl NodeSet {
 
     /// Returns the indices of the nodes with unfinished cleanups.
     pub fn unclean(&self) -> Vec<usize> {
-        let is_open = |node: &usize| self.unclean[*node].load(Ordering::Acquire) > 0;
-        (0..self.size()).filter(is_open).collect()
+        let is_unclean = |node: &usize| self.unclean[*node].load(Ordering::Acquire) > 0;
+        (0..self.size()).filter(is_unclean).collect()
     }
 
     /// Waits until the client has no running operations, and at most `max_unclean` nodes have unfinished cleanups.
-    pub async fn wait_idle_except(&self, most: usize) {
-        let is_over = || self.env.tasks.is_idle() && self.unclean().len() <= most;
-        self.env.tasks.wait_until(is_over).await;
+    pub async fn wait_idle_except(&self, max_unclean: usize) {
+        let is_idle = || self.env.tasks.is_idle() && self.unclean().len() <= max_unclean;
+        self.env.tasks.wait_until(is_idle).await;
     }
 }
 
@@ -353,20 +348,20 @@ impl NodeRanking {
     }
 
     /// Returns the highest-ranked node that is `eligible`, for the lock with this hash.
-    pub fn first(&self, hash: u64, able: impl Fn(usize) -> bool) -> Option<usize> {
-        self.ranked(hash).find(|node| able(*node))
+    pub fn first(&self, hash: u64, eligible: impl Fn(usize) -> bool) -> Option<usize> {
+        self.ranked(hash).find(|node| eligible(*node))
     }
 
     /// Returns all nodes by descending score, for the lock with this hash.
     pub fn ranked(&self, hash: u64) -> impl Iterator<Item = usize> {
-        let mut passed = None;
+        let mut previous = None;
         std::iter::from_fn(move || {
             let scores = self.0.iter().enumerate();
-            let scores = scores.map(|(node, seat)| (score(hash ^ seat), node));
+            let scores = scores.map(|(node, seed)| (score(hash ^ seed), node));
             let best = scores
-                .filter(|one| passed.is_none_or(|passed| *one < passed))
+                .filter(|one| previous.is_none_or(|previous| *one < previous))
                 .max()?;
-            passed = Some(best);
+            previous = Some(best);
             Some(best.1)
         })
     }
@@ -391,9 +386,9 @@ mod tests {
         "redis://d:6379",
     ];
 
-    fn home(nodes: &[&'static str], hash: u64) -> &'static str {
-        let home = NodeRanking::new(nodes.iter().copied()).first(hash, |_| true);
-        nodes[home.expect("somebody")]
+    fn queue_node(nodes: &[&'static str], hash: u64) -> &'static str {
+        let index = NodeRanking::new(nodes.iter().copied()).first(hash, |_| true);
+        nodes[index.expect("a node is eligible")]
     }
 
     #[test]
@@ -401,7 +396,7 @@ mod tests {
         for name in 0..1000 {
             let hash = fnv_1a(&format!("invoice:{name}"));
             let [a, b, c, _] = NODES;
-            assert_eq!(home(&[a, b, c], hash), home(&[c, a, b], hash));
+            assert_eq!(queue_node(&[a, b, c], hash), queue_node(&[c, a, b], hash));
         }
     }
 
@@ -410,7 +405,7 @@ mod tests {
         let (mut moved, mut each) = (0, [0; 3]);
         for name in 0..4000 {
             let hash = fnv_1a(&format!("invoice:{name}"));
-            let (before, after) = (home(&NODES[..3], hash), home(&NODES, hash));
+            let (before, after) = (queue_node(&NODES[..3], hash), queue_node(&NODES, hash));
             assert!(after == before || after == NODES[3]);
             moved += usize::from(after != before);
             each[NODES
@@ -426,12 +421,14 @@ mod tests {
     }
 
     #[test]
-    fn the_next_by_score_stands_in() {
-        let homes = NodeRanking::new(NODES);
-        let first = homes.first(7, |_| true).expect("somebody");
-        let second = homes.first(7, |node| node != first).expect("somebody");
+    fn next_ranked_node_replaces_an_ineligible_one() {
+        let ranking = NodeRanking::new(NODES);
+        let first = ranking.first(7, |_| true).expect("a node is eligible");
+        let second = ranking
+            .first(7, |node| node != first)
+            .expect("a node is eligible");
         assert_ne!(first, second);
-        assert_eq!(homes.first(7, |node| node == second), Some(second));
-        assert_eq!(homes.first(7, |_| false), None);
+        assert_eq!(ranking.first(7, |node| node == second), Some(second));
+        assert_eq!(ranking.first(7, |_| false), None);
     }
 }

@@ -51,45 +51,45 @@ pub async fn is_job_done(
     for node in 0..nodes.size() {
         round.send(node, &command);
     }
-    let mut answers = Tally::new(nodes.size(), nodes.quorum());
-    let mut knowing = Tally::new(nodes.size(), nodes.quorum());
+    let mut replies = Tally::new(nodes.size(), nodes.quorum());
+    let mut has_mark = Tally::new(nodes.size(), nodes.quorum());
     let mut left_ms = None;
-    while let Some(answered) = round.next().await {
-        let node = answered.node;
-        match answered.result {
+    while let Some(reply) = round.next().await {
+        let node = reply.node;
+        match reply.result {
             Ok(Reply::DoneFor(left)) => {
                 left_ms = left_ms.max(left);
-                answers.set(node, Vote::For);
-                let knows = if left.is_some() {
+                replies.set(node, Vote::For);
+                let vote = if left.is_some() {
                     Vote::For
                 } else {
                     Vote::Against
                 };
-                knowing.set(node, knows);
+                has_mark.set(node, vote);
             }
             // The node has no mark, but the previous holder's release may still be on its way there.
             Ok(Reply::Refused(_)) => {
-                answers.set(node, Vote::Against);
-                knowing.set(node, Vote::Against);
+                replies.set(node, Vote::Against);
+                has_mark.set(node, Vote::Against);
             }
-            Ok(_) => answers.set(node, Vote::Faulted),
-            Err(fault) if fault.class.is_permanent() => answers.set(node, Vote::Permanent),
-            Err(_) => answers.set(node, Vote::Faulted),
+            Ok(_) => replies.set(node, Vote::Faulted),
+            Err(fault) if fault.class.is_permanent() => replies.set(node, Vote::Permanent),
+            Err(_) => replies.set(node, Vote::Faulted),
         }
-        if asks_any_majority && answers.verdict() == Verdict::Won {
+        if asks_any_majority && replies.verdict() == Verdict::Won {
             break;
         }
-        if nodes.env.bugs.has(InjectedBug::OnceAsksOneNode) && answers.count(Vote::For) == 1 {
+        if nodes.env.bugs.has(InjectedBug::OnceAsksOneNode) && replies.count(Vote::For) == 1 {
             return Ok(left_ms.is_some());
         }
-        if usable_replies(&answers, left_ms) >= nodes.quorum() {
+        if usable_replies(&replies, left_ms) >= nodes.quorum() {
             round.shorten(grace);
         }
     }
-    answers.close(|_| false);
-    if usable_replies(&answers, left_ms) < nodes.quorum() {
+    replies.close(|_| false);
+    if usable_replies(&replies, left_ms) < nodes.quorum() {
         return Err(DoneCheckFailure {
-            permanent: answers.failure() == VoteFailure::Permanent,
+            permanent: replies.failure() == VoteFailure::Permanent,
             outcomes: round.outcomes(),
         });
     }
@@ -98,8 +98,8 @@ pub async fn is_job_done(
     };
     // Give the copies only the remaining retention, so that repeated copying cannot keep a mark alive indefinitely. A
     // mark that is about to expire is not copied.
-    let spent = nodes.env.clock.now().since(asked_at) + grace;
-    let left = Duration::from_millis(left_ms).saturating_sub(spent);
+    let elapsed = nodes.env.clock.now().since(asked_at) + grace;
+    let left = Duration::from_millis(left_ms).saturating_sub(elapsed);
     // Another program may have written the mark without an expiry.
     let left = left.min(RETENTION_MAX);
     let ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
@@ -112,29 +112,29 @@ pub async fn is_job_done(
     });
     round.extend_timeout(timeout);
     for node in 0..nodes.size() {
-        if knowing.vote(node) == Vote::Against {
-            knowing.set(node, Vote::Pending);
+        if has_mark.vote(node) == Vote::Against {
+            has_mark.set(node, Vote::Pending);
             round.send(node, &command);
         }
     }
-    while knowing.verdict() != Verdict::Won {
-        let Some(answered) = round.next().await else {
+    while has_mark.verdict() != Verdict::Won {
+        let Some(reply) = round.next().await else {
             return Err(DoneCheckFailure {
                 permanent: false,
                 outcomes: round.outcomes(),
             });
         };
-        if let Ok(Reply::Stored) = answered.result {
-            knowing.set(answered.node, Vote::For);
+        if let Ok(Reply::Stored) = reply.result {
+            has_mark.set(reply.node, Vote::For);
         }
     }
     Ok(true)
 }
 
 /// Returns how many responses count. A node without the owner's key counts only if another node has the mark.
-fn usable_replies(answers: &Tally, left_ms: Option<u64>) -> usize {
+fn usable_replies(replies: &Tally, left_ms: Option<u64>) -> usize {
     match left_ms {
-        Some(_) => answers.count(Vote::For) + answers.count(Vote::Against),
-        None => answers.count(Vote::For),
+        Some(_) => replies.count(Vote::For) + replies.count(Vote::Against),
+        None => replies.count(Vote::For),
     }
 }

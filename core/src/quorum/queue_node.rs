@@ -65,12 +65,15 @@ pub(super) fn witnesses(nodes: &NodeSet, keys: &Keys) -> NodeMask {
 }
 
 /// Sets the waiting flag of `keys` for `duration` on every witness except `queue_node`.
-pub fn announce_waiter(nodes: &NodeSet, keys: &Keys, home: usize, duration: Duration) {
+pub fn announce_waiter(nodes: &NodeSet, keys: &Keys, queue_node: usize, duration: Duration) {
     let announce = Arc::<Request>::from(Command::SetWaitingFlag {
         keys: keys.clone(),
         ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
     });
-    for node in witnesses(nodes, keys).iter().filter(|node| *node != home) {
+    for node in witnesses(nodes, keys)
+        .iter()
+        .filter(|node| *node != queue_node)
+    {
         nodes.send_and_forget(node, &announce);
     }
 }
@@ -82,8 +85,11 @@ pub async fn has_waiters(nodes: &NodeSet, keys: &Keys) -> Option<bool> {
         nodes.env.settings.stall_timeout(nodes.env.settings.ttl),
     );
     for keys in keys.queue_keys() {
-        let home = nodes.queue_node(keys, |_| false)?;
-        round.send(home, &Command::CheckQueue { keys: keys.clone() }.into());
+        let queue_node = nodes.queue_node(keys, |_| false)?;
+        round.send(
+            queue_node,
+            &Command::CheckQueue { keys: keys.clone() }.into(),
+        );
     }
     for _ in keys.queue_keys() {
         match round.next().await?.result {
@@ -125,9 +131,9 @@ impl HolderPosition {
     pub(super) fn leave_with_release(
         &self,
         nodes: &Arc<NodeSet>,
-        home: Option<usize>,
+        queue_node: Option<usize>,
     ) -> Option<QueuePosition> {
-        if home != Some(self.node) || self.nodes.as_ptr() != Arc::as_ptr(nodes) {
+        if queue_node != Some(self.node) || self.nodes.as_ptr() != Arc::as_ptr(nodes) {
             self.leave();
             return None;
         }

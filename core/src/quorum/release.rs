@@ -51,21 +51,21 @@ impl Released {
 /// Sends the release of `held` to every node that may have its keys. The release continues in the background if the
 /// result is dropped.
 pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
-    let forgotten = nodes.env.bugs.has(InjectedBug::FenceFromGrantsOnly);
+    let omits_fence = nodes.env.bugs.has(InjectedBug::FenceFromGrantsOnly);
     held.cancel.set();
-    let home = nodes.queue_node(&held.keys, |_| false);
+    let queue_node = nodes.queue_node(&held.keys, |_| false);
     let first_only = nodes.env.bugs.has(InjectedBug::ReleaseFirstOfMulti);
-    let wanted = nodes.env.contention.contains(&held.keys.queue_key())
+    let is_contended = nodes.env.contention.contains(&held.keys.queue_key())
         || held.keys.is_multi() && held.keys.is_semaphore();
     let position = held.position.as_ref();
     let release = Release {
-        requeue: position.and_then(|position| position.leave_with_release(nodes, home)),
+        requeue: position.and_then(|position| position.leave_with_release(nodes, queue_node)),
         keys: held.keys.first_only_if(first_only),
-        fence: held.fence.filter(|_| !forgotten),
+        fence: held.fence.filter(|_| !omits_fence),
         spent: held.ticket.clone(),
         wake: match held.rw_state {
-            Some(stance) if stance.mode == Mode::Write => Wake::ReadersTurn,
-            _ if wanted => Wake::Always,
+            Some(rw_state) if rw_state.mode == Mode::Write => Wake::ReadersTurn,
+            _ if is_contended => Wake::Always,
             _ => Wake::CheckQueue,
         },
         ..held.plain_release()
@@ -73,38 +73,38 @@ pub fn start_release(nodes: &Arc<NodeSet>, held: &HeldLock) -> Cleanup {
     let command = held.wrap_command(Command::Release(release));
     // Retry for at least a minute if there is a mark to write. The publisher's key may live as long as the job could
     // wait in its queue, and the mark lives longer still. Retrying for that long could take hours.
-    let matters = match held.ticket {
+    let retry_period = match held.ticket {
         Some(_) => held.ttl.max(Ttl::MINUTE),
         None => held.ttl,
     };
-    Cleanup::start(nodes, &held.sent, matters, home, command)
+    Cleanup::start(nodes, &held.sent, retry_period, queue_node, command)
 }
 
 /// Waits at most `timeout` for the result of a release that was sent at `started`.
 pub async fn release_outcome(
     nodes: &Arc<NodeSet>,
     held: &HeldLock,
-    mut sweep: Cleanup,
+    mut cleanup: Cleanup,
     started: BootTime,
     timeout: Duration,
 ) -> Released {
-    let mut late = std::pin::pin!(sleep(timeout));
-    let mut words: PerNode<Option<Result<ReleaseStatus, Fault>>> = smallvec![None; nodes.size()];
+    let mut timer = std::pin::pin!(sleep(timeout));
+    let mut statuses: PerNode<Option<Result<ReleaseStatus, Fault>>> = smallvec![None; nodes.size()];
     loop {
-        let (node, word) = tokio::select! {
+        let (node, status) = tokio::select! {
             biased;
-            word = sweep.next() => match word {
-                Some(word) => word,
+            status = cleanup.next() => match status {
+                Some(status) => status,
                 None => break,
             },
-            () = &mut late => break,
+            () = &mut timer => break,
         };
-        words[node] = Some(word);
-        let count = |word: ReleaseStatus| {
-            words
+        statuses[node] = Some(status);
+        let count = |status: ReleaseStatus| {
+            statuses
                 .iter()
                 .flatten()
-                .filter(|one| **one == Ok(word))
+                .filter(|one| **one == Ok(status))
                 .count()
         };
         if count(ReleaseStatus::Done) >= nodes.quorum() {
@@ -117,20 +117,23 @@ pub async fn release_outcome(
         }
     }
     let elapsed = nodes.env.clock.now().since(started);
-    let kept = held.sent.iter().filter(|sent| sent.was_never_sent(nodes));
-    let kept: Vec<usize> = kept.map(|sent| sent.node).collect();
-    let open = words.into_iter().enumerate().filter_map(|(node, word)| {
-        if word.is_none() && kept.contains(&node) {
-            return None;
-        }
-        let fault = match word {
-            Some(Ok(_)) => return None,
-            Some(Err(fault)) => fault,
-            None => Fault::unresolved(crate::error::FaultClass::Timeout, "no answer in time"),
-        };
-        Some(nodes.outcome(node, NodeStatus::Faulted(fault), elapsed))
-    });
-    Released::Unknown(open.collect())
+    let never_sent = held.sent.iter().filter(|sent| sent.was_never_sent(nodes));
+    let never_sent: Vec<usize> = never_sent.map(|sent| sent.node).collect();
+    let unresolved = statuses
+        .into_iter()
+        .enumerate()
+        .filter_map(|(node, status)| {
+            if status.is_none() && never_sent.contains(&node) {
+                return None;
+            }
+            let fault = match status {
+                Some(Ok(_)) => return None,
+                Some(Err(fault)) => fault,
+                None => Fault::unresolved(crate::error::FaultClass::Timeout, "no answer in time"),
+            };
+            Some(nodes.outcome(node, NodeStatus::Faulted(fault), elapsed))
+        });
+    Released::Unknown(unresolved.collect())
 }
 
 /// Undoes an acquire on every node that may have received it. With `put_back`, the caller keeps that position in the
@@ -138,30 +141,34 @@ pub async fn release_outcome(
 pub fn undo_claim(
     nodes: &Arc<NodeSet>,
     held: &HeldLock,
-    home: Option<usize>,
-    put_back: Option<QueuePosition>,
+    queue_node: Option<usize>,
+    requeue: Option<QueuePosition>,
 ) {
     let release = Release {
-        requeue: put_back,
+        requeue,
         ..held.plain_release()
     };
     let command = held.wrap_command(Command::Release(release));
-    drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
+    drop(Cleanup::start(
+        nodes, &held.sent, held.ttl, queue_node, command,
+    ));
 }
 
 /// Moves the owner of a read/write lock to the weaker state `to`, without waiting for replies. Set `undo` if this rolls
 /// back a failed upgrade.
 pub fn downgrade(nodes: &Arc<NodeSet>, held: &HeldLock, to: RwState, undo: bool) {
-    let home = nodes.queue_node(&held.keys, |_| false);
+    let queue_node = nodes.queue_node(&held.keys, |_| false);
     let command = Command::Downgrade {
         keys: held.keys.clone(),
         token: held.token.clone(),
         to,
         undo,
         wake: match held.rw_state {
-            Some(stance) if stance.mode == Mode::Write && !undo => Wake::ReadersTurn,
+            Some(rw_state) if rw_state.mode == Mode::Write && !undo => Wake::ReadersTurn,
             _ => Wake::IfFree,
         },
     };
-    drop(Cleanup::start(nodes, &held.sent, held.ttl, home, command));
+    drop(Cleanup::start(
+        nodes, &held.sent, held.ttl, queue_node, command,
+    ));
 }

@@ -67,51 +67,51 @@ pub struct RenewalRound<'a> {
 impl<'a> RenewalRound<'a> {
     /// Sends the renewal of `leases` to every node. The round waits at most `timeout` for replies.
     ///
-    /// `unconfirmed` is a bit mask of the nodes that may lack a key or a fencing token; see [`LastRenewal`]. `fill_in`
+    /// `unconfirmed` is a bit mask of the nodes that may lack a key or a fencing token; see [`LastRenewal`]. `restore_for`
     /// is the ticket into which the lease is being detached. It makes the nodes recreate missing keys, so pass it only
     /// for a lease that is still valid.
     pub fn start(
         nodes: &'a Arc<NodeSet>,
         mut leases: Vec<Renewal>,
-        unsure: u32,
-        fill_in: Option<TicketId>,
+        unconfirmed: u32,
+        restore_for: Option<TicketId>,
         timeout: Duration,
     ) -> Self {
         let count = leases.len();
         let sent = nodes.env.now();
-        let workers = WorkerRenewals::start(nodes, &leases, unsure, timeout);
+        let workers = WorkerRenewals::start(nodes, &leases, unconfirmed, timeout);
         let mut round = Round::new(nodes, timeout);
-        let heard = RenewalReport {
+        let report = RenewalReport {
             missing: Vec::new(),
             confirmed: vec![0; count],
             renewed_by: vec![0; count],
             outlives_ttl: vec![false; count],
             connections: ConnectionEpochs::snapshot(nodes),
         };
-        let handed_over = leases.first().filter(|_| fill_in.is_some());
-        let wait_for_all = handed_over.map(|lease| nodes.env.settings.minority_timeout(lease.ttl));
+        let detached = leases.first().filter(|_| restore_for.is_some());
+        let wait_for_all = detached.map(|lease| nodes.env.settings.minority_timeout(lease.ttl));
         let mut ask = |nodes: Vec<usize>, leases| {
-            let fill_in = fill_in.clone();
+            let restore_for = restore_for.clone();
             let request = Arc::<Request>::from(Command::Extend {
                 leases,
-                restore_for: fill_in,
+                restore_for,
             });
             for node in nodes {
                 round.send(node, &request);
             }
         };
-        let (doubtful, sure): (Vec<_>, Vec<_>) =
-            (0..nodes.size()).partition(|node| unsure & (1 << node) != 0);
-        if !doubtful.is_empty() {
+        let (by_script_nodes, confirmed_nodes): (Vec<_>, Vec<_>) =
+            (0..nodes.size()).partition(|node| unconfirmed & (1 << node) != 0);
+        if !by_script_nodes.is_empty() {
             let by_script = |lease: &Renewal| Renewal {
                 needs_script: true,
                 ..lease.clone()
             };
-            ask(doubtful, leases.iter().map(by_script).collect());
+            ask(by_script_nodes, leases.iter().map(by_script).collect());
         }
-        if !sure.is_empty() {
+        if !confirmed_nodes.is_empty() {
             leases.iter_mut().for_each(|lease| lease.fence = None);
-            ask(sure, leases);
+            ask(confirmed_nodes, leases);
         }
         RenewalRound {
             nodes,
@@ -120,7 +120,7 @@ impl<'a> RenewalRound<'a> {
             lease_count: count,
             wait_for_all,
             backings: Vec::new(),
-            report: heard,
+            report,
             workers,
         }
     }
@@ -148,10 +148,10 @@ impl<'a> RenewalRound<'a> {
             renewed_by: 0,
         };
         let mut votes = vec![blank; self.lease_count];
-        while let Some(answered) = self.round.next().await {
-            let words = self.record_reply(answered);
-            for (votes, word) in votes.iter_mut().zip(words) {
-                match word {
+        while let Some(reply) = self.round.next().await {
+            let statuses = self.record_reply(reply);
+            for (votes, status) in votes.iter_mut().zip(statuses) {
+                match status {
                     RenewStatus::Renewed
                     | RenewStatus::FenceNotRaised
                     | RenewStatus::ExpiresLater
@@ -168,10 +168,10 @@ impl<'a> RenewalRound<'a> {
                     RenewStatus::Restored | RenewStatus::Unconfirmed => {}
                 }
             }
-            let settled = |votes: &LeaseVotes| {
+            let is_decided = |votes: &LeaseVotes| {
                 votes.renewed >= votes.quorum || votes.gone > votes.nodes - votes.quorum
             };
-            if votes.iter().all(settled) {
+            if votes.iter().all(is_decided) {
                 match self.wait_for_all {
                     Some(grace) => self.round.shorten(grace),
                     None => break,
@@ -198,10 +198,10 @@ impl<'a> RenewalRound<'a> {
     }
 
     /// Waits at most `timeout` for the nodes that have not replied yet, and returns the details of all replies.
-    pub async fn collect_remaining(mut self, most: Duration) -> RenewalReport {
-        let by = Instant::now() + most;
-        while let Ok(Some(answered)) = timeout_at(by, self.round.next()).await {
-            self.record_reply(answered);
+    pub async fn collect_remaining(mut self, timeout: Duration) -> RenewalReport {
+        let by = Instant::now() + timeout;
+        while let Ok(Some(reply)) = timeout_at(by, self.round.next()).await {
+            self.record_reply(reply);
         }
         if let Some(workers) = self.workers {
             Box::pin(workers.add_to(&mut self.report, by)).await;
@@ -210,20 +210,22 @@ impl<'a> RenewalRound<'a> {
     }
 
     /// Adds one node's reply to the report. Returns the status of each lease, or an empty list if the node failed.
-    fn record_reply(&mut self, answered: Response) -> Vec<RenewStatus> {
-        let Ok(Reply::Extended(mut words)) = answered.result else {
+    fn record_reply(&mut self, reply: Response) -> Vec<RenewStatus> {
+        let Ok(Reply::Extended(mut statuses)) = reply.result else {
             return Vec::new();
         };
-        let (node, now) = (answered.node, self.nodes.env.now());
-        for ((lease, word), renewed_by) in words
+        let (node, now) = (reply.node, self.nodes.env.now());
+        for ((lease, status), renewed_by) in statuses
             .iter_mut()
             .enumerate()
             .zip(&mut self.report.renewed_by)
         {
             let backing = self.backings.get(lease);
             let is_backed = backing.is_some_and(|backing| backing.includes(node, now));
-            match word {
-                RenewStatus::RenewedWhileGuarded if !is_backed => *word = RenewStatus::Unconfirmed,
+            match status {
+                RenewStatus::RenewedWhileGuarded if !is_backed => {
+                    *status = RenewStatus::Unconfirmed
+                }
                 RenewStatus::Renewed
                 | RenewStatus::FenceNotRaised
                 | RenewStatus::ExpiresLater
@@ -231,19 +233,19 @@ impl<'a> RenewalRound<'a> {
                 _ => {}
             }
         }
-        let missing = |(_, word): &(usize, &RenewStatus)| {
-            matches!(word, RenewStatus::Missing | RenewStatus::OtherOwner)
+        let missing = |(_, status): &(usize, &RenewStatus)| {
+            matches!(status, RenewStatus::Missing | RenewStatus::OtherOwner)
         };
-        let leases = words.iter().enumerate().filter(missing);
-        let missing = leases.map(|(lease, word)| (lease, answered.node, *word));
+        let leases = statuses.iter().enumerate().filter(missing);
+        let missing = leases.map(|(lease, status)| (lease, reply.node, *status));
         self.report.missing.extend(missing);
-        for (confirmed, word) in self.report.confirmed.iter_mut().zip(&words) {
-            *confirmed |= u32::from(*word == RenewStatus::Renewed) << answered.node;
+        for (confirmed, status) in self.report.confirmed.iter_mut().zip(&statuses) {
+            *confirmed |= u32::from(*status == RenewStatus::Renewed) << reply.node;
         }
-        for (outlives, word) in self.report.outlives_ttl.iter_mut().zip(&words) {
-            *outlives |= *word == RenewStatus::ExpiresLater;
+        for (outlives, status) in self.report.outlives_ttl.iter_mut().zip(&statuses) {
+            *outlives |= *status == RenewStatus::ExpiresLater;
         }
-        words
+        statuses
     }
 }
 
@@ -298,8 +300,8 @@ pub fn restore_keys(nodes: &NodeSet, held: &HeldLock, missing: &[usize]) -> Vec<
 }
 
 /// Merges the result of [`restore_keys`] into `sent`, the list of nodes that may have the lock's keys.
-pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, refilled: &[Sent]) {
-    for new in refilled {
+pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, restored: &[Sent]) {
+    for new in restored {
         match sent.iter_mut().find(|old| old.node == new.node) {
             // Keep the old entry: its request may still arrive, so the release needs a tombstone on this node.
             Some(old) if old.may_arrive_late(nodes) => {
@@ -375,23 +377,23 @@ pub struct LastRenewal {
 
 impl LastRenewal {
     /// Records that the nodes in the bit mask `confirmed_by` renewed the lease and have its fencing token, if any.
-    pub fn new(token: Option<FencingToken>, by: u32, over: Arc<ConnectionEpochs>) -> Self {
+    pub fn new(token: Option<FencingToken>, by: u32, connections: Arc<ConnectionEpochs>) -> Self {
         LastRenewal {
             token,
             confirmed_by: by,
-            connections: Some(over),
+            connections: Some(connections),
         }
     }
 
     /// Returns a bit mask of the nodes that may have another owner's key, or may lack the fencing `token`.
     pub fn unconfirmed(&self, nodes: &Arc<NodeSet>, token: Option<FencingToken>) -> u32 {
-        let is_sure = |node: usize| {
-            let over = self.connections.as_ref().filter(|_| self.token == token);
+        let is_confirmed = |node: usize| {
+            let connections = self.connections.as_ref().filter(|_| self.token == token);
             self.confirmed_by & (1 << node) != 0
-                && over.is_some_and(|over| over.is_current(nodes, node))
+                && connections.is_some_and(|connections| connections.is_current(nodes, node))
         };
-        let unsure = (0..nodes.size()).filter(|node| !is_sure(*node));
-        unsure.fold(0, |all, node| all | 1 << node)
+        let unconfirmed = (0..nodes.size()).filter(|node| !is_confirmed(*node));
+        unconfirmed.fold(0, |all, node| all | 1 << node)
     }
 }
 
@@ -407,7 +409,7 @@ impl<'a> WorkerRenewals<'a> {
     fn start(
         nodes: &'a Arc<NodeSet>,
         leases: &[Renewal],
-        unsure: u32,
+        unconfirmed: u32,
         timeout: Duration,
     ) -> Option<Box<Self>> {
         let renewal = |(index, lease): (usize, &Renewal)| {
@@ -425,11 +427,8 @@ impl<'a> WorkerRenewals<'a> {
         if leases.is_empty() || nodes.env.bugs.has(InjectedBug::WorkerLockNotRenewed) {
             return None;
         }
-        let extension = RenewalRound::start(nodes, renewals, unsure, None, timeout);
-        Some(Box::new(WorkerRenewals {
-            leases,
-            round: extension,
-        }))
+        let round = RenewalRound::start(nodes, renewals, unconfirmed, None, timeout);
+        Some(Box::new(WorkerRenewals { leases, round }))
     }
 
     /// Gives each worker lock the backing of its lease. `backings` has one entry per lease of the batch.
@@ -440,8 +439,8 @@ impl<'a> WorkerRenewals<'a> {
 
     /// Lowers the votes of each lease to those of its worker lock.
     async fn limit_votes(&mut self, votes: &mut [LeaseVotes]) {
-        let extended = self.round.finish().await;
-        for (&lease, worker) in self.leases.iter().zip(extended.votes) {
+        let result = self.round.finish().await;
+        for (&lease, worker) in self.leases.iter().zip(result.votes) {
             votes[lease].renewed = votes[lease].renewed.min(worker.renewed);
             votes[lease].renewed_by &= worker.renewed_by;
             votes[lease].gone = votes[lease].gone.max(worker.gone);
@@ -450,19 +449,19 @@ impl<'a> WorkerRenewals<'a> {
 
     /// Waits for the remaining nodes until `deadline`, and merges their replies into `report`. Treats a node without
     /// the worker lock as a node without the lease.
-    async fn add_to(self, heard: &mut RenewalReport, by: Instant) {
+    async fn add_to(self, report: &mut RenewalReport, by: Instant) {
         let left = by.saturating_duration_since(Instant::now());
         let workers = self.round.collect_remaining(left).await;
         for (worker, &lease) in self.leases.iter().enumerate() {
-            heard.confirmed[lease] &= workers.confirmed[worker];
-            heard.renewed_by[lease] &= workers.renewed_by[worker];
-            heard.outlives_ttl[lease] |= workers.outlives_ttl[worker];
+            report.confirmed[lease] &= workers.confirmed[worker];
+            report.renewed_by[lease] &= workers.renewed_by[worker];
+            report.outlives_ttl[lease] |= workers.outlives_ttl[worker];
         }
-        for (worker, node, word) in workers.missing {
+        for (worker, node, status) in workers.missing {
             let lease = self.leases[worker];
             let is_listed = |&(of, on, _): &(usize, usize, _)| (of, on) == (lease, node);
-            if !heard.missing.iter().any(is_listed) {
-                heard.missing.push((lease, node, word));
+            if !report.missing.iter().any(is_listed) {
+                report.missing.push((lease, node, status));
             }
         }
     }

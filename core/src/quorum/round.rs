@@ -32,7 +32,7 @@ pub struct Round<'a> {
     /// How long the round continues after a majority has responded; see [`Round::with_grace`].
     grace: Option<Duration>,
     timer: Pin<Box<Sleep>>,
-    void: CancelFlag,
+    cancel: CancelFlag,
     replies: Arc<ReplyListener>,
     progress: Vec<NodeProgress>,
     pending: u32,
@@ -48,9 +48,9 @@ struct ReplyListener {
 }
 
 impl Listener for ReplyListener {
-    fn on_response(&self, answered: Response) {
+    fn on_response(&self, reply: Response) {
         if let (Some((nodes, keys)), Ok(Reply::Refused(refusal))) =
-            (&self.contention, &answered.result)
+            (&self.contention, &reply.result)
         {
             // Only the queue node knows about waiters, and the majority may have granted without it. Record the
             // contention so that the next acquire goes through the queue.
@@ -58,13 +58,13 @@ impl Listener for ReplyListener {
                 nodes.env.contention.insert(keys);
             }
         }
-        match &answered.result {
+        match &reply.result {
             Err(fault) if !fault.may_have_run => {
-                self.not_run.fetch_or(bit(answered.node), Ordering::AcqRel);
+                self.not_run.fetch_or(bit(reply.node), Ordering::AcqRel);
             }
             _ => {}
         }
-        self.mailbox.on_response(answered);
+        self.mailbox.on_response(reply);
     }
 }
 
@@ -172,16 +172,16 @@ impl<'a> Round<'a> {
 
     /// Creates a round that also marks `keys` as contended if any reply reports waiters, even a reply after the round.
     pub fn tracking_contention(nodes: &'a Arc<NodeSet>, timeout: Duration, keys: &Keys) -> Self {
-        let answers = ReplyListener {
+        let replies = ReplyListener {
             contention: Some((Arc::clone(nodes), keys.queue_key())),
             ..ReplyListener::default()
         };
-        Round::with_listener(answers, nodes, timeout)
+        Round::with_listener(replies, nodes, timeout)
     }
 
-    fn with_listener(answers: ReplyListener, nodes: &'a NodeSet, timeout: Duration) -> Self {
+    fn with_listener(replies: ReplyListener, nodes: &'a NodeSet, timeout: Duration) -> Self {
         let now = Instant::now();
-        let by = now + timeout;
+        let deadline = now + timeout;
         let blank = NodeProgress {
             epoch: None,
             answered: false,
@@ -193,24 +193,24 @@ impl<'a> Round<'a> {
         };
         Round {
             nodes,
-            deadline: by,
+            deadline,
             // The default timeout is a fraction of the TTL, so it must cover all steps together.
             hard_deadline: match nodes.env.settings.node_timeout {
-                Some(_) => by + timeout,
-                None => by,
+                Some(_) => deadline + timeout,
+                None => deadline,
             },
             grace: None,
-            timer: Box::pin(sleep_until(by)),
-            void: CancelFlag::default(),
-            replies: Arc::new(answers),
+            timer: Box::pin(sleep_until(deadline)),
+            cancel: CancelFlag::default(),
+            replies: Arc::new(replies),
             progress: vec![blank; nodes.size()],
             pending: 0,
         }
     }
 
     /// Replaces the round's cancel flag with `cancel`. Call this before sending a request.
-    pub fn cancelled_by(mut self, void: &CancelFlag) -> Self {
-        self.void = void.clone();
+    pub fn cancelled_by(mut self, cancel: &CancelFlag) -> Self {
+        self.cancel = cancel.clone();
         self
     }
 
@@ -221,30 +221,30 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the flag that, once set, stops the nodes from resending this round's requests.
-    pub fn void(&self) -> CancelFlag {
-        self.void.clone()
+    pub fn cancel_flag(&self) -> CancelFlag {
+        self.cancel.clone()
     }
 
     /// Sends `command` to `node`.
     pub fn send(&mut self, node: usize, command: &Arc<Request>) {
         let epoch = self.nodes.epoch(node);
-        let asked = &mut self.progress[node];
-        asked.epoch = epoch;
-        asked.answered = false;
-        asked.sent_at = Some(self.nodes.env.clock.now());
-        asked.requests += 1;
-        asked.pending += 1;
+        let progress = &mut self.progress[node];
+        progress.epoch = epoch;
+        progress.answered = false;
+        progress.sent_at = Some(self.nodes.env.clock.now());
+        progress.requests += 1;
+        progress.pending += 1;
         self.pending += 1;
         let answer = Responder::new(node, Arc::clone(&self.replies) as Arc<dyn Listener>);
         if self.nodes.aliases.suspends(&*self.nodes.all[node]) && command.votes() {
-            let why =
+            let reason =
                 "has no vote, because it may be the same server as a node that was added later";
-            return answer.respond(Err(Fault::refused(FaultClass::Transient, why)));
+            return answer.respond(Err(Fault::refused(FaultClass::Transient, reason)));
         }
         self.nodes.all[node].submit(Submission {
             command: Arc::clone(command),
             connect_by: self.deadline,
-            cancelled: self.void.clone(),
+            cancelled: self.cancel.clone(),
             responder: answer,
         });
     }
@@ -256,18 +256,18 @@ impl<'a> Round<'a> {
 
     /// Returns a record for each node that was sent a request.
     pub fn sent(&self) -> Vec<Sent> {
-        let asked = self
+        let progress = self
             .progress
             .iter()
             .enumerate()
-            .filter(|(_, asked)| asked.requests > 0);
-        asked
-            .map(|(node, asked)| Sent {
+            .filter(|(_, progress)| progress.requests > 0);
+        progress
+            .map(|(node, progress)| Sent {
                 node,
-                epoch: asked.epoch,
-                answered: asked.answered,
-                lost: asked.lost,
-                not_run: if asked.requests == 1 {
+                epoch: progress.epoch,
+                answered: progress.answered,
+                lost: progress.lost,
+                not_run: if progress.requests == 1 {
                     Arc::clone(&self.replies.not_run)
                 } else {
                     // One request that did not run proves nothing about the other requests.
@@ -281,19 +281,19 @@ impl<'a> Round<'a> {
 
     /// Ends the current step after `timeout` at the latest.
     pub fn shorten(&mut self, timeout: Duration) {
-        let by = Instant::now() + timeout;
-        if by < self.deadline {
-            self.deadline = by;
-            self.timer.as_mut().reset(by);
+        let deadline = Instant::now() + timeout;
+        if deadline < self.deadline {
+            self.deadline = deadline;
+            self.timer.as_mut().reset(deadline);
         }
     }
 
     /// Starts the grace period if a majority has responded.
     fn start_grace(&mut self) {
         let Some(grace) = self.grace else { return };
-        let responded = self.progress.iter().filter(|asked| {
-            let faulted = matches!(asked.last, None | Some((NodeStatus::Faulted(_), _)));
-            asked.pending == 0 && !faulted
+        let responded = self.progress.iter().filter(|progress| {
+            let faulted = matches!(progress.last, None | Some((NodeStatus::Faulted(_), _)));
+            progress.pending == 0 && !faulted
         });
         if responded.count() >= self.nodes.quorum() {
             self.grace = None;
@@ -316,42 +316,42 @@ impl<'a> Round<'a> {
     /// Returns the next reply, or `None` if the round has timed out or no reply is pending.
     pub async fn next(&mut self) -> Option<Response> {
         match self.next_or(None).await {
-            RoundEvent::Reply(answered) => Some(answered),
+            RoundEvent::Reply(reply) => Some(reply),
             RoundEvent::Timer | RoundEvent::Finished => None,
         }
     }
 
     /// Waits for the next reply, the end of the round, or the time `wake_at`, whichever comes first.
-    pub async fn next_or(&mut self, pause: Option<Instant>) -> RoundEvent {
-        if self.pending == 0 && pause.is_none_or(|pause| pause >= self.deadline) {
+    pub async fn next_or(&mut self, wake_at: Option<Instant>) -> RoundEvent {
+        if self.pending == 0 && wake_at.is_none_or(|wake_at| wake_at >= self.deadline) {
             return RoundEvent::Finished;
         }
         self.start_grace();
-        let answered = tokio::select! {
+        let reply = tokio::select! {
             biased;
-            answered = self.replies.mailbox.next(), if self.pending > 0 => answered,
+            reply = self.replies.mailbox.next(), if self.pending > 0 => reply,
             () = self.timer.as_mut() => return RoundEvent::Finished,
-            Some(()) = OptionFuture::from(pause.map(sleep_until)) => return RoundEvent::Timer,
+            Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => return RoundEvent::Timer,
         };
-        let asked = &mut self.progress[answered.node];
-        asked.pending -= 1;
-        asked.answered = !matches!(&answered.result, Err(fault) if fault.may_have_run);
-        asked.lost |= !asked.answered;
+        let progress = &mut self.progress[reply.node];
+        progress.pending -= 1;
+        progress.answered = !matches!(&reply.result, Err(fault) if fault.may_have_run);
+        progress.lost |= !progress.answered;
         self.pending -= 1;
-        let elapsed = asked.sent_at.map_or(Duration::ZERO, |sent| {
+        let elapsed = progress.sent_at.map_or(Duration::ZERO, |sent| {
             self.nodes.env.clock.now().since(sent)
         });
-        asked.last = Some((status_of(&answered.result), elapsed));
-        RoundEvent::Reply(answered)
+        progress.last = Some((status_of(&reply.result), elapsed));
+        RoundEvent::Reply(reply)
     }
 
     /// Returns one outcome for each configured node.
     pub fn outcomes(&self) -> Vec<NodeOutcome> {
         let now = self.nodes.env.clock.now();
         let is_strict = self.nodes.env.settings.node_timeout.is_some();
-        let of = |(node, asked): (usize, &NodeProgress)| {
-            let (status, elapsed) = match (&asked.last, asked.sent_at) {
-                (Some((status, elapsed)), _) if asked.pending == 0 => (status.clone(), *elapsed),
+        let of = |(node, progress): (usize, &NodeProgress)| {
+            let (status, elapsed) = match (&progress.last, progress.sent_at) {
+                (Some((status, elapsed)), _) if progress.pending == 0 => (status.clone(), *elapsed),
                 // The round was decided before its timeout, so this node is not at fault.
                 (_, Some(sent)) if Instant::now() < self.deadline => {
                     (NodeStatus::Unheard, now.since(sent))
@@ -372,9 +372,9 @@ impl<'a> Round<'a> {
 }
 
 /// Returns the fault of a node that did not reply in time, based on its connection state.
-fn timeout_fault(link: &ConnectionState, is_strict: bool) -> Fault {
-    let timeout = |why| Fault::unresolved(FaultClass::Timeout, why);
-    match link {
+fn timeout_fault(state: &ConnectionState, is_strict: bool) -> Fault {
+    let timeout = |reason| Fault::unresolved(FaultClass::Timeout, reason);
+    match state {
         ConnectionState::Up { .. } if is_strict => {
             timeout("no answer in time; nodes that are far need a longer node_timeout")
         }

@@ -70,7 +70,7 @@ pub(super) struct Policy {
 }
 
 /// Returns the marker operations that are needed, given one view for each configured node.
-pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
+pub(super) fn decide(views: &[NodeView], policy: Policy) -> Decision {
     let markers = || {
         views
             .iter()
@@ -85,11 +85,11 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
         NodeView::Unguarded => true,
         NodeView::Connecting | NodeView::Unreachable | NodeView::Unreadable => false,
     };
-    let in_use = rules.in_use || markers().any(|(_, marker)| !marker.state.is_blank());
+    let in_use = policy.in_use || markers().any(|(_, marker)| !marker.state.is_blank());
     let blank = views.iter().filter(|view| is_blank(view)).count();
-    if rules.assume_fresh
-        && !rules.in_use
-        && blank >= rules.blank_needed
+    if policy.assume_fresh
+        && !policy.in_use
+        && blank >= policy.blank_needed
         && markers().any(|(_, marker)| marker.state.is_blank())
     {
         return Decision::Bootstrap;
@@ -98,11 +98,11 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
         .map(|(_, marker)| marker.ttl_max_ms)
         .max()
         .unwrap_or(0);
-    let longest = if rules.own_ttl_only { 0 } else { longest };
-    let ttl_max = Ttl::from_millis(longest).map_or(rules.ttl_max, |ttl| ttl.max(rules.ttl_max));
-    let heard = markers().count();
-    let all_asked = !views.contains(&NodeView::Connecting) && heard >= rules.quorum;
-    let begun: Vec<&Marker> = markers()
+    let longest = if policy.own_ttl_only { 0 } else { longest };
+    let ttl_max = Ttl::from_millis(longest).map_or(policy.ttl_max, |ttl| ttl.max(policy.ttl_max));
+    let marker_count = markers().count();
+    let all_asked = !views.contains(&NodeView::Connecting) && marker_count >= policy.quorum;
+    let bootstrapped: Vec<&Marker> = markers()
         .map(|(_, marker)| &**marker)
         .filter(|marker| marker.state == MarkerState::Open && !marker.opened_with.is_empty())
         .collect();
@@ -112,11 +112,13 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
             id: id.clone(),
             in_use,
         };
-        let with = begun.iter().find(|other| other.opened_with.contains(&id));
-        let word = match (marker.state, with) {
+        let with = bootstrapped
+            .iter()
+            .find(|other| other.opened_with.contains(&id));
+        let op = match (marker.state, with) {
             // The node belongs to a new deployment, but the client that enabled the other nodes stopped before this
             // one.
-            (MarkerState::New | MarkerState::Blank, Some(other)) if rules.assume_fresh => {
+            (MarkerState::New | MarkerState::Blank, Some(other)) if policy.assume_fresh => {
                 MarkerOp::Open {
                     id,
                     with: other.opened_with.clone(),
@@ -130,11 +132,7 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
             _ if marker.ttl_max_ms < ttl_max.as_millis() => MarkerOp::Refresh,
             _ => return None,
         };
-        Some(MarkerRequest {
-            node,
-            op: word,
-            ttl_max,
-        })
+        Some(MarkerRequest { node, op, ttl_max })
     };
     let requests: Vec<MarkerRequest> = markers().filter_map(request).collect();
     if requests.is_empty() {
@@ -145,14 +143,11 @@ pub(super) fn decide(views: &[NodeView], rules: Policy) -> Decision {
 }
 
 /// Returns the view of a node with this connection state.
-pub(super) fn view(link: &ConnectionState) -> NodeView {
-    match link {
+pub(super) fn view(state: &ConnectionState) -> NodeView {
+    match state {
         ConnectionState::Connecting => NodeView::Connecting,
         ConnectionState::Down(_) => NodeView::Unreachable,
-        ConnectionState::Up {
-            vote_status: standing,
-            ..
-        } => match standing {
+        ConnectionState::Up { vote_status, .. } => match vote_status {
             VoteStatus::Unguarded | VoteStatus::MarkerDenied => NodeView::Unguarded,
             VoteStatus::MarkerUnreadable(_) => NodeView::Unreadable,
             VoteStatus::Marked(marker) => NodeView::Marked(Arc::clone(marker)),
@@ -178,7 +173,7 @@ mod tests {
         }))
     }
 
-    fn rules() -> Policy {
+    fn policy() -> Policy {
         Policy {
             quorum: 2,
             blank_needed: 3,
@@ -189,14 +184,14 @@ mod tests {
         }
     }
 
-    fn requests(views: &[NodeView], rules: Policy) -> Vec<(usize, MarkerOp, u64)> {
-        match decide(views, rules) {
+    fn requests(views: &[NodeView], policy: Policy) -> Vec<(usize, MarkerOp, u64)> {
+        match decide(views, policy) {
             Decision::Send(requests) => requests
                 .into_iter()
                 .map(|request| (request.node, request.op, request.ttl_max.as_millis()))
                 .collect(),
             Decision::Idle => Vec::new(),
-            Decision::Bootstrap => panic!("a new cluster"),
+            Decision::Bootstrap => panic!("unexpected bootstrap"),
         }
     }
 
@@ -208,18 +203,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_new_only_where_all_nodes_are_blank() {
+    fn deployment_is_new_only_if_all_nodes_are_blank() {
         let new = |id| marked(id, New, 10, &[]);
         let all = [new("a"), marked("b", Blank, 10, &[]), new("c")];
-        assert_eq!(decide(&all, rules()), Decision::Bootstrap);
+        assert_eq!(decide(&all, policy()), Decision::Bootstrap);
         let seen = Policy {
             in_use: true,
-            ..rules()
+            ..policy()
         };
-        assert_eq!(requests(&all, seen).len(), 3, "this client remembers");
+        assert_eq!(requests(&all, seen).len(), 3, "the deployment was in use");
         let waits = Policy {
             assume_fresh: false,
-            ..rules()
+            ..policy()
         };
         assert_eq!(requests(&all, waits)[0], (0, not_voting("a", false), 10));
         // One node is unreachable, so the other two wait for one TTL and stay blank.
@@ -228,14 +223,18 @@ mod tests {
             (0, not_voting("a", false), 10),
             (1, not_voting("b", false), 10),
         ];
-        assert_eq!(requests(&two, rules()), expected);
+        assert_eq!(requests(&two, policy()), expected);
         let two = [new("a"), new("b"), NodeView::Connecting];
-        assert_eq!(decide(&two, rules()), Decision::Idle, "it may still come");
+        assert_eq!(
+            decide(&two, policy()),
+            Decision::Idle,
+            "a node is still connecting"
+        );
         let one = [new("a"), NodeView::Unreachable, NodeView::Unreachable];
         assert_eq!(
-            decide(&one, rules()),
+            decide(&one, policy()),
             Decision::Idle,
-            "nobody is there to ask"
+            "no majority of markers"
         );
     }
 
@@ -248,18 +247,18 @@ mod tests {
                 marked("c", Open, 20, &[]),
             ];
             // The voting nodes get no request. Otherwise they would keep an unused TTL alive for each other.
-            assert_eq!(requests(&views, rules()), [(0, not_voting("a", true), 70)]);
+            assert_eq!(requests(&views, policy()), [(0, not_voting("a", true), 70)]);
         }
         let views = [
             marked("a", Blank, 70, &[]),
             marked("b", NotVoting, 70, &[]),
             NodeView::Unreachable,
         ];
-        assert_eq!(requests(&views, rules()), [(0, not_voting("a", true), 70)]);
+        assert_eq!(requests(&views, policy()), [(0, not_voting("a", true), 70)]);
     }
 
     #[test]
-    fn whoever_opens_a_new_cluster_may_be_stopped_half_way() {
+    fn interrupted_bootstrap_is_completed() {
         let with = ["a", "b", "c"];
         let views = [
             marked("a", Open, 10, &with),
@@ -272,6 +271,6 @@ mod tests {
         };
         // The third node has lost its data since the deployment was enabled.
         let expected = [(1, open, 10), (2, not_voting("x", true), 10)];
-        assert_eq!(requests(&views, rules()), expected);
+        assert_eq!(requests(&views, policy()), expected);
     }
 }

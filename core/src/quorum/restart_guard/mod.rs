@@ -51,11 +51,11 @@ pub enum VotingChange {
 /// resumes voting.
 pub async fn monitor_restarts(
     newest: Receiver<Arc<NodeSet>>,
-    terms: MarkerConfig,
-    tell: impl Fn(&NodeSet, VotingChange) + Send,
+    config: MarkerConfig,
+    report: impl Fn(&NodeSet, VotingChange) + Send,
 ) {
     let nodes = Arc::clone(&newest.borrow());
-    let mut warden = RestartMonitor {
+    let mut monitor = RestartMonitor {
         reported: vec![false; nodes.size()],
         next_poll: vec![None; nodes.size()],
         refreshed_for: vec![None; nodes.size()],
@@ -63,16 +63,16 @@ pub async fn monitor_restarts(
         last_decision: Decision::Idle,
         nodes,
         newest,
-        terms,
+        config,
     };
-    while warden.step(&tell).await {}
+    while monitor.step(&report).await {}
 }
 
 /// The state of [`monitor_restarts`]. Each vector has one entry per node.
 struct RestartMonitor {
     nodes: Arc<NodeSet>,
     newest: Receiver<Arc<NodeSet>>,
-    terms: MarkerConfig,
+    config: MarkerConfig,
     /// True if the node was reported as not voting.
     reported: Vec<bool>,
     /// When to poll a non-voting node next, and the view for which that time was computed.
@@ -87,36 +87,39 @@ struct RestartMonitor {
 
 impl RestartMonitor {
     /// Acts on the current state of the nodes, or waits for it to change. Returns false if the client is closed.
-    async fn step(&mut self, tell: &(impl Fn(&NodeSet, VotingChange) + Send)) -> bool {
+    async fn step(&mut self, report: &(impl Fn(&NodeSet, VotingChange) + Send)) -> bool {
         let newest = Arc::clone(&self.newest.borrow());
         if !Arc::ptr_eq(&newest, &self.nodes) {
             self.switch_to(newest);
         }
-        let mut links: Vec<_> = self
+        let mut states: Vec<_> = self
             .nodes
             .all
             .iter()
             .map(|node| node.connection_state())
             .collect();
-        let seen: Vec<ConnectionState> = links
+        let snapshot: Vec<ConnectionState> = states
             .iter_mut()
-            .map(|link| link.borrow_and_update().clone())
+            .map(|state| state.borrow_and_update().clone())
             .collect();
-        let is_closed = |link: &ConnectionState| matches!(link, ConnectionState::Down(fault) if fault.class == FaultClass::Closed);
-        if seen.iter().all(is_closed) {
+        let is_closed = |state: &ConnectionState| match state {
+            ConnectionState::Down(fault) => fault.class == FaultClass::Closed,
+            _ => false,
+        };
+        if snapshot.iter().all(is_closed) {
             return false;
         }
-        let views: Vec<NodeView> = seen.iter().map(view).collect();
-        self.report_changes(&seen, tell);
+        let views: Vec<NodeView> = snapshot.iter().map(view).collect();
+        self.report_changes(&snapshot, report);
         self.schedule_polls(&views);
         if self.refresh_markers(&views).await {
             return true;
         }
-        let plan = self.decide(&views);
-        let repeats = plan == self.last_decision;
-        self.last_decision = plan.clone();
+        let decision = self.decide(&views);
+        let repeats = decision == self.last_decision;
+        self.last_decision = decision.clone();
         let now = Instant::now();
-        let again = match &plan {
+        let retry_at = match &decision {
             Decision::Idle => None,
             _ if repeats => Some(now + RETRY_DELAY),
             Decision::Bootstrap => {
@@ -129,8 +132,8 @@ impl RestartMonitor {
             }
         };
         let ends = self.next_poll.iter().flatten().map(|(end, _)| *end);
-        let next = ends.chain(again).min();
-        let changes = links.iter_mut().map(|link| Box::pin(link.changed()));
+        let next = ends.chain(retry_at).min();
+        let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
         tokio::select! {
             biased;
             (changed, _, _) = select_all(changes) => {
@@ -151,9 +154,9 @@ impl RestartMonitor {
 
     /// Switches to a new node list. Nodes in both lists are not reported a second time.
     fn switch_to(&mut self, next: Arc<NodeSet>) {
-        let place_before = |node: &Arc<dyn Node>| self.nodes.index_of(&**node);
-        let was_told = |node| place_before(node).is_some_and(|place| self.reported[place]);
-        self.reported = next.all.iter().map(was_told).collect();
+        let old_index = |node: &Arc<dyn Node>| self.nodes.index_of(&**node);
+        let was_reported = |node| old_index(node).is_some_and(|index| self.reported[index]);
+        self.reported = next.all.iter().map(was_reported).collect();
         self.next_poll = vec![None; next.size()];
         self.refreshed_for = vec![None; next.size()];
         self.last_decision = Decision::Idle;
@@ -174,7 +177,7 @@ impl RestartMonitor {
         });
         let ids: Vec<Option<String>> = ids.collect();
         let mut both = ids.iter().zip(&self.refreshed_for);
-        let has_come = both.any(|(id, asked)| id.is_some() && id != asked);
+        let has_new_marker = both.any(|(id, asked)| id.is_some() && id != asked);
         self.refreshed_for = ids;
         let is_used = |marker: &Option<Arc<Marker>>| {
             marker
@@ -182,11 +185,11 @@ impl RestartMonitor {
                 .is_some_and(|marker| !marker.state.is_blank())
         };
         let used = (0..views.len()).filter(|&node| is_used(&markers[node]));
-        let looks: Vec<MarkerRequest> = used.map(|node| self.read_request(node)).collect();
-        if !has_come || looks.is_empty() {
+        let reads: Vec<MarkerRequest> = used.map(|node| self.read_request(node)).collect();
+        if !has_new_marker || reads.is_empty() {
             return false;
         }
-        let silent = looks.len() - self.send_all(&looks).await.len();
+        let silent = reads.len() - self.send_all(&reads).await.len();
         // The cached marker of a silent node predates the restart, so it may lack the longest TTL. Retry until the
         // markers of a majority are current.
         let current = markers.iter().flatten().count() - silent;
@@ -201,15 +204,15 @@ impl RestartMonitor {
         MarkerRequest {
             node,
             op: MarkerOp::Refresh,
-            ttl_max: self.terms.ttl_max(),
+            ttl_max: self.config.ttl_max(),
         }
     }
 
     fn decide(&self, views: &[NodeView]) -> Decision {
         let size = self.nodes.size();
-        let planted = &self.nodes.env.bugs;
-        let by_majority = planted.has(InjectedBug::BlankByMajority);
-        let rules = Policy {
+        let bugs = &self.nodes.env.bugs;
+        let by_majority = bugs.has(InjectedBug::BlankByMajority);
+        let policy = Policy {
             quorum: self.nodes.quorum(),
             blank_needed: if by_majority {
                 self.nodes.quorum()
@@ -218,34 +221,34 @@ impl RestartMonitor {
             },
             assume_fresh: self.nodes.env.settings.assume_fresh,
             in_use: self.in_use && !by_majority,
-            ttl_max: self.terms.ttl_max(),
-            own_ttl_only: planted.has(InjectedBug::NotVotingForOwnTtl),
+            ttl_max: self.config.ttl_max(),
+            own_ttl_only: bugs.has(InjectedBug::NotVotingForOwnTtl),
         };
-        decide(views, rules)
+        decide(views, policy)
     }
 
     /// Reports the nodes that stopped or resumed voting, and records whether the deployment is in use.
-    fn report_changes(&mut self, seen: &[ConnectionState], tell: &impl Fn(&NodeSet, VotingChange)) {
-        for (node, link) in seen.iter().enumerate() {
-            let ConnectionState::Up {
-                vote_status: standing,
-                ..
-            } = link
-            else {
+    fn report_changes(
+        &mut self,
+        snapshot: &[ConnectionState],
+        report: &impl Fn(&NodeSet, VotingChange),
+    ) {
+        for (node, state) in snapshot.iter().enumerate() {
+            let ConnectionState::Up { vote_status, .. } = state else {
                 continue;
             };
-            let not_voting = standing
+            let not_voting = vote_status
                 .marker()
-                .filter(|_| !standing.votes() && !standing.is_unsettled());
+                .filter(|_| !vote_status.votes() && !vote_status.is_unsettled());
             if let Some(marker) = not_voting.filter(|_| !self.reported[node]) {
                 self.reported[node] = true;
                 let left = Duration::from_millis(marker.left_ms);
-                tell(&self.nodes, VotingChange::NotVoting(node, left));
-            } else if standing.votes() && self.reported[node] {
+                report(&self.nodes, VotingChange::NotVoting(node, left));
+            } else if vote_status.votes() && self.reported[node] {
                 self.reported[node] = false;
-                tell(&self.nodes, VotingChange::Voting(node));
+                report(&self.nodes, VotingChange::Voting(node));
             }
-            self.in_use |= standing
+            self.in_use |= vote_status
                 .marker()
                 .is_some_and(|marker| marker.state == MarkerState::Open);
         }
@@ -279,15 +282,17 @@ impl RestartMonitor {
     /// Reads the markers whose poll is due. Reading a marker also lets its node vote if the waiting period is over.
     async fn poll_due(&mut self) {
         let now = Instant::now();
-        let is_over =
+        let is_due =
             |due: &Option<(Instant, NodeView)>| due.as_ref().is_some_and(|(end, _)| *end <= now);
-        let over: Vec<usize> = (0..self.next_poll.len())
-            .filter(|&node| is_over(&self.next_poll[node]))
+        let due_nodes: Vec<usize> = (0..self.next_poll.len())
+            .filter(|&node| is_due(&self.next_poll[node]))
             .collect();
-        let requests: Vec<MarkerRequest> =
-            over.iter().map(|&node| self.read_request(node)).collect();
+        let requests: Vec<MarkerRequest> = due_nodes
+            .iter()
+            .map(|&node| self.read_request(node))
+            .collect();
         self.send_all(&requests).await;
-        for node in over {
+        for node in due_nodes {
             // Poll again soon, in case the node did not reply or its waiting period is not over.
             if let Some((end, _)) = &mut self.next_poll[node] {
                 *end = Instant::now() + RETRY_DELAY;
@@ -310,25 +315,25 @@ impl RestartMonitor {
                 _ => None,
             })
             .collect();
-        let ttl_max = self.terms.ttl_max();
-        let requests = |word: &dyn Fn(&str) -> MarkerOp| -> Vec<MarkerRequest> {
+        let ttl_max = self.config.ttl_max();
+        let requests = |op: &dyn Fn(&str) -> MarkerOp| -> Vec<MarkerRequest> {
             let request = |&(node, id): &(usize, &str)| MarkerRequest {
                 node,
-                op: word(id),
+                op: op(id),
                 ttl_max,
             };
             ids.iter().map(request).collect()
         };
-        let again = self.send_all(&requests(&|_| MarkerOp::Refresh)).await;
-        let still = |&(node, id): &(usize, &str)| {
+        let retry_at = self.send_all(&requests(&|_| MarkerOp::Refresh)).await;
+        let is_unchanged = |&(node, id): &(usize, &str)| {
             let same = |marker: &Marker| {
                 marker.id == id && (marker.state.is_blank() || marker.state == MarkerState::Open)
             };
-            again
+            retry_at
                 .iter()
                 .any(|(other, marker)| *other == node && same(marker))
         };
-        if !ids.iter().all(still) {
+        if !ids.iter().all(is_unchanged) {
             return;
         }
         let with: Vec<String> = ids.iter().map(|(_, id)| (*id).to_owned()).collect();
@@ -345,7 +350,7 @@ impl RestartMonitor {
         let by = Instant::now() + nodes.env.settings.connect_timeout;
         let mailbox = Mailbox::new();
         for request in requests {
-            let mut mark = self.terms.mark(request.op.clone(), &*nodes.env.entropy);
+            let mut mark = self.config.mark(request.op.clone(), &*nodes.env.entropy);
             mark.ttl_max = mark.ttl_max.max(request.ttl_max);
             let command = Command::Marker(mark).into();
             nodes.submit(request.node, &command, by, Arc::clone(&mailbox) as _);
@@ -354,9 +359,9 @@ impl RestartMonitor {
         let limit = nodes.env.settings.connect_timeout;
         let gather = async {
             for _ in requests {
-                let answered = mailbox.next().await;
-                if let Ok(Reply::Marker(marker)) = answered.result {
-                    markers.push((answered.node, *marker));
+                let reply = mailbox.next().await;
+                if let Ok(Reply::Marker(marker)) = reply.result {
+                    markers.push((reply.node, *marker));
                 }
             }
         };
