@@ -48,7 +48,7 @@ impl<'a> Hold<'a> {
     pub(crate) fn why_early(&self, now: Instant) -> String {
         let left = self.left(now);
         let why = if left < self.guard.remaining() {
-            "reaches its longest time"
+            "reaches its maximum hold time"
         } else {
             "could not be renewed and runs out"
         };

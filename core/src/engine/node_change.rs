@@ -50,7 +50,7 @@ impl Engine {
         let Ok(_guard) = timeout_at(limit, self.change_lock.lock()).await else {
             return Err(Error::new(
                 ErrorKind::Timeout,
-                "another call is still changing the list",
+                "timed out waiting for another call that is changing the node list. Retry when it has finished",
             ));
         };
         let change = self.validate_change(&wanted)?;
@@ -68,8 +68,8 @@ impl Engine {
             .await
             .is_err()
         {
-            let message = "the new list is in use, but not every lock of this client stands on it yet. Wait for that with \
-                           another call with the same list, before any process changes it again";
+            let message = "the new node list is in use, but some locks of this client have not moved to it yet. \
+                Repeat the call with the same list until it succeeds, before any process makes another change";
             return Err(Error::new(ErrorKind::Timeout, message));
         }
         self.membership.clear_previous();
@@ -88,14 +88,15 @@ impl Engine {
         if change.changes
             && (!self.membership.is_current(&newest) || self.membership.previous().is_some())
         {
-            let message = "another change is under way: not every lock of this client stands on the list before this one yet";
+            let message = "the previous change of the node list is not complete. Repeat that change until it \
+                succeeds, then make this one";
             return Err(Error::config("nodes", message));
         }
         // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
         let size = change.wanted.len();
         if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
-            let message = "is auto, which is off with the nodes that this client began with and on with these: say on or \
-                           off, and make a new client once";
+            let message = "is auto, which means off for this client's initial nodes but on for the new list. Set it \
+                to on or off, and create a new client";
             change.require_rename(Error::config("restart_guard", message))?;
         }
         Ok(change)
@@ -236,7 +237,8 @@ fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let outcomes = next.connection_outcomes();
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
-            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: the restart guard holds back an empty node for the longest TTL in use",
+            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: the restart \
+             guard holds back an empty node for the longest TTL in use",
             next.all[*node].address()
         ),
         None => no_quorum_message("use the new node list", next.size(), &outcomes),
@@ -430,7 +432,7 @@ fn same_server(
 /// Adds to `error` why the change was not accepted as a rename.
 fn not_a_rename(error: &Error, address: &NodeAddress) -> Error {
     let message = format!(
-        "{}. ({address} could not be confirmed as a new address of the same server.)",
+        "{}. This is not a rename either: {address} could not be confirmed as the same server",
         error.message()
     );
     Error::config(error.field().unwrap_or("nodes"), message)

@@ -60,7 +60,7 @@ pub enum FailReason {
 
 /// Returns the error for a server that appears twice in the node list, and would therefore vote twice.
 pub(crate) fn duplicate_node_error(node: usize) -> Error {
-    let message = "is the same server as another entry: it already held this attempt's own token";
+    let message = "is the same server as another entry in the node list, and would vote twice. Remove one of the two";
     Error::config(format!("nodes[{node}]"), message)
 }
 
@@ -225,8 +225,8 @@ impl<'a> Ballot<'a> {
                 Ok(Some(token))
             }
             Agreement::Impossible if settings.fencing == Fencing::Required => {
-                let message =
-                    "no majority of the nodes can count: their users' rights do not suffice";
+                let message = "is required, but too few nodes allow fencing tokens. Allow scripts, ZADD and ZSCORE \
+                    for the Redis user";
                 Err(FailReason::Misconfigured(Error::config("fencing", message)))
             }
             Agreement::Impossible => Ok(None),

@@ -300,7 +300,7 @@ fn release_status(result: Result<Reply, Fault>) -> Result<ReleaseStatus, Fault> 
         Ok(Reply::Released(status) | Reply::ReleasedWithWaiters(status)) => Ok(status),
         Ok(_) => Err(Fault::unresolved(
             FaultClass::Protocol,
-            "the reply does not fit a release",
+            "the server sent an unexpected reply to a release",
         )),
         Err(fault) if fault.class == FaultClass::ForeignFormat => Ok(ReleaseStatus::OtherOwner),
         Err(fault) => Err(fault),

@@ -54,13 +54,15 @@ impl Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Loss::Majority => "a majority of the nodes no longer has the key",
-            Loss::Expired => "its time ran out: renewal is off, or no majority confirmed it",
-            Loss::HoldLimit => "the longest time a lease may be held was reached",
-            Loss::RenewalLimit => "the largest number of renewals was reached",
-            Loss::HostSilent => "the event loop that uses it has not answered for too long",
+            Loss::Majority => "the lock's key is missing or has another owner on a majority of the nodes",
+            Loss::Expired => "the lease expired, because renewal is off or no majority confirmed a renewal in time",
+            Loss::HoldLimit => "the lock reached its maximum hold time; raise that limit for longer work",
+            Loss::RenewalLimit => "the lease reached its maximum number of renewals; raise that limit or use a longer \
+                TTL",
+            Loss::HostSilent => "renewal stopped because the event loop was unresponsive for too long; check for \
+                blocking calls",
             Loss::Resigned => "the leader resigned",
-            Loss::Closed => "its client was closed",
+            Loss::Closed => "the client was closed while it held the lock",
         })
     }
 }

@@ -257,7 +257,7 @@ impl NodeSet {
         match &*self.all[index].connection_state().borrow() {
             ConnectionState::Up { vote_status, .. } => vote_status.fault(),
             ConnectionState::Connecting => {
-                let reason = "no connection yet";
+                let reason = "still connecting";
                 Some(Fault::refused(FaultClass::Timeout, reason))
             }
             ConnectionState::Down(fault) => Some(fault.clone()),

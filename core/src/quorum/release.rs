@@ -10,7 +10,7 @@ use std::time::Duration;
 use smallvec::smallvec;
 use tokio::time::sleep;
 
-use crate::error::{Fault, NodeOutcome, NodeStatus, words};
+use crate::error::{Fault, FaultClass, NodeOutcome, NodeStatus, words};
 use crate::protocol::{Command, QueuePosition, Release, ReleaseStatus, Wake};
 use crate::quorum::cleanup::Cleanup;
 use crate::quorum::lease::HeldLock;
@@ -129,7 +129,9 @@ pub async fn release_outcome(
             let fault = match status {
                 Some(Ok(_)) => return None,
                 Some(Err(fault)) => fault,
-                None => Fault::unresolved(crate::error::FaultClass::Timeout, "no answer in time"),
+                None => {
+                    Fault::unresolved(FaultClass::Timeout, "no response within the node timeout")
+                }
             };
             Some(nodes.outcome(node, NodeStatus::Faulted(fault), elapsed))
         });

@@ -237,8 +237,7 @@ impl<'a> Round<'a> {
         self.pending += 1;
         let answer = Responder::new(node, Arc::clone(&self.replies) as Arc<dyn Listener>);
         if self.nodes.aliases.suspends(&*self.nodes.all[node]) && command.votes() {
-            let reason =
-                "has no vote, because it may be the same server as a node that was added later";
+            let reason = "its vote is suspended, because it may be the same server as a node that was added later";
             return answer.respond(Err(Fault::refused(FaultClass::Transient, reason)));
         }
         self.nodes.all[node].submit(Submission {
@@ -375,11 +374,11 @@ impl<'a> Round<'a> {
 fn timeout_fault(state: &ConnectionState, is_strict: bool) -> Fault {
     let timeout = |reason| Fault::unresolved(FaultClass::Timeout, reason);
     match state {
-        ConnectionState::Up { .. } if is_strict => {
-            timeout("no answer in time; nodes that are far need a longer node_timeout")
-        }
-        ConnectionState::Up { .. } => timeout("no answer in time"),
-        ConnectionState::Connecting => timeout("no connection yet"),
+        ConnectionState::Up { .. } if is_strict => timeout(
+            "no response within the node timeout; increase node_timeout if the server is far away",
+        ),
+        ConnectionState::Up { .. } => timeout("no response within the node timeout"),
+        ConnectionState::Connecting => timeout("still connecting"),
         // The node is reconnecting. Report why its last connection failed.
         ConnectionState::Down(fault) => Fault {
             may_have_run: true,

@@ -113,7 +113,7 @@ fn the_time_it_may_be_held_ends() {
     ]);
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
-    assert!(ran.err.contains("longest time"), "{ran:?}");
+    assert!(ran.err.contains("maximum hold time"), "{ran:?}");
 }
 
 #[test]
@@ -190,5 +190,5 @@ fn the_longest_time_can_be_announced_too() {
     assert_eq!(running.line(), "end");
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
-    assert!(ran.err.contains("longest time"), "{ran:?}");
+    assert!(ran.err.contains("maximum hold time"), "{ran:?}");
 }
