@@ -238,7 +238,7 @@ fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
             "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: the restart \
-             guard holds back an empty node for the longest TTL in use",
+             guard holds back an empty node for the largest TTL in use",
             next.all[*node].address()
         ),
         None => no_quorum_message("use the new node list", next.size(), &outcomes),
@@ -414,8 +414,8 @@ fn same_server(
             Identity::Same => true,
             _ if is_same_run && old.db != address.db => {
                 let message = format!(
-                    "{address} is another database of the same server as {old}. A server has only one vote, and its locks \
-                     cannot move to another database"
+                    "{address} is another database of the same server as {old}. A server has only one vote, and its \
+                     locks cannot move to another database"
                 );
                 return Err(Error::config("nodes", message));
             }

@@ -267,8 +267,8 @@ impl AdoptRefusals {
     /// Returns the reason why the ticket cannot be adopted, or `None` if the refusals do not determine it.
     fn reason(&self) -> Option<AdoptFailReason> {
         let all = || self.by_node.iter().flatten();
-        // A refusal sets `waiters_ahead` if the node knows that the owner adopted this ticket. A node that missed the adoption
-        // does not know that, so one such refusal is enough.
+        // A refusal sets `waiters_ahead` if the node knows that the owner adopted this ticket. A node that missed the
+        // adoption does not know that, so one such refusal is enough.
         let is_adopter = |refusal: &Refusal| {
             all().any(|other| other.waiters_ahead.is_some() && other.owner == refusal.owner)
         };

@@ -151,7 +151,7 @@ pub enum Identity {
 
 /// Determines whether two nodes are the same server, by locking a random key through both. Returns by `limit`.
 ///
-/// This needs no permission beyond those of a lock, and works behind proxies that hide the run id.
+/// This needs only the permissions that a lock needs, and works behind proxies that hide the run id.
 pub async fn compare_servers(
     env: &Environment,
     first: &dyn Node,

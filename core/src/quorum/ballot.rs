@@ -294,7 +294,8 @@ impl<'a> Ballot<'a> {
         }
     }
 
-    /// Returns a request that raises the counter to at least `to`. With `past`, the counter must also increase.
+    /// Returns a request that raises the counter to at least `to`. With `must_increase`, the counter must also
+    /// increase.
     fn raise_request(&self, to: u64, must_increase: bool) -> Arc<Request> {
         let first_only = self.nodes.env.bugs.has(InjectedBug::RaiseFirstOfMulti);
         let keys = &self.held.keys;

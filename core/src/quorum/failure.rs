@@ -232,7 +232,7 @@ impl Cause {
             }
             Cause::Slow => "Check the network and the load on the servers",
             Cause::Guarded => {
-                "A node that may have lost data cannot vote until the longest TTL in use has passed, so retry later"
+                "A node that may have lost data cannot vote until the largest TTL in use has passed, so retry later"
             }
             Cause::Busy => "Retry in a moment",
             Cause::Other => "Run a health check to see the state of each node",

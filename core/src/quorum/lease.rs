@@ -218,7 +218,7 @@ pub struct HeldLock {
     pub keys: Keys,
     /// The owner token, which is stored as the value of the keys.
     pub token: OwnerToken,
-    /// The longest time that one of the keys can live without a renewal.
+    /// The maximum time that one of the keys can live without a renewal.
     pub ttl: Ttl,
     /// The owner's state in a read/write lock, or `None` for other lock types.
     pub rw_state: Option<RwState>,

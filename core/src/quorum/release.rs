@@ -138,7 +138,7 @@ pub async fn release_outcome(
     Released::Unknown(unresolved.collect())
 }
 
-/// Undoes an acquire on every node that may have received it. With `put_back`, the caller keeps that position in the
+/// Undoes an acquire on every node that may have received it. With `requeue`, the caller keeps that position in the
 /// queue on `queue_node`, and no waiter is notified.
 pub fn undo_claim(
     nodes: &Arc<NodeSet>,

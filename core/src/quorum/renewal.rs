@@ -67,9 +67,9 @@ pub struct RenewalRound<'a> {
 impl<'a> RenewalRound<'a> {
     /// Sends the renewal of `leases` to every node. The round waits at most `timeout` for replies.
     ///
-    /// `unconfirmed` is a bit mask of the nodes that may lack a key or a fencing token; see [`LastRenewal`]. `restore_for`
-    /// is the ticket into which the lease is being detached. It makes the nodes recreate missing keys, so pass it only
-    /// for a lease that is still valid.
+    /// `unconfirmed` is a bit mask of the nodes that may lack a key or a fencing token; see [`LastRenewal`].
+    /// `restore_for` is the ticket into which the lease is being detached. It makes the nodes recreate missing keys, so
+    /// pass it only for a lease that is still valid.
     pub fn start(
         nodes: &'a Arc<NodeSet>,
         mut leases: Vec<Renewal>,
@@ -199,12 +199,12 @@ impl<'a> RenewalRound<'a> {
 
     /// Waits at most `timeout` for the nodes that have not replied yet, and returns the details of all replies.
     pub async fn collect_remaining(mut self, timeout: Duration) -> RenewalReport {
-        let by = Instant::now() + timeout;
-        while let Ok(Some(reply)) = timeout_at(by, self.round.next()).await {
+        let deadline = Instant::now() + timeout;
+        while let Ok(Some(reply)) = timeout_at(deadline, self.round.next()).await {
             self.record_reply(reply);
         }
         if let Some(workers) = self.workers {
-            Box::pin(workers.add_to(&mut self.report, by)).await;
+            Box::pin(workers.add_to(&mut self.report, deadline)).await;
         }
         self.report
     }
@@ -377,10 +377,14 @@ pub struct LastRenewal {
 
 impl LastRenewal {
     /// Records that the nodes in the bit mask `confirmed_by` renewed the lease and have its fencing token, if any.
-    pub fn new(token: Option<FencingToken>, by: u32, connections: Arc<ConnectionEpochs>) -> Self {
+    pub fn new(
+        token: Option<FencingToken>,
+        confirmed_by: u32,
+        connections: Arc<ConnectionEpochs>,
+    ) -> Self {
         LastRenewal {
             token,
-            confirmed_by: by,
+            confirmed_by,
             connections: Some(connections),
         }
     }
@@ -437,7 +441,7 @@ impl<'a> WorkerRenewals<'a> {
         self.round.set_backings(own.collect());
     }
 
-    /// Lowers the votes of each lease to those of its worker lock.
+    /// Lowers the votes for each lease to the votes for its worker lock.
     async fn limit_votes(&mut self, votes: &mut [LeaseVotes]) {
         let result = self.round.finish().await;
         for (&lease, worker) in self.leases.iter().zip(result.votes) {
@@ -449,8 +453,8 @@ impl<'a> WorkerRenewals<'a> {
 
     /// Waits for the remaining nodes until `deadline`, and merges their replies into `report`. Treats a node without
     /// the worker lock as a node without the lease.
-    async fn add_to(self, report: &mut RenewalReport, by: Instant) {
-        let left = by.saturating_duration_since(Instant::now());
+    async fn add_to(self, report: &mut RenewalReport, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
         let workers = self.round.collect_remaining(left).await;
         for (worker, &lease) in self.leases.iter().enumerate() {
             report.confirmed[lease] &= workers.confirmed[worker];

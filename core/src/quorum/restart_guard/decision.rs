@@ -1,13 +1,13 @@
 //! Decides when nodes that may have lost data can vote again. This is a pure function of all nodes' restart markers.
 //!
-//! A *restart marker* is a key in which a node records the longest TTL in use and one of these states:
+//! A *restart marker* is a key in which a node records the largest TTL in use and one of these states:
 //!
 //! | State | Meaning |
 //! |---|---|
 //! | `New` | The marker was missing. No decision has been made yet. |
 //! | `Lost` | The marker is from an earlier run of the server. No decision has been made yet. |
 //! | `Blank` | The node is waiting, but may vote immediately if all other nodes turn out to be empty too. |
-//! | `NotVoting` | The node is waiting for the longest TTL to pass, so that every lock that it forgot has expired. |
+//! | `NotVoting` | The node is waiting for the largest TTL to pass, so that every lock that it forgot has expired. |
 //! | `Open` | The node votes. |
 //!
 //! A node starts waiting only after the markers of a majority have been read. Every valid lease has recorded its TTL on
@@ -63,7 +63,7 @@ pub(super) struct Policy {
     pub(super) assume_fresh: bool,
     /// True if this client has seen a voting marker. Empty nodes then mean data loss, not a new deployment.
     pub(super) in_use: bool,
-    /// The longest TTL that this client uses.
+    /// The largest TTL that this client uses.
     pub(super) ttl_max: Ttl,
     /// Injected bug: ignore the TTLs that other clients have recorded in the markers.
     pub(super) own_ttl_only: bool,

@@ -1,14 +1,14 @@
 //! The restart guard: keeps a node that may have lost data from voting until its forgotten locks have expired.
 //!
 //! Without the guard, a server that restarts empty could grant a lock that it has already granted to another client.
-//! Each node stores a *restart marker*: a key with the server's run id, the longest TTL in use, and whether the node
+//! Each node stores a *restart marker*: a key with the server's run id, the largest TTL in use, and whether the node
 //! may vote. Each connection checks the marker, and stops counting the node's votes if it is missing or from another
 //! run.
 //!
 //! The background task in this file makes the decisions that need the markers of all nodes:
 //!
 //! * If all nodes are reachable and empty (*blank*), the deployment is new, and they may vote immediately.
-//! * Otherwise the node waits for the longest TTL that any marker records. The other markers are reread after the
+//! * Otherwise the node waits for the largest TTL that any marker records. The other markers are reread after the
 //!   restart was detected, because a cached marker may lack a TTL that was recorded since.
 //!
 //! The node measures the waiting period on its own clock. `decision.rs` has the rules, and this file does the I/O. See
@@ -190,7 +190,7 @@ impl RestartMonitor {
             return false;
         }
         let silent = reads.len() - self.send_all(&reads).await.len();
-        // The cached marker of a silent node predates the restart, so it may lack the longest TTL. Retry until the
+        // The cached marker of a silent node predates the restart, so it may lack the largest TTL. Retry until the
         // markers of a majority are current.
         let current = markers.iter().flatten().count() - silent;
         if silent > 0 && current < self.nodes.quorum() {
