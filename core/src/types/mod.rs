@@ -1,20 +1,20 @@
 //! Value types: keys, tokens, tickets and time. This module does no I/O and reads no clock.
 
 mod fencing;
+mod injected_bugs;
 mod keys;
-mod planted;
 mod rw_state;
 mod ticket;
 mod time;
 mod token;
 
 pub use fencing::{Fencing, FencingToken};
+pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub(crate) use keys::fnv_1a;
 pub use keys::{
     CLUSTER_SLOTS, FENCE_COUNTERS, FENCE_COUNTERS_PER_SLOT, FIRST_AND_LAST_SLOT_TAGS, Keys,
     PERMITS_MAX, fence_key, marker_key, tag_for_slot, trial_key, wake_channel,
 };
-pub use planted::{InjectedBug, InjectedBugs};
 pub use rw_state::{Mode, RwState};
 pub use ticket::Ticket;
 pub use time::{BootTime, Clock, Entropy, Ttl, deadline, quorum, ttl_covering};

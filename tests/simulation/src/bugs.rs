@@ -1,4 +1,4 @@
-//! Every planted bug with the scenario that shows it.
+//! Every injected bug with the scenario that shows it.
 
 use quorlock::testing::types::InjectedBug;
 

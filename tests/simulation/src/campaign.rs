@@ -21,7 +21,7 @@ pub struct Campaign {
     pub jobs: usize,
     /// What all seeds draw from; `None` lets the seed choose a preset.
     pub scenario: Option<Scenario>,
-    /// A bug planted in every client.
+    /// A bug injected in every client.
     pub bug: Option<InjectedBug>,
 }
 

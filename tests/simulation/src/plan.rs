@@ -119,7 +119,7 @@ pub struct Order {
     pub seed: u64,
     /// What it draws from.
     pub scenario: Scenario,
-    /// The bug planted in every client.
+    /// The bug injected in every client.
     pub bug: Option<InjectedBug>,
     /// True where every event is written out.
     pub verbose: bool,

@@ -18,7 +18,7 @@ simulate: runs the engine in a simulated world, each seed a run of its own
   --from S         the first seed (0)
   --jobs N         threads (number of cores)
   --scenario NAME  what every seed draws from (the seed chooses)
-  --bug NAME       plants a bug in every client
+  --bug NAME       injects a bug into every client
   --break WHAT     breaks an assumption: data-loss, clock-step, drift,
                    nameless-runs, forgotten-jobs or forgotten-tickets
   --seed S         runs one seed

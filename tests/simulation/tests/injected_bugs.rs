@@ -1,4 +1,4 @@
-//! Every planted bug is caught, by an oracle that the clean engine does not call up on the same
+//! Every injected bug is caught, by an oracle that the clean engine does not call up on the same
 //! seeds.
 
 use quorlock::testing::types::InjectedBug;
@@ -9,10 +9,10 @@ use quorlock_simulation::campaign::{Campaign, cores};
 const SEEDS_MAX: u64 = 3000;
 
 #[test]
-fn every_planted_bug_is_caught() {
+fn every_injected_bug_is_caught() {
     let mut missed = Vec::new();
     for bug in InjectedBug::ALL.iter().copied() {
-        let planted = Campaign {
+        let injected = Campaign {
             from: first_seed(bug),
             seeds: SEEDS_MAX,
             jobs: cores(),
@@ -20,16 +20,16 @@ fn every_planted_bug_is_caught() {
             bug: Some(bug),
         };
         let name = bug.name();
-        let Some(caught) = planted.run(&|_| {}).caught else {
+        let Some(caught) = injected.run(&|_| {}).caught else {
             missed.push(name);
             continue;
         };
         let violation = caught.violation.expect("it was caught");
         println!("{name:<24} seed {:>4}  {violation}", caught.seed);
         let clean = Campaign {
-            seeds: caught.seed - planted.from + 1,
+            seeds: caught.seed - injected.from + 1,
             bug: None,
-            ..planted
+            ..injected
         };
         let summary = clean.run(&|_| {});
         if let Some(false_alarm) = summary.caught {

@@ -1,21 +1,27 @@
-//! Planted bugs: each breaks one safety rule on purpose, so that the simulation can prove it would
-//! notice. They exist only with the `testing` feature.
+//! Injected bugs (mutations). Each bug breaks one rule on purpose, to prove that the simulation detects a violation.
+//!
+//! A bug is a branch on [`InjectedBugs::has`] at the place that enforces the rule, or an edit of a Lua script. Without
+//! the `testing` feature no bug can be enabled, and the compiler removes the branches. `tests/simulation` has a test
+//! that fails if any bug goes undetected.
+//!
+//! The *restart marker* is the key by which the restart guard notices that a server has lost data. The *queue node* is
+//! the node that stores the waiters of a lock.
 
-/// Declares the bugs and their names from one list.
-macro_rules! planted_bugs {
+/// Declares the enum, the list of its variants and their names.
+macro_rules! injected_bugs {
     ($( $(#[$doc:meta])* $bug:ident, )*) => {
-        /// One safety rule broken on purpose.
-        // Some are broken by the simulated server, and named there only.
+        /// A rule that is broken on purpose.
+        // Only the simulation refers to some of the variants.
         #[cfg_attr(not(feature = "testing"), expect(dead_code))]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum InjectedBug { $( $(#[$doc])* $bug, )* }
 
         #[cfg(feature = "testing")]
         impl InjectedBug {
-            /// Every planted bug.
+            /// All variants.
             pub const ALL: &'static [InjectedBug] = &[ $( InjectedBug::$bug, )* ];
 
-            /// The bug's name, as the simulation's command line takes it.
+            /// Returns the name that `simulate --bug` accepts.
             pub const fn name(self) -> &'static str {
                 match self { $( InjectedBug::$bug => stringify!($bug), )* }
             }
@@ -23,74 +29,74 @@ macro_rules! planted_bugs {
     };
 }
 
-planted_bugs! {
-    /// A grant counts however late it came.
+injected_bugs! {
+    /// An acquire succeeds even if its grants arrive after the lease has expired.
     NoValidityCheck,
-    /// n/2 votes are taken for a majority.
+    /// Half of the nodes count as a majority.
     HalfQuorum,
-    /// The clean-up of a failed attempt goes only to the nodes that granted.
+    /// A failed attempt is cleaned up only on the nodes that reported a grant.
     ReleaseOnlyWhereGranted,
-    /// A failed or cancelled attempt is not cleaned up at all.
+    /// A failed or cancelled attempt is not cleaned up.
     NoCleanUp,
-    /// One owner token for every attempt of a client.
+    /// All attempts of a client use the same owner token.
     OneTokenPerClient,
-    /// Validity is measured on the wall clock.
+    /// Validity is measured with the wall clock, which can jump.
     WallClock,
-    /// Release deletes the key without comparing.
+    /// A release deletes the key without checking its owner.
     PlainDelete,
-    /// An extension that came after the old deadline revives the lease.
+    /// A renewal that completes after the deadline revives the lease.
     ExtendAfterExpiry,
-    /// A lease that is extended to a shorter time counts on the longer one.
+    /// A lease keeps its old deadline while an extension to a shorter TTL is in flight.
     ShortenedTooLate,
-    /// Extension sets the key again without comparing.
+    /// A renewal overwrites the key without checking its owner.
     ExtendBySet,
-    /// A renewal by plain commands counts whoever has the key.
+    /// A renewal by plain commands counts even if the key belongs to another owner.
     RenewalIgnoresOwner,
-    /// A renewal by plain commands gives the key its time, also where it is another's and has more.
+    /// A renewal by plain commands omits `GT`, so it can shorten another owner's key.
     RenewalShortens,
     /// A renewal script shortens the expiry although the renewal has no sequence number.
     LateRenewalShortens,
     /// A renewal with a sequence number runs even if a later renewal ran first.
     RenewalSequenceIgnored,
-    /// Validity starts when the votes are in, not before they were asked for.
+    /// Validity starts when the votes have arrived, instead of before the request is sent.
     StartAfterSend,
-    /// The drift is left out of the validity.
+    /// Validity ignores clock drift.
     NoDrift,
-    /// A node that is asked again after its answer was lost counts as two votes.
+    /// A node that is asked again after a lost reply counts as two votes.
     CountVotesTwice,
-    /// A renewal already due is sent after the release.
+    /// A renewal that was already due is sent after the release.
     RenewAfterRelease,
-    /// The token is the largest of the grants and is not written back.
+    /// The fencing token is the largest granted value, and is not written back to a majority.
     FenceWithoutWriteBack,
-    /// A counter that was at the proposal already counts as if it had gone up to it.
+    /// A fencing counter that already equalled the proposed token counts as raised.
     UnchangedCounterCounts,
-    /// A key that was not counted when it was set is not counted in the second round either.
+    /// The second fencing round accepts a counter that it did not increase.
     RaiseWithoutCounting,
-    /// The counter goes up before the key is set, not after.
+    /// The fencing counter is raised before the lock key is set, instead of afterwards.
     CountBeforeSet,
-    /// The counter is not raised by release and extend.
+    /// Releases and renewals do not raise the fencing counter.
     FenceFromGrantsOnly,
-    /// Adopt sets the new owner without comparing the old one.
+    /// An adoption sets the new owner without checking the old owner.
     AdoptWithoutCompare,
-    /// An adopter that lost the majority leaves its keys in place.
+    /// An adoption that fails to reach a majority is not rolled back.
     AdoptWithoutRollBack,
-    /// Every attempt to adopt uses the same new owner token.
+    /// Every attempt to adopt a ticket uses the same new owner token.
     AdoptWithOneToken,
-    /// An adopted ticket can be adopted again where a late message brought its old owner back.
+    /// An adopted ticket can be adopted again after a late command has restored its old owner.
     TicketAdoptedTwice,
-    /// An extension counts with any single node's answer.
+    /// A renewal succeeds as soon as one node confirms it.
     ExtendByOne,
-    /// A lease whose majority is gone is still reported as held.
+    /// A lease that has lost its majority is still reported as held.
     LossNeverSignalled,
-    /// The extension counts from when its answers came.
+    /// The validity of a renewal starts when its replies arrive.
     ExtendFromReply,
-    /// A candidate leads from when it was elected until it is told of the loss, whatever the clock says.
+    /// A candidate considers itself the leader until it is notified of the loss, even after its lease has expired.
     LeaderByFlag,
-    /// Who resigns gives the lock back though guards of the tenure go on.
+    /// Resigning releases the lock, but the guards of that leadership term still report it as held.
     ResignLeavesGuards,
-    /// Whether a job is done is asked before the lock is taken, and not again under it.
+    /// `once` checks whether the job is done only before it acquires the lock.
     OnceChecksTooEarly,
-    /// A ticket that has run out is not asked for once more under the lock that was taken in its place.
+    /// A relock does not check again, while holding the new lock, whether the ticket's work is done.
     RelockChecksTooEarly,
     /// After a relock, any majority may report that the ticket is unused, including nodes that did not grant the lock.
     RelockAsksAnyMajority,
@@ -98,65 +104,65 @@ planted_bugs! {
     WorkerLockIgnored,
     /// The worker lock of a ticket expires while the lease is renewed.
     WorkerLockNotRenewed,
-    /// One node that does not know of a job that is done is enough to do it.
+    /// `once` runs a job as soon as one node reports that the job is not done.
     OnceAsksOneNode,
     /// The first majority that answers decides whether a job is done, including nodes that did not grant the lock.
     OnceAsksAnyMajority,
-    /// A refusal whose holder is unknown counts as a grant.
+    /// A refusal that names no holder counts as a grant.
     FaultCountsAsGrant,
-    /// Each node picks slots of a semaphore by itself: a counting semaphore per node.
+    /// Each node chooses semaphore slots independently, like one counting semaphore per node.
     SlotsPickedPerNode,
-    /// A lost attempt at several locks leaves what it was granted.
+    /// A failed attempt to acquire a multi-lock keeps the keys that it was granted.
     MultiWithoutRollBack,
-    /// A node that could grant the first of several locks counts as if it had granted all.
+    /// A node that grants the first key of a multi-lock counts as granting all keys.
     SomeOfMultiCount,
-    /// The renewal of several locks renews the first.
+    /// The renewal of a multi-lock renews only the first key.
     RenewFirstOfMulti,
-    /// The release of several locks deletes the first.
+    /// The release of a multi-lock deletes only the first key.
     ReleaseFirstOfMulti,
-    /// The fencing token of several locks is written back for the first.
+    /// The fencing token of a multi-lock is written back only for the first key.
     RaiseFirstOfMulti,
-    /// The adoption of several locks swaps the owner of the first.
+    /// The adoption of a multi-lock changes the owner of only the first key.
     AdoptFirstOfMulti,
-    /// Answers of a node that is not voting count.
+    /// The replies of a node count while the restart guard excludes that node.
     NotVotingAnswersCount,
     /// A guarded node confirms a renewal although it does not have the key.
     GuardedNodeRenewsMissingKey,
-    /// When a node votes again goes by a client's wall clock.
+    /// The restart guard's waiting time is measured with a client's wall clock.
     VotesByClientClock,
-    /// A marker is trusted whatever run of the server shows it.
+    /// The restart marker is trusted without comparing the server's run id.
     MarkerOfAnyRun,
-    /// An answer counts whatever run of the server is behind the connection by then.
+    /// A reply counts although a proxy has moved the connection to another server (message mode).
     VoteOfAnyRun,
-    /// A majority of blank nodes is taken for a new cluster.
+    /// The nodes count as a new deployment if a majority has no restart marker, instead of all of them.
     BlankByMajority,
-    /// A node is kept from voting for the ttl of the client that finds it, not for the longest of all.
+    /// A restarted node waits for the TTL of the client that finds it, instead of the longest TTL in use.
     NotVotingForOwnTtl,
-    /// A marker forgets the longest ttl while leases with it live.
+    /// The restart marker forgets the longest TTL while leases with that TTL are still valid.
     MarkerForgetsTooEarly,
-    /// Votes count for a ttl that the node was not told.
+    /// Votes count for a TTL that the node's restart marker has not recorded.
     TtlNotRecorded,
-    /// A marker never forgets a ttl, so one long lease makes every later wait as long.
+    /// The restart marker never forgets a TTL, so one long lease prolongs every later restart.
     MarkerNeverForgets,
-    /// A place in a read/write lock ends by the client's clock, not by the server's.
+    /// A holder of a read/write lock expires by the client's clock instead of the server's clock.
     ClientClockForExpiry,
-    /// The readers of a lock share one time, which the last to come or renew sets.
+    /// All readers of a lock share the expiry of the reader that acquired or renewed last.
     OneTtlForAllReaders,
-    /// An upgrade that found no majority is taken back by a release.
+    /// An upgrade that fails to reach a majority is rolled back with a release.
     UpgradeUndoneByRelease,
-    /// New readers come in though a writer waits.
+    /// New readers are admitted while a writer waits.
     WriterIntentIgnored,
-    /// A node does what a message says, however old it is.
+    /// A node applies a read/write lock command even if it has already applied a newer one.
     OperationNumberIgnored,
-    /// An upgrade does not look who reads.
+    /// An upgrade succeeds while other readers hold the lock.
     UpgradeIgnoresReaders,
-    /// All to whom a client passes a lock on have the fencing token that it was won with.
+    /// All callers that receive a lock by local hand-over get the same fencing token.
     TokenSharedInHandover,
-    /// Fencing tokens are given away within a client before the counters were raised to them.
+    /// A local hand-over uses fencing tokens that were not reserved on the nodes first.
     TokensNotReserved,
-    /// A lock that is kept for the next caller of its client counts as given back, though nobody has come yet.
+    /// A release returns while the lock is kept for a local caller that has not received it yet.
     ReleasedTooEarly,
-    /// Whom the node that keeps the queue tells that the lock is taken asks no other node.
+    /// A waiter checks no other node when the queue node reports that the lock is held.
     QueueNodeTrustedAlone,
     /// A newcomer yields to waiters only if the queue node responds before the majority.
     WaitingFlagIgnored,
@@ -166,16 +172,17 @@ planted_bugs! {
     WaitersOfHeldLockHidden,
     /// A waiter for several names ignores earlier waiters in the queues of its other names.
     OtherQueuesIgnored,
-    /// More than one node of the list is changed at a time.
+    /// One change of the node list may add or remove several nodes.
     NodesChangedTogether,
-    /// The list counts as changed while locks still stand on the one before.
+    /// A change of the node list completes while leases still depend on the old list.
     ChangedBeforeMigration,
 }
 
 #[cfg(feature = "testing")]
 impl InjectedBug {
-    /// The bug as edits of the scripts, for the rules that servers keep: what stands there, and what stands there
-    /// with the bug. An edit is made in every script that has the text, and one has to have it.
+    /// Returns the changes that this bug makes to the Lua scripts, as pairs of original text and replacement.
+    ///
+    /// Each change applies to every script that contains the text. The embedded node panics if no script contains it.
     pub fn edits(self) -> &'static [(&'static str, &'static str)] {
         match self {
             InjectedBug::PlainDelete => &[
@@ -206,7 +213,7 @@ impl InjectedBug {
             InjectedBug::TicketAdoptedTwice => &[("'taken', 'PX'", "'seen', 'PX'")],
             InjectedBug::MarkerForgetsTooEarly => &[("if now >= ends then", "if true then")],
             InjectedBug::MarkerNeverForgets => &[("if now >= ends then", "if false then")],
-            // A proposal of a fencing token is what the client's clock says.
+            // `ARGV[5]` is the proposed fencing token, which is the client's wall clock in microseconds.
             InjectedBug::ClientClockForExpiry => &[(
                 "grant(token, mode, op, ARGV[4])",
                 "grant(token, mode, op, math.floor(ARGV[4] + ((tonumber(ARGV[5]) or now) - now) / 1000))",
@@ -229,7 +236,7 @@ impl InjectedBug {
     }
 }
 
-/// Which bugs are planted in one client; none can be without the `testing` feature.
+/// The bug that is enabled in one client or store, if any. Zero-sized without the `testing` feature.
 #[derive(Debug, Clone, Default)]
 pub struct InjectedBugs {
     #[cfg(feature = "testing")]
@@ -237,13 +244,13 @@ pub struct InjectedBugs {
 }
 
 impl InjectedBugs {
-    /// One bug.
+    /// Enables `bug`.
     #[cfg(feature = "testing")]
     pub fn one(bug: InjectedBug) -> Self {
         InjectedBugs { bug: Some(bug) }
     }
 
-    /// The bug, if there is one; a constant without the `testing` feature.
+    /// Returns the enabled bug. Always `None` without the `testing` feature.
     pub fn bug(&self) -> Option<InjectedBug> {
         #[cfg(feature = "testing")]
         return self.bug;
@@ -251,7 +258,7 @@ impl InjectedBugs {
         None
     }
 
-    /// True where `bug` is planted; a constant without the `testing` feature.
+    /// Returns true if `bug` is enabled. Always false without the `testing` feature.
     #[inline]
     pub fn has(&self, bug: InjectedBug) -> bool {
         #[cfg(feature = "testing")]
