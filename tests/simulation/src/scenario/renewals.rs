@@ -3,6 +3,22 @@
 use crate::scenario::Scenario;
 
 impl Scenario {
+    /// Holders extend their leases to shorter and longer times, and not every answer comes.
+    pub fn retiming() -> Self {
+        Scenario {
+            nodes: (1, 5),
+            ttl_ms: (200, 2000),
+            hold_ms: (100, 1500),
+            wait_ms: (200, 2000),
+            renew: 500,
+            extend: 1500,
+            retime: 700,
+            overstay: 300,
+            breaks: (2, 10),
+            ..Scenario::crowd()
+        }
+    }
+
     /// Holders of every lock type change their TTL often, while renewals arrive late, twice or out of order.
     pub fn late_renewals() -> Self {
         Scenario {

@@ -1,0 +1,311 @@
+//! What a run may be drawn from: ranges and chances. Presets weigh them towards one kind of trouble.
+
+mod faults;
+mod lock_types;
+mod ordering;
+mod renewals;
+mod restarts;
+mod tickets;
+
+use crate::rng::Span;
+
+/// Ranges and chances; a seed draws a [`crate::plan::Plan`] from them. Chances are in thousandths
+/// of runs or of a user's steps unless their name says otherwise.
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    /// Servers.
+    pub nodes: Span,
+    /// Steps by which the list of servers changes, each in all clients.
+    pub relists: Span,
+    /// Clients.
+    pub clients: Span,
+    /// Locks.
+    pub resources: Span,
+    /// Steps that want several locks at once, where there are several.
+    pub multi: u64,
+    /// Steps that want permits of the semaphore.
+    pub semaphore: u64,
+    /// How many permits there are.
+    pub permits: Span,
+    /// How many permits a step wants.
+    pub weights: Span,
+    /// Users over all clients, each calling one thing after the other.
+    pub users: Span,
+    /// Calls of each user.
+    pub steps: Span,
+    /// Time to live of leases, drawn once per run.
+    pub ttl_ms: Span,
+    /// How long `acquire` waits.
+    pub wait_ms: Span,
+    /// How long a holder works.
+    pub hold_ms: Span,
+    /// Pause of a user between calls.
+    pub think_ms: Span,
+    /// One way through the network.
+    pub delay_micros: Span,
+    /// Runs whose node timeout is not 50 ms at most, but up to the ttl.
+    pub patient: u64,
+    /// Runs whose clients set no node timeout.
+    pub default_timeouts: u64,
+    /// Whether each client has one user and the order of acquisitions is judged.
+    pub ordered: bool,
+    /// Runs without any fault.
+    pub calm: u64,
+    /// Runs whose network may do anything to any message.
+    pub hostile: u64,
+    /// Messages in ten thousand that are lost, which breaks the connection.
+    pub drop_per_myriad: Span,
+    /// Commands in ten thousand before whose sending the process is frozen.
+    pub freeze_at_send_per_myriad: Span,
+    /// Wake-ups that are lost.
+    pub wake_loss: u64,
+    /// Connections that break.
+    pub breaks: Span,
+    /// Servers that hang.
+    pub hangs: Span,
+    /// Servers that crash and come back with their data.
+    pub crashes: Span,
+    /// Processes that are frozen.
+    pub freezes: Span,
+    /// Processes that end without a word.
+    pub deaths: Span,
+    /// Clients cut off from some servers for a while.
+    pub cuts: Span,
+    /// Steps of clients' wall clocks.
+    pub wall_steps: Span,
+    /// How far a wall clock is off or steps, either way.
+    pub wall_ms: u64,
+    /// How long such a trouble lasts, in hundredths of the ttl.
+    pub trouble_percent: Span,
+    /// How far clocks run from true time, in millionths either way.
+    pub drift_ppm: u64,
+    /// Wipes of one server at a moment when nobody holds or wants anything, which costs counters
+    /// only.
+    pub idle_wipes: Span,
+    /// Restarts without data: what the restart guard is for.
+    pub data_losses: Span,
+    /// Data losses that strike another server at nearly the same time.
+    pub twin_losses: u64,
+    /// Restarts with what was saved, which is older than what was acknowledged.
+    pub tails: Span,
+    /// Servers whose place a replica takes that had heard less, while the clients' connections stay.
+    pub replacements: Span,
+    /// Runs in which servers do not tell one of their runs from the next.
+    pub nameless: u64,
+    /// When servers save, how often.
+    pub saves: Span,
+    /// Runs without the restart guard.
+    pub unguarded: u64,
+    /// Clients whose leases are shorter than those of the others.
+    pub short_ttl: u64,
+    /// Steps whose lease has the longest ttl of the run, though its client uses shorter ones.
+    pub long_ttl: u64,
+    /// Clients that keep markers as the first release did.
+    pub first_release: u64,
+    /// Claims of processes that died with them, on one server alone.
+    pub leftovers: Span,
+    /// Jumps of servers' elapsed time: a broken assumption.
+    pub clock_jumps: Span,
+    /// Acquisitions that are not waited for.
+    pub try_share: u64,
+    /// Calls given up by dropping them.
+    pub cancel: u64,
+    /// Leases that are renewed.
+    pub renew: u64,
+    /// Leases renewed by hand as well.
+    pub extend: u64,
+    /// Of these, those that are given another ttl.
+    pub retime: u64,
+    /// Holders that hand over.
+    pub hand_over: u64,
+    /// Deliveries of one ticket.
+    pub deliveries: Span,
+    /// Deliveries that come at nearly the same time.
+    pub together: u64,
+    /// Within how long the others come, in hundredths of the ttl.
+    pub delivered_percent: u64,
+    /// Receivers that take the lock afresh where the ticket has run out.
+    pub relock: u64,
+    /// Holders that drop their guard instead of releasing it.
+    pub forget: u64,
+    /// Holders that keep their guard until it is lost.
+    pub overstay: u64,
+    /// Holders that keep the guard for a while after they released it.
+    pub linger: u64,
+    /// For how long.
+    pub linger_ms: Span,
+    /// Runs in which one client closes in the middle.
+    pub close: u64,
+    /// Runs without fencing.
+    pub unfenced: u64,
+    /// Runs whose locks are read/write locks.
+    pub shared: u64,
+    /// Locks taken for a job that is done once.
+    pub once: u64,
+    /// Locks that are a leadership.
+    pub elect: u64,
+}
+
+impl Scenario {
+    /// A bit of everything.
+    pub fn mixed() -> Self {
+        Scenario {
+            nodes: (1, 7),
+            relists: (0, 0),
+            clients: (2, 20),
+            resources: (1, 3),
+            multi: 200,
+            semaphore: 200,
+            permits: (1, 4),
+            weights: (1, 2),
+            users: (3, 24),
+            steps: (1, 4),
+            ttl_ms: (60, 3000),
+            wait_ms: (0, 1500),
+            hold_ms: (0, 400),
+            think_ms: (0, 150),
+            delay_micros: (100, 4000),
+            patient: 250,
+            default_timeouts: 0,
+            ordered: false,
+            calm: 150,
+            hostile: 300,
+            drop_per_myriad: (0, 150),
+            freeze_at_send_per_myriad: (0, 60),
+            wake_loss: 150,
+            breaks: (0, 6),
+            hangs: (0, 3),
+            crashes: (0, 2),
+            freezes: (0, 4),
+            deaths: (0, 1),
+            cuts: (0, 3),
+            wall_steps: (0, 3),
+            wall_ms: 700,
+            trouble_percent: (5, 160),
+            drift_ppm: 5000,
+            idle_wipes: (0, 0),
+            data_losses: (0, 0),
+            twin_losses: 0,
+            tails: (0, 0),
+            replacements: (0, 0),
+            nameless: 0,
+            saves: (0, 0),
+            unguarded: 150,
+            short_ttl: 0,
+            long_ttl: 0,
+            first_release: 0,
+            leftovers: (0, 0),
+            clock_jumps: (0, 0),
+            try_share: 250,
+            cancel: 150,
+            renew: 700,
+            extend: 150,
+            retime: 0,
+            hand_over: 150,
+            deliveries: (1, 4),
+            together: 500,
+            delivered_percent: 25,
+            relock: 0,
+            forget: 250,
+            overstay: 100,
+            linger: 200,
+            linger_ms: (0, 200),
+            close: 100,
+            unfenced: 80,
+            shared: 0,
+            once: 0,
+            elect: 0,
+        }
+    }
+
+    /// Nothing ever fails.
+    pub fn peaceful() -> Self {
+        Scenario {
+            calm: 1000,
+            hostile: 0,
+            ..Scenario::mixed()
+        }
+    }
+
+    /// Every preset with its name.
+    pub fn all() -> Vec<(&'static str, Scenario)> {
+        vec![
+            ("mixed", Scenario::mixed()),
+            ("peaceful", Scenario::peaceful()),
+            ("crowd", Scenario::crowd()),
+            ("cohorts", Scenario::cohorts()),
+            ("frozen", Scenario::frozen()),
+            ("retiming", Scenario::retiming()),
+            ("late-renewals", Scenario::late_renewals()),
+            ("slow", Scenario::slow()),
+            ("breaking", Scenario::breaking()),
+            ("impatient", Scenario::impatient()),
+            ("hand-over", Scenario::hand_over()),
+            ("calm-hand-over", Scenario::calm_hand_over()),
+            ("halting", Scenario::halting()),
+            ("hostile-hand-over", Scenario::hostile_hand_over()),
+            ("late-hand-over", Scenario::late_hand_over()),
+            ("drifting", Scenario::drifting()),
+            ("stepping", Scenario::stepping()),
+            ("forgetful", Scenario::forgetful()),
+            ("sharing", Scenario::sharing()),
+            ("hostile-sharing", Scenario::hostile_sharing()),
+            ("fair-sharing", Scenario::fair_sharing()),
+            ("lingering", Scenario::lingering()),
+            ("disagreeing", Scenario::disagreeing()),
+            ("jobs", Scenario::jobs()),
+            ("leaders", Scenario::leaders()),
+            ("halved-jobs", Scenario::halved_jobs()),
+            ("multi", Scenario::multi()),
+            ("permits", Scenario::permits()),
+            ("frozen-multi", Scenario::frozen_multi()),
+            ("multi-hand-over", Scenario::multi_hand_over()),
+            ("impatient-multi", Scenario::impatient_multi()),
+            ("disagreeing-multi", Scenario::disagreeing_multi()),
+            ("relocking", Scenario::relocking()),
+            ("relocking-permits", Scenario::relocking_permits()),
+            ("relocking-shared", Scenario::relocking_shared()),
+            ("relisting-tickets", Scenario::relisting_tickets()),
+            ("stalled-jobs", Scenario::stalled_jobs()),
+            ("restarting", Scenario::restarting()),
+            ("failing-over", Scenario::failing_over()),
+            ("guarded-renewals", Scenario::guarded_renewals()),
+            ("remembering", Scenario::remembering()),
+            ("upgrading", Scenario::upgrading()),
+            ("stalling", Scenario::stalling()),
+            ("queueing", Scenario::queueing()),
+            ("queueing-alone", Scenario::queueing_alone()),
+            ("queueing-multi", Scenario::queueing_multi()),
+            ("queueing-permits", Scenario::queueing_permits()),
+            ("queueing-shared", Scenario::queueing_shared()),
+            ("returning", Scenario::returning()),
+            ("left-behind", Scenario::left_behind()),
+            ("relisting", Scenario::relisting()),
+        ]
+    }
+
+    /// True where clients reach their servers by proxies that keep connections.
+    pub fn has_proxies(&self) -> bool {
+        self.replacements.1 > 0
+    }
+
+    /// True where servers may come back with less than they acknowledged.
+    pub fn forgets(&self) -> bool {
+        self.data_losses.1 > 0 || self.tails.1 > 0 || self.has_proxies()
+    }
+
+    /// The preset that a seed of a general campaign draws from: the general one half of the time.
+    pub fn of_seed(seed: u64) -> Scenario {
+        let all = Scenario::all();
+        let count = all.len() as u64;
+        let chosen = if seed.is_multiple_of(2) {
+            0
+        } else {
+            seed / 2 % count
+        };
+        let chosen = usize::try_from(chosen).unwrap_or(0);
+        all.into_iter()
+            .nth(chosen)
+            .map_or_else(Scenario::mixed, |(_, scenario)| scenario)
+    }
+}

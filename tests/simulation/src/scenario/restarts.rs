@@ -1,0 +1,132 @@
+//! Scenarios in which servers lose data, are replaced, or are added to and removed from the node list.
+
+use crate::scenario::Scenario;
+
+impl Scenario {
+    /// Servers come back without their data, or with less than they had, one after the other and while
+    /// others are out of reach; clients use leases of different length.
+    pub fn restarting() -> Self {
+        Scenario {
+            nodes: (3, 5),
+            data_losses: (1, 6),
+            twin_losses: 200,
+            tails: (0, 4),
+            saves: (4, 16),
+            unguarded: 0,
+            short_ttl: 400,
+            cuts: (0, 6),
+            // Lost counters and wall clocks that disagree would cost the order of tokens.
+            wall_ms: 0,
+            wall_steps: (0, 0),
+            unfenced: 500,
+            hold_ms: (50, 800),
+            overstay: 300,
+            ..Scenario::crowd()
+        }
+    }
+
+    /// Nothing fails but servers without persistence, which restart one after the other.
+    pub fn rolling_restarts() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            resources: (1, 1),
+            steps: (6, 12),
+            ttl_ms: (60, 200),
+            hold_ms: (0, 20),
+            think_ms: (0, 300),
+            try_share: 0,
+            cancel: 0,
+            overstay: 0,
+            linger: 0,
+            unfenced: 1000,
+            drop_per_myriad: (0, 0),
+            freeze_at_send_per_myriad: (0, 0),
+            breaks: (0, 0),
+            hangs: (0, 0),
+            crashes: (0, 0),
+            freezes: (0, 0),
+            cuts: (0, 0),
+            data_losses: (4, 12),
+            twin_losses: 0,
+            tails: (0, 0),
+            short_ttl: 0,
+            ..Scenario::restarting()
+        }
+    }
+
+    /// Now and then somebody uses a long ttl, which is to be forgotten, and not before such a lease is over.
+    pub fn remembering() -> Self {
+        Scenario {
+            nodes: (3, 3),
+            clients: (3, 5),
+            steps: (4, 10),
+            ttl_ms: (600, 2000),
+            short_ttl: 1000,
+            long_ttl: 400,
+            hold_ms: (200, 1500),
+            think_ms: (0, 100),
+            renew: 600,
+            overstay: 400,
+            data_losses: (4, 16),
+            twin_losses: 0,
+            tails: (0, 0),
+            // Whoever has a long lease is away, and does not tell the next server of it.
+            freezes: (5, 15),
+            cuts: (4, 12),
+            trouble_percent: (30, 150),
+            unfenced: 1000,
+            ..Scenario::restarting()
+        }
+    }
+
+    /// The same while clients of the first release are still at work.
+    pub fn upgrading() -> Self {
+        Scenario {
+            first_release: 400,
+            ..Scenario::remembering()
+        }
+    }
+
+    /// A proxy goes on with replicas that lag, again and again, and its clients notice nothing.
+    pub fn failing_over() -> Self {
+        Scenario {
+            replacements: (3, 12),
+            data_losses: (0, 0),
+            tails: (0, 2),
+            resources: (1, 3),
+            multi: 200,
+            shared: 200,
+            ..Scenario::restarting()
+        }
+    }
+
+    /// The list of servers changes, one after the other and in each client at its own time, while servers and
+    /// connections fail.
+    pub fn relisting() -> Self {
+        Scenario {
+            nodes: (2, 5),
+            relists: (2, 6),
+            clients: (2, 5),
+            resources: (1, 2),
+            multi: 100,
+            shared: 100,
+            users: (4, 10),
+            steps: (6, 14),
+            ttl_ms: (100, 600),
+            hold_ms: (20, 900),
+            think_ms: (0, 30),
+            wait_ms: (100, 1000),
+            renew: 700,
+            overstay: 300,
+            hand_over: 100,
+            unguarded: 500,
+            // Counters that a new server lacks, and wall clocks that disagree, would cost the order of tokens.
+            wall_ms: 0,
+            wall_steps: (0, 0),
+            unfenced: 300,
+            cuts: (2, 10),
+            trouble_percent: (20, 200),
+            ..Scenario::crowd()
+        }
+    }
+}
