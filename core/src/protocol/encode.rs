@@ -219,15 +219,16 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
     let (class, message) = match command {
         _ if command.is_rwlock() && !(caps.scripts && caps.queue) => (
             FaultClass::Permission,
-            "a read/write lock needs scripts with sorted sets, which the user may not run",
+            "read/write locks require scripts and sorted set commands, which the ACL denies",
         ),
         _ if !caps.scripts && caps.compare_delete.is_none() => (
             FaultClass::Permission,
-            "the user may run neither scripts with get, set, del and pexpire nor a compare-and-delete command",
+            "the ACL does not allow locking. Allow scripts with GET, SET, DEL and PEXPIRE, or a \
+                compare-and-delete command (DELIFEQ or DELEX)",
         ),
         _ if !caps.scripts && !plain::works_without_scripts(command, caps) => (
             FaultClass::Unsupported,
-            "needs scripts, which the user may not run",
+            "this operation requires scripts, which the server or its ACL denies",
         ),
         Command::Poll(..)
         | Command::Leave { .. }
@@ -236,12 +237,13 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
         | Command::SetWaitingFlag { .. }
             if !caps.queue =>
         {
-            let message = "the user's rights do not suffice for a queue";
+            let message =
+                "waiter queues require TIME and sorted set commands, which the ACL denies";
             (FaultClass::Unsupported, message)
         }
         Command::Marker(_) if !caps.time => (
             FaultClass::Unsupported,
-            "the user may not read the server's clock",
+            "the restart guard requires TIME, which the ACL denies",
         ),
         _ => return Ok(()),
     };

@@ -10,7 +10,7 @@ use crate::protocol::command::Command;
 use crate::protocol::resp::RespValue;
 
 const OUT_OF_MEMORY: &str =
-    "OOM: the server's memory is full; raise its maxmemory, or take a larger plan of the service";
+    "OOM: the server is out of memory. Raise maxmemory, or upgrade the service plan";
 
 /// Converts an error response to a fault.
 ///
@@ -21,43 +21,70 @@ pub fn classify(code: &str, text: &str) -> Fault {
     };
     let known = |class, message: &'static str| Fault::refused(class, message);
     match code {
-        "LOADING" => known(Transient, "LOADING: the server is still reading its data"),
-        "BUSY" => known(Transient, "BUSY: a script blocks the server"),
-        "TRYAGAIN" => known(Transient, "TRYAGAIN"),
-        "MASTERDOWN" => known(Transient, "MASTERDOWN: a replica without its primary"),
-        "CLUSTERDOWN" => known(Transient, "CLUSTERDOWN"),
+        "LOADING" => known(Transient, "LOADING: the server is still loading its data"),
+        "BUSY" => known(
+            Transient,
+            "BUSY: a long-running script is blocking the server",
+        ),
+        "TRYAGAIN" => known(
+            Transient,
+            "TRYAGAIN: the key's cluster slot is being migrated",
+        ),
+        "MASTERDOWN" => known(
+            Transient,
+            "MASTERDOWN: the server is a replica that has lost its connection to the primary",
+        ),
+        "CLUSTERDOWN" => known(Transient, "CLUSTERDOWN: the cluster is down"),
         "OOM" => known(Operator, OUT_OF_MEMORY),
         "NOREPLICAS" => known(
             Operator,
-            "NOREPLICAS: fewer replicas are in reach than min-replicas-to-write asks for",
+            "NOREPLICAS: fewer replicas are connected than min-replicas-to-write requires",
         ),
         "MISCONF" => known(
             Operator,
-            "MISCONF: the server cannot save to disk and refuses writes; give it room and rights in its dir, or set \
-             stop-writes-on-bgsave-error no",
+            "MISCONF: the server rejects writes because it cannot save to disk. Check its disk space and \
+                directory permissions, or set stop-writes-on-bgsave-error no",
         ),
-        "READONLY" => known(Operator, "READONLY: this is a replica"),
+        "READONLY" => known(
+            Operator,
+            "READONLY: the server is a read-only replica. Use the primary's address",
+        ),
         "DENIED" => known(
             Operator,
-            "DENIED: protected mode refuses other machines; give the server a password or bind it",
+            "DENIED: protected mode rejects remote clients. Set a password or a bind address on the server",
         ),
-        "NOAUTH" => known(Permission, "NOAUTH: a password is needed"),
-        "WRONGPASS" => known(Permission, "WRONGPASS: user or password is wrong"),
-        "NOPERM" => known(Permission, "NOPERM: the user's rights do not suffice"),
+        "NOAUTH" => known(Permission, "NOAUTH: the server requires a password"),
+        "WRONGPASS" => known(Permission, "WRONGPASS: invalid user name or password"),
+        "NOPERM" => known(
+            Permission,
+            "NOPERM: the ACL denies a required command, key or channel. Check the user's permissions",
+        ),
         "MOVED" => known(
             Topology,
-            "MOVED: the node is a cluster member; use redis+cluster://",
+            "MOVED: the server is part of a cluster. Use a redis+cluster:// URL",
         ),
-        "ASK" => known(Topology, "ASK: the node is a cluster member"),
-        "CROSSSLOT" => known(Topology, "CROSSSLOT: keys of different cluster slots"),
-        "WRONGTYPE" => known(ForeignFormat, "WRONGTYPE: the key holds another type"),
-        "NOSCRIPT" => known(Transient, "NOSCRIPT"),
+        "ASK" => known(
+            Topology,
+            "ASK: the server is part of a cluster. Use a redis+cluster:// URL",
+        ),
+        "CROSSSLOT" => known(
+            Topology,
+            "CROSSSLOT: the keys are in different cluster slots",
+        ),
+        "WRONGTYPE" => known(
+            ForeignFormat,
+            "WRONGTYPE: the key has an unexpected data type",
+        ),
+        "NOSCRIPT" => known(
+            Transient,
+            "NOSCRIPT: the script is not in the server's script cache",
+        ),
         "NOPROTO" => known(
             Unsupported,
-            "NOPROTO: RESP3 is needed (Redis 6, any Valkey)",
+            "NOPROTO: the server does not support RESP3. Use Redis 6 or later, or Valkey",
         ),
         "ERR" => classify_err_text(text),
-        _ => Fault::refused(Unknown, "an error reply of an unknown kind"),
+        _ => Fault::refused(Unknown, "the server returned an unrecognized error code"),
     }
 }
 
@@ -80,7 +107,7 @@ fn classify_err_text(text: &str) -> Fault {
         }
     }
     if has("max number of clients") || has("max concurrent connections") {
-        let why = "the server has no connection left: maxclients, or the limit of a service's plan";
+        let why = "the server has reached its connection limit. Raise maxclients, or upgrade the service plan";
         Fault::refused(Transient, why)
     } else if let Some(why) = plan_limit_message(text) {
         Fault::refused(Operator, why)
@@ -90,36 +117,37 @@ fn classify_err_text(text: &str) -> Fault {
     {
         Fault::refused(
             Permission,
-            "the user may not run a command the script needs",
+            "the ACL denies a command that a lock script needs. Check the user's permissions",
         )
     } else if has("invalid password") || has("invalid username-password") {
-        Fault::refused(Permission, "user or password is wrong")
+        Fault::refused(Permission, "invalid user name or password")
     } else if has("AUTH <password> called without any password configured") {
-        Fault::refused(Permission, "a password was given but the server has none")
+        Fault::refused(
+            Permission,
+            "a password was provided, but the server has no password configured",
+        )
     } else if has("unknown command") {
         Fault::refused(
             Unsupported,
-            "the server does not know a command that is needed",
+            "the server does not support a required command",
         )
     } else if is_forbidden_by_service(text) {
-        Fault::refused(
-            Unsupported,
-            "the service does not allow a command that is needed",
-        )
+        Fault::refused(Unsupported, "the managed service blocks a required command")
     } else if has("syntax error") {
         Fault::refused(
             Unsupported,
-            "the server does not know an option that is needed",
+            "the server does not support a required command option",
         )
     } else if has("DB index is out of range") || has("invalid DB index") {
         Fault::refused(
             Permission,
-            "the server has no database of this number; raise its databases, or cluster-databases in a cluster",
+            "the database number is out of range. Raise the server's databases setting, or \
+                cluster-databases in a cluster",
         )
     } else if has("SELECT is not allowed in cluster mode") {
         Fault::refused(
             Permission,
-            "this cluster has database 0 alone; others need Valkey 9 and its cluster-databases",
+            "this cluster has only database 0. Other databases require Valkey 9 with cluster-databases",
         )
     } else if has("command not allowed when used memory") {
         Fault::refused(Operator, OUT_OF_MEMORY)
@@ -127,15 +155,15 @@ fn classify_err_text(text: &str) -> Fault {
         // DELEX has a different message for this error.
         || has("should be of string type")
     {
-        Fault::refused(ForeignFormat, "the key holds another type")
+        Fault::refused(ForeignFormat, "the key has an unexpected data type")
     } else if has("Protocol error") {
         Fault::refused(
             FaultClass::Protocol,
-            "the server could not read our command",
+            "the server could not parse the command",
         )
     } else {
         // The error is unknown, so the command may have run.
-        Fault::unresolved(Unknown, "ERR of an unknown kind")
+        Fault::unresolved(Unknown, "the server returned an unrecognized ERR error")
     }
 }
 
@@ -146,15 +174,15 @@ fn plan_limit_message(text: &str) -> Option<&'static str> {
         return None;
     }
     Some(if has("bandwidth") {
-        "the limit of the service's plan for bandwidth is reached"
+        "the service plan's bandwidth limit was exceeded"
     } else if has("request size") || has("record size") || has("key size") {
-        "the limit of the service's plan for the size of a command, a key or a value is exceeded"
+        "the service plan's size limit for a command, key or value was exceeded"
     } else if has("request") || has("command") {
-        "the limit of the service's plan for commands is reached"
+        "the service plan's command limit was exceeded"
     } else if has("capacity") || has("storage") {
-        "the limit of the service's plan for stored data is reached"
+        "the service plan's storage limit was exceeded"
     } else if has("limit") || has("quota") {
-        "a limit of the service's plan is reached"
+        "a limit of the service plan was exceeded"
     } else {
         return None;
     })
@@ -184,7 +212,10 @@ pub(super) fn to_fault(response: Option<RespValue>) -> Fault {
 
 /// Returns the fault for a response that does not match its command. The command may or may not have run.
 pub(super) fn unexpected_reply() -> Fault {
-    Fault::unresolved(FaultClass::Protocol, "the reply does not fit the command")
+    Fault::unresolved(
+        FaultClass::Protocol,
+        "the server sent an unexpected response to the command",
+    )
 }
 
 /// A `MOVED` or `ASK` redirection to another server of a cluster.
@@ -223,7 +254,7 @@ impl Redirect {
                 Some(Ok(Redirect { target, is_ask }))
             }
             _ => {
-                let message = "the key's slot is on its way to another server of the cluster";
+                let message = "the key's cluster slot is being migrated to another server";
                 Some(Err(Fault::unresolved(FaultClass::Transient, message)))
             }
         }
@@ -393,11 +424,14 @@ mod tests {
     #[test]
     fn a_limit_is_named_for_what_it_is() {
         let cases = [
-            ("max requests limit exceeded.", "for commands"),
-            ("max request size exceeded", "for the size"),
-            ("monthly bandwidth limit exceeded", "for bandwidth"),
-            ("DB capacity quota exceeded", "for stored data"),
-            ("max number of clients reached", "no connection left"),
+            ("max requests limit exceeded.", "command limit"),
+            ("max request size exceeded", "size limit"),
+            ("monthly bandwidth limit exceeded", "bandwidth limit"),
+            ("DB capacity quota exceeded", "storage limit"),
+            (
+                "max number of clients reached",
+                "reached its connection limit",
+            ),
         ];
         for (text, named) in cases {
             let fault = classify("ERR", text);

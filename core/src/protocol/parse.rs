@@ -329,10 +329,12 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
 fn too_new(format: i64) -> Fault {
     let reason = if format > 0 {
         format!(
-            "the server needs a client that reads format {format}, and this one reads up to {FORMAT}: upgrade it"
+            "the server requires a client that reads format {format}, but this client supports only up to \
+                format {FORMAT}. Upgrade Quorlock"
         )
     } else {
-        "a newer version of Quorlock keeps the server's marker: upgrade this client".to_owned()
+        "a newer version of Quorlock wrote this server's restart marker. Upgrade this client"
+            .to_owned()
     };
     Fault::refused(FaultClass::Unsupported, reason)
 }
@@ -345,16 +347,19 @@ mod tests {
     fn what_a_newer_version_keeps_is_refused_for_good() {
         let newer =
             |format| parse_marker(&[RespValue::Bytes(b"newer".to_vec()), RespValue::Int(format)]);
-        for (format, responses) in [
+        for (format, expected) in [
             (
                 3,
-                "needs a client that reads format 3, and this one reads up to 1",
+                "requires a client that reads format 3, but this client supports only up to format 1",
             ),
-            (0, "a newer version of Quorlock keeps the server's marker"),
+            (
+                0,
+                "a newer version of Quorlock wrote this server's restart marker",
+            ),
         ] {
             let fault = newer(format).expect_err("not ours to read");
             assert!(fault.class.is_permanent() && !fault.may_have_run);
-            assert!(fault.detail.contains(responses), "{fault}");
+            assert!(fault.detail.contains(expected), "{fault}");
         }
         let other = parse_marker(&[RespValue::Bytes(b"older".to_vec()), RespValue::Int(1)]);
         assert_eq!(other, Err(unexpected_reply()));

@@ -178,7 +178,7 @@ pub(super) fn encode(
             call_script(out, caps, &script::SHARED_INSPECT, keys, [])
         }
         _ => {
-            let message = "a command that a read/write lock does not know";
+            let message = "read/write locks do not support this command";
             return Err(Fault::refused(FaultClass::Unsupported, message));
         }
     }

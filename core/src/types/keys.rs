@@ -64,13 +64,14 @@ impl Keys {
         }
         let bytes = prefix.len() + name.len();
         if bytes > KEY_BYTES_MAX {
-            let message =
-                format!("must be at most {KEY_BYTES_MAX} bytes with its prefix, is {bytes}");
+            let message = format!(
+                "must be at most {KEY_BYTES_MAX} bytes including the key prefix, got {bytes}"
+            );
             return Err(Error::invalid("name", message));
         }
         if name.starts_with(RESERVED_PREFIX) {
             let message =
-                "must not begin with quorlock: which is where Quorlock keeps its own keys";
+                "must not start with \"quorlock:\", which is reserved for Quorlock's internal keys";
             return Err(Error::invalid("name", message));
         }
         let mut lock = String::with_capacity(bytes);
@@ -392,10 +393,13 @@ impl Keys {
     /// Fails if `names` is empty, too long, or contains an invalid or duplicate name.
     pub fn multi<S: AsRef<str>>(prefix: &str, names: &[S]) -> Result<Self> {
         if names.is_empty() {
-            return Err(Error::invalid("names", "must hold at least one name"));
+            return Err(Error::invalid("names", "must contain at least one name"));
         }
         if names.len() > NAMES_MAX {
-            let message = format!("must be at most {NAMES_MAX}, are {}", names.len());
+            let message = format!(
+                "must contain at most {NAMES_MAX} names, got {}",
+                names.len()
+            );
             return Err(Error::invalid("names", message));
         }
         let mut parts = Vec::with_capacity(names.len());
@@ -408,7 +412,10 @@ impl Keys {
         }
         parts.sort_by(|one, other| one.base_key().cmp(other.base_key()));
         if let Some(duplicate) = parts.windows(2).find(|pair| pair[0] == pair[1]) {
-            let message = format!("hold {:?} twice", duplicate[0].name());
+            let message = format!(
+                "must not contain duplicates, but {:?} appears twice",
+                duplicate[0].name()
+            );
             return Err(Error::invalid("names", message));
         }
         let first = parts[0].clone();
@@ -434,11 +441,12 @@ impl Keys {
     /// later, with [`Keys::with_slots`].
     pub fn semaphore(prefix: &str, name: &str, limit: u32, wanted: u32) -> Result<Self> {
         if !(1..=PERMITS_MAX).contains(&limit) {
-            let message = format!("must be from 1 to {PERMITS_MAX}, is {limit}");
+            let message = format!("must be between 1 and {PERMITS_MAX}, got {limit}");
             return Err(Error::invalid("permits", message).typed_as("limit"));
         }
         if !(1..=limit).contains(&wanted) {
-            let message = format!("must be from 1 to the semaphore's {limit}, is {wanted}");
+            let message =
+                format!("must be between 1 and the semaphore's limit ({limit}), got {wanted}");
             return Err(Error::invalid("permits", message));
         }
         let base = Keys::new(prefix, name)?;

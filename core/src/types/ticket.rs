@@ -181,9 +181,7 @@ impl Ticket {
             invalid("was made by a newer version of Quorlock").with_ticket_state(TicketState::Newer)
         };
         if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
-            return Err(invalid(
-                "has a line break or space around it, which has to be stripped",
-            ));
+            return Err(invalid("has leading or trailing whitespace; trim it first"));
         }
         let (body, sum) = text
             .rsplit_once(':')
@@ -196,7 +194,7 @@ impl Ticket {
         }
         if sum != checksum(body) {
             return Err(invalid(
-                "is cut short or changed: its checksum does not fit",
+                "is truncated or corrupted: its checksum does not match",
             ));
         }
         let [tag, id, ttl_ms, fence, token, ref target @ ..] = fields[..] else {
@@ -254,13 +252,13 @@ impl Ticket {
             kind,
             token: token.ok_or_else(|| invalid("has no valid owner"))?,
             ttl: Ttl::from_millis(number(ttl_ms)?)
-                .map_err(|_| invalid("has a ttl out of bounds"))?,
+                .map_err(|_| invalid("has an out-of-range TTL"))?,
             fence: if fence == 0 {
                 None
             } else {
                 Some(
                     FencingToken::new(fence)
-                        .ok_or_else(|| invalid("has a fencing token out of bounds"))?,
+                        .ok_or_else(|| invalid("has an out-of-range fencing token"))?,
                 )
             },
         })

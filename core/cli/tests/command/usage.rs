@@ -80,7 +80,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--ticket", "qlt1:hunter2:cut", "--", "true"],
-        "--ticket: is cut short",
+        "--ticket: is truncated or corrupted",
     ),
     (
         &["run", "k", "--ticket", "qlt9:hunter2:x", "--", "true"],

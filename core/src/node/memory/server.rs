@@ -220,7 +220,7 @@ impl Node for MemoryNode {
         if void.is_set() && command.leaves_state() {
             answer.respond(Err(Fault::refused(
                 FaultClass::Timeout,
-                "the attempt was given up before it was sent",
+                "the attempt was cancelled before it was sent",
             )));
             return;
         }

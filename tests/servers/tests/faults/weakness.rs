@@ -221,8 +221,12 @@ fn refusals_of_services_name_their_cause() {
             "?min_replicas=1",
             "min_replicas needs WAIT",
         ),
-        (Rule::plan_limit(0), "", "the service's plan for commands"),
-        (Rule::connection_limit(0), "", "no connection left"),
+        (Rule::plan_limit(0), "", "the service plan's command limit"),
+        (
+            Rule::connection_limit(0),
+            "",
+            "reached its connection limit",
+        ),
     ];
     for (rule, options, cause) in cases {
         let service = Service::start(&server, rule);

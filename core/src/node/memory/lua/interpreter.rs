@@ -138,7 +138,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
             }
             Statement::GenericFor(position, item, list, body) => {
                 let Value::Table(list) = self.value(list)? else {
-                    return runtime_error("ipairs of what is no table");
+                    return runtime_error("ipairs expects a table");
                 };
                 for at in 0.. {
                     let next = list.borrow().items.get(at).cloned().unwrap_or_default();
@@ -196,7 +196,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 Target::Index(..) => {
                     let key = take(&mut self.stack[target_index + 1]);
                     let Value::Table(table) = &self.stack[target_index] else {
-                        return runtime_error("a field of what is no table");
+                        return runtime_error("cannot assign a field of a non-table value");
                     };
                     table.borrow_mut().set(key, value)?;
                     target_index += 2;
@@ -241,7 +241,7 @@ impl<'a, 'b> Interpreter<'a, 'b> {
             Callee::Script(function) => *function,
             Callee::Value(function) => match self.value(function)? {
                 Value::Function(function) => function,
-                other => return runtime_error(format!("a call of a {}", other.type_name())),
+                other => return runtime_error(format!("cannot call a {}", other.type_name())),
             },
         };
         let from = self.push(arguments)?;
@@ -314,7 +314,9 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 (Value::Table(table), key) => table.borrow().get(&key),
                 (Value::Okay, key) if key.bytes() == Some(b"ok") => Value::Borrowed(b"OK"),
                 (Value::Okay, _) => Value::Nil,
-                (other, _) => return runtime_error(format!("a field of a {}", other.type_name())),
+                (other, _) => {
+                    return runtime_error(format!("cannot index a {}", other.type_name()));
+                }
             },
             Expr::Call(callee, arguments) => self.call(callee, arguments)?,
             Expr::Table(items, fields) => {
@@ -338,7 +340,12 @@ impl<'a, 'b> Interpreter<'a, 'b> {
                 Value::Table(table) => Value::Number(table.borrow().items.len() as f64),
                 other => match other.bytes() {
                     Some(text) => Value::Number(text.len() as f64),
-                    None => return runtime_error(format!("the length of a {}", other.type_name())),
+                    None => {
+                        return runtime_error(format!(
+                            "cannot get the length of a {}",
+                            other.type_name()
+                        ));
+                    }
                 },
             },
             Expr::Arithmetic(with, operands) => {
@@ -392,7 +399,7 @@ impl<'a> Interpreter<'a, '_> {
                 .unwrap_or_else(|error| Value::from_error(&error)),
             Library::Pcall => {
                 let Value::Function(function) = *self.at(from) else {
-                    return runtime_error("pcall of what is no function");
+                    return runtime_error("pcall expects a function");
                 };
                 // `pcall` returns an error as a value instead of ending the script.
                 let (succeeded, value) = match self.call_function(function, from + 1) {
@@ -402,7 +409,7 @@ impl<'a> Interpreter<'a, '_> {
                 self.extra_results.insert(0, value);
                 succeeded.into()
             }
-            Library::Ipairs => return runtime_error("ipairs without a for"),
+            Library::Ipairs => return runtime_error("ipairs is supported only in a for loop"),
             Library::Select => {
                 let first = from + number(0)?.max(1.0) as usize;
                 self.take_all(first)
@@ -411,7 +418,7 @@ impl<'a> Interpreter<'a, '_> {
             Library::Type => Value::Borrowed(self.at(from).type_name().as_bytes()),
             Library::Unpack => {
                 let Value::Table(table) = self.at(from).clone() else {
-                    return runtime_error("unpack of what is no table");
+                    return runtime_error("unpack expects a table");
                 };
                 let items = &table.borrow().items;
                 let first = self.at(from + 1).number().unwrap_or(1.0) as usize;
@@ -460,7 +467,7 @@ impl<'a> Interpreter<'a, '_> {
         let value = self.at(position);
         let number = value.number();
         number.map_or_else(
-            || runtime_error(format!("a {} for a number", value.type_name())),
+            || runtime_error(format!("expected a number, got a {}", value.type_name())),
             Ok,
         )
     }
@@ -469,7 +476,7 @@ impl<'a> Interpreter<'a, '_> {
         let value = self.at(position);
         let text = value.bytes();
         text.map_or_else(
-            || runtime_error(format!("a {} for a text", value.type_name())),
+            || runtime_error(format!("expected a string, got a {}", value.type_name())),
             Ok,
         )
     }
@@ -523,7 +530,7 @@ impl<'a> Interpreter<'a, '_> {
                 text.extend_from_slice(number.bytes().unwrap_or_default());
                 tail
             } else {
-                return runtime_error("a format other than %s and %.0f");
+                return runtime_error("string.format supports only %s and %.0f");
             };
             text.extend_from_slice(tail);
         }
@@ -545,7 +552,9 @@ impl<'a> Interpreter<'a, '_> {
                 }
                 let (with, mut replaced, mut kept) = (self.text(from + 2)?, Vec::new(), 0);
                 if with.contains(&b'%') {
-                    return runtime_error("gsub with captures");
+                    return runtime_error(
+                        "string.gsub does not support captures in the replacement",
+                    );
                 }
                 for found in &all {
                     replaced.extend_from_slice(&text[kept..found[0].0]);
@@ -572,7 +581,7 @@ impl<'a> Interpreter<'a, '_> {
                 let position = (0..text.len()).find(|at| text[*at..].starts_with(pattern));
                 values.extend(position.map(|position| Value::Number(position as f64 + 1.0)));
             }
-            _ => return runtime_error("find with a pattern"),
+            _ => return runtime_error("string.find supports only plain searches"),
         }
         self.stack.truncate(from);
         self.stack.extend(values);

@@ -31,7 +31,7 @@ fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
         text = text.trim_start();
         if let Some(comment) = text.strip_prefix("--") {
             if comment.starts_with("[[") {
-                return Err("a comment over several lines".to_owned());
+                return Err("block comments are not supported".to_owned());
             }
             text = comment.split_once('\n').map_or("", |(_, rest)| rest);
             continue;
@@ -43,21 +43,23 @@ fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
             |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.' && first.is_ascii_digit();
         let (word, _) = text.split_at(text.find(|c| !is_part(c)).unwrap_or(text.len()));
         let (token, length) = if first.is_ascii_digit() {
-            let number = word.parse().map_err(|_| format!("the number {word}"))?;
+            let number = word.parse().map_err(|_| format!("invalid number {word}"))?;
             (Token::Number(number), word.len())
         } else if !word.is_empty() {
             let is_mark = KEYWORDS.split(' ').any(|mark| mark == word);
             let token = if is_mark { Token::Symbol } else { Token::Name };
             (token(word), word.len())
         } else if let '\'' | '"' = first {
-            let (inner, _) = text[1..].split_once(first).ok_or("a text without an end")?;
+            let (inner, _) = text[1..].split_once(first).ok_or("unterminated string")?;
             if inner.contains(['\\', '\n']) {
-                return Err(format!("an escape in {inner:?}"));
+                return Err(format!(
+                    "escapes and line breaks are not supported in the string {inner:?}"
+                ));
             }
             (Token::Text(inner), inner.len() + 2)
         } else {
             let op = OPERATORS.split(' ').find(|op| text.starts_with(op));
-            let op = op.ok_or_else(|| format!("the character {first:?}"))?;
+            let op = op.ok_or_else(|| format!("unexpected character {first:?}"))?;
             (Token::Symbol(op), op.len())
         };
         tokens.push(token);
@@ -105,7 +107,7 @@ pub(super) fn parse(text: &'static str) -> ParseResult<Program> {
         other => {
             let why = other
                 .err()
-                .unwrap_or("more than there should be".to_owned());
+                .unwrap_or("expected the end of the script".to_owned());
             let near = parser
                 .tokens
                 .iter()
@@ -131,13 +133,13 @@ impl Parser {
     fn expect(&mut self, symbol: &str) -> ParseResult<()> {
         match self.eat(symbol) {
             true => Ok(()),
-            false => Err(format!("{symbol:?} is missing")),
+            false => Err(format!("expected {symbol:?}")),
         }
     }
 
     fn name(&mut self) -> ParseResult<&'static str> {
         let Token::Name(name) = self.peek() else {
-            return Err("a name is missing".to_owned());
+            return Err("expected an identifier".to_owned());
         };
         self.at += 1;
         Ok(name)
@@ -243,7 +245,7 @@ impl Parser {
                 self.list(Self::expr)?
             };
             if !self.is_at_end() {
-                return Err("a return that is not the last".to_owned());
+                return Err("return must be the last statement of a block".to_owned());
             }
             Statement::Return(values)
         } else if self.eat("break") {
@@ -257,7 +259,7 @@ impl Parser {
             let targets = targets.into_iter().map(|target| match target {
                 Expr::Slot(slot) => Ok(Target::Slot(slot)),
                 Expr::Index(item) => Ok(Target::Index(item.0, item.1)),
-                _ => Err("a value for what can have none".to_owned()),
+                _ => Err("invalid assignment target".to_owned()),
             });
             assignment(targets.collect::<ParseResult<_>>()?, self.list(Self::expr)?)
         }))
@@ -271,7 +273,7 @@ impl Parser {
                 let range = Box::new([from, to, step]);
                 Ok(Statement::NumericFor(slot, range, self.body("do")?))
             }
-            _ => Err("a for without two ends".to_owned()),
+            _ => Err("a numeric for needs one variable, a start and an end".to_owned()),
         }
     }
 
@@ -280,10 +282,14 @@ impl Parser {
         let (index, item, list) = match (self.expr()?, names) {
             (Expr::Call(Callee::Library(Library::Ipairs), mut list), [index, item]) => {
                 let index = self.declare(index);
-                (Some(index), item, list.pop().ok_or("ipairs of nothing")?)
+                (
+                    Some(index),
+                    item,
+                    list.pop().ok_or("ipairs needs an argument")?,
+                )
             }
             (list @ Expr::Call(Callee::Library(Library::Gmatch), _), [item]) => (None, item, list),
-            _ => return Err("a for that is none of ipairs or string.gmatch".to_owned()),
+            _ => return Err("a generic for supports only ipairs and string.gmatch".to_owned()),
         };
         let item = self.declare(item);
         Ok(Statement::GenericFor(index, item, list, self.body("do")?))
@@ -292,7 +298,7 @@ impl Parser {
     fn function(&mut self) -> ParseResult<usize> {
         // A nested function would need closures.
         if self.local_slots.replace(0).is_some() {
-            return Err("a function within a function".to_owned());
+            return Err("nested functions are not supported".to_owned());
         }
         let (scope_start, mut parameters, mut is_variadic) = (self.names.len(), 0, false);
         self.expect("(")?;
@@ -430,7 +436,8 @@ impl Parser {
             true => format!("{name}.{}", self.name()?),
             false => name.to_owned(),
         };
-        let function = Library::named(&full).ok_or_else(|| format!("{full} is not known"))?;
+        let function =
+            Library::named(&full).ok_or_else(|| format!("unknown variable or function {full}"))?;
         self.expect("(")?;
         Ok(Expr::Call(Callee::Library(function), self.arguments()?))
     }

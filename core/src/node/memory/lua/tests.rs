@@ -66,7 +66,7 @@ fn operators() {
         ),
         ("return 1 < '2'", "ERR a number compared with a string"),
         ("return 1 + 'x'", "ERR arithmetic on a string"),
-        ("return 'a' .. nil", "ERR a nil is no text"),
+        ("return 'a' .. nil", "ERR cannot convert a nil to a string"),
     ]);
 }
 

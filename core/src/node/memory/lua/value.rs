@@ -87,7 +87,10 @@ impl<'a> Value<'a> {
         match self {
             Value::Number(number) => Ok(Value::format_number(number, 14)),
             Value::Borrowed(_) | Value::Text(_) => Ok(self),
-            other => runtime_error(format!("a {} is no text", other.type_name())),
+            other => runtime_error(format!(
+                "cannot convert a {} to a string",
+                other.type_name()
+            )),
         }
     }
 
@@ -193,7 +196,10 @@ impl<'a> Table<'a> {
             return Ok(());
         }
         let Some(index) = key.number().and_then(array_index) else {
-            return runtime_error(format!("a {} that names no field", key.type_name()));
+            return runtime_error(format!(
+                "cannot use this {} as a table index",
+                key.type_name()
+            ));
         };
         if index >= self.items.len() {
             self.items.resize(index + 1, Value::Nil);
