@@ -1,15 +1,17 @@
-//! Test doors: every room of the engine, and a client made of replaced parts. Not covered by
-//! semantic versioning; never enable the `testing` feature in production.
+//! Exposes the engine's internal modules to the integration tests and the simulation.
+//!
+//! [`Parts`] lets a test build a client with a replacement clock, random source and nodes. This module is not covered
+//! by semantic versioning. Never enable the `testing` feature in production, because it compiles in injected bugs.
 
-/// Values with rules.
+/// Options, node URLs and credentials.
 pub mod config {
     pub use crate::config::*;
 }
-/// Value types.
+/// Keys, tokens, tickets and time.
 pub mod types {
     pub use crate::types::*;
 }
-/// One server as the engine sees it.
+/// Connections to individual servers, and the embedded server.
 pub mod node {
     pub use crate::node::*;
 }
@@ -17,7 +19,7 @@ pub mod node {
 pub mod protocol {
     pub use crate::protocol::*;
 }
-/// Majorities.
+/// Voting across nodes.
 pub mod quorum {
     pub use crate::quorum::*;
 }

@@ -20,7 +20,7 @@ const ONE_PLACE: [(&str, &str); 9] = [
     ("thread::Builder", "node/blocking_thread.rs"),
     ("clock_gettime", "platform/unix.rs"),
     ("SystemTime", "runtime/system.rs"),
-    ("std::time::Instant", "platform/plain.rs"),
+    ("std::time::Instant", "platform/non_unix.rs"),
     ("getrandom::", "runtime/system.rs"),
 ];
 

@@ -1,7 +1,9 @@
-//! What WebAssembly gives. Clock, timers and randomness are those of Rust's library, as on any system. All else comes from
-//! whoever embeds the engine: its [`Host`].
+//! The platform layer for WebAssembly, which has no sockets or threads.
+//!
+//! The program that embeds the engine implements [`Host`] to provide connections, TLS and a task runtime. The clock,
+//! timers and randomness come from the same libraries as on other platforms.
 
-mod plain;
+mod non_unix;
 
 use std::future::Future;
 use std::io;
@@ -13,123 +15,125 @@ use std::thread::{Builder, JoinHandle};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 
-pub(crate) use plain::{
+pub(crate) use non_unix::{
     off_standard_streams, since_boot, watch_descriptors, were_descriptors_closed,
 };
 
-/// Whoever embeds the engine where there is no system below it.
+/// The services that a WebAssembly embedder provides to the engine. Register an implementation with [`install`].
 pub trait Host: Send + Sync {
-    /// Runs the engine's tasks, in place of a thread.
+    /// Returns the Tokio runtime that runs the engine's tasks.
     fn runtime(&self) -> Handle;
 
-    /// What the machine is called, for those who ask who holds a lock.
+    /// Returns the host name, which identifies this machine in lock inspections.
     fn machine_name(&self) -> Option<String>;
 
-    /// The number of the process, for the same.
+    /// Returns the process ID, which identifies this process in lock inspections.
     fn process_number(&self) -> u32;
 
-    /// Connects to a server, whose name the host resolves.
+    /// Opens a connection to a server. The host resolves the server's name.
     fn connect(&self, to: Place) -> Connecting;
 
-    /// What is wrong with the options of TLS, if anything.
+    /// Validates the TLS certificates and key. Returns `None` if they are usable.
     fn objection(&self, terms: &TlsTerms) -> Option<TlsObjection>;
 }
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Debug, Clone)]
 pub enum Place {
-    /// A host's name or address, and a port.
+    /// A host name or IP address, and a TCP port.
     Port(String, u16),
-    /// A socket with a path.
+    /// The path of a Unix domain socket.
     Path(String),
 }
 
-/// A connection on its way.
+/// A future that resolves to an open connection.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send>>;
 
-/// A byte stream of the host.
+/// A connection that the host provides.
 pub type Socket = Box<dyn HostStream>;
 
-/// What a host's connections can do. An error may hold a [`TlsFailure`](crate::host::TlsFailure).
+/// A byte stream to a server. Its I/O errors can wrap a [`TlsFailure`](crate::host::TlsFailure).
 pub trait HostStream: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Our end, as a server sees it where nobody stands between.
+    /// Returns the local address. The server sees the same address unless there is a proxy or NAT.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
-    /// The same connection, secured from here on.
+    /// Performs a TLS handshake on this connection and returns the encrypted stream.
     fn secure(self: Box<Self>, terms: &TlsTerms) -> Connecting;
 }
 
-/// Whom to trust, and what to show.
+/// The TLS settings for one connection.
 #[derive(Clone, Default)]
 pub struct TlsTerms {
-    /// The name or address of the server that was asked for.
+    /// The host name or IP address of the server.
     pub server: String,
-    /// Other names that its certificate may be for.
+    /// Additional names that are accepted in the server's certificate.
     pub names: Vec<String>,
-    /// Authorities to trust beside the host's own, in PEM.
+    /// CA certificates to trust in addition to the host's defaults, in PEM format.
     pub ca_pem: Option<String>,
-    /// The client's certificate, in PEM.
+    /// The client certificate, in PEM format.
     pub cert_pem: Option<String>,
-    /// Its private key, in PEM.
+    /// The client's private key, in PEM format.
     pub key_pem: Option<String>,
-    /// False accepts any certificate.
+    /// Whether to verify the server's certificate. `false` accepts any certificate.
     pub verify: bool,
 }
 
-/// What can be wrong with [`TlsTerms`] whose texts are PEM.
+/// The reason why the host cannot use a [`TlsTerms`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsObjection {
-    /// An authority's certificate cannot be used.
+    /// A CA certificate is invalid.
     Authority,
-    /// The client's own cannot.
+    /// The client certificate is invalid.
     Certificate,
-    /// The key cannot.
+    /// The private key is invalid.
     Key,
-    /// It is the key of another certificate.
+    /// The private key does not match the client certificate.
     AnotherKey,
 }
 
 static HOST: OnceLock<Box<dyn Host>> = OnceLock::new();
 
-/// Names the host: once, and before there is a client.
+/// Registers the host. Call this once, before you create a client. Later calls are ignored.
 pub fn install(host: impl Host + 'static) {
-    // A second one would have other sockets than what runs already.
+    // Keep the first host, because existing connections belong to it.
     let _ = HOST.set(Box::new(host));
 }
 
-/// The host; an error where none was named.
+/// Returns the registered host, or an error if [`install`] was not called.
 pub(crate) fn host() -> io::Result<&'static dyn Host> {
-    let named = HOST.get().map(|host| &**host);
-    named.ok_or_else(|| io::Error::other("no host was installed"))
+    let installed = HOST.get().map(|host| &**host);
+    installed.ok_or_else(|| {
+        io::Error::other("no WebAssembly host is registered; call host::install first")
+    })
 }
 
-/// What the machine is called.
+/// Returns the host name.
 pub(crate) fn machine_name() -> Option<String> {
     host().ok()?.machine_name()
 }
 
-/// The number of the process.
+/// Returns the process ID, or 0 if no host is registered.
 pub(crate) fn process_number() -> u32 {
     host().map_or(0, |host| host.process_number())
 }
 
-/// Whether a server can be reached by a path: `unix://`.
+/// Whether `unix://` URLs are supported.
 pub(crate) const HAS_PATH_SOCKETS: bool = true;
 
-/// Whether work can go on beside other work.
+/// Whether the engine can start threads.
 pub(crate) const HAS_THREADS: bool = false;
 
-/// Connects to the socket with this path.
+/// Connects to the Unix domain socket at `path`.
 pub(crate) async fn connect_to_path(path: &str) -> io::Result<Socket> {
     host()?.connect(Place::Path(path.to_owned())).await
 }
 
-/// What runs the engine's tasks where there are no threads.
+/// Returns the host's runtime, which replaces the engine's thread.
 pub(crate) fn runtime_of_host() -> Option<Handle> {
     host().ok().map(|host| host.runtime())
 }
 
-/// There are no threads.
+/// Always fails, because WebAssembly has no threads.
 pub(crate) fn spawn_without_signals(
     _: Builder,
     _: impl FnOnce() + Send + 'static,

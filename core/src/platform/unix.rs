@@ -1,6 +1,8 @@
-//! What a Unix system gives: the clock, the machine's name, sockets with a path. And what a library owes the process
-//! that it is a guest in there: it keeps off the standard streams and off the signals, and notices when its descriptors
-//! were closed, whose numbers are others' from then on.
+//! The platform layer for Unix: the clock, the host name and Unix domain sockets.
+//!
+//! The engine runs inside other programs and must not interfere with them. Its threads therefore block all signals, and
+//! its sockets never take the descriptor of a standard stream. It can also detect that the program
+//! has closed its descriptors.
 
 use std::fs::File;
 use std::io;
@@ -19,115 +21,125 @@ use nix::time::{ClockId, clock_gettime};
 use tokio::net::{UnixSocket, UnixStream};
 use tokio::runtime::Handle;
 
-/// Linux counts suspend in this clock only. It never runs behind the monotonic clock, so a
-/// deadline on it is the earlier of the two.
+/// On Linux, only this clock advances during system suspend. It never runs slower than `CLOCK_MONOTONIC`, so a lease
+/// measured with it never expires later.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const SUSPEND_AWARE_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
-/// Elsewhere the monotonic clock is the best there is; on macOS it counts suspend.
+/// Other systems use the monotonic clock. On macOS it advances during system suspend.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-const COUNTS_SUSPEND: ClockId = ClockId::CLOCK_MONOTONIC;
+const SUSPEND_AWARE_CLOCK: ClockId = ClockId::CLOCK_MONOTONIC;
 
-/// The time since boot, suspend included where the system counts it.
+/// Returns the time since boot, including system suspend if the system supports that.
 pub(crate) fn since_boot() -> Duration {
-    // A system without the boot clock (some containers' seccomp filters) still has the other one.
+    // The seccomp filters of some containers deny CLOCK_BOOTTIME.
     let reading =
         clock_gettime(SUSPEND_AWARE_CLOCK).or_else(|_| clock_gettime(ClockId::CLOCK_MONOTONIC));
     reading.map_or(Duration::ZERO, Duration::from)
 }
 
-/// What the machine is called.
+/// Returns the host name.
 pub(crate) fn machine_name() -> Option<String> {
     let name = nix::unistd::gethostname().ok()?;
     name.into_string().ok()
 }
 
-/// Whether a server can be reached by a path: `unix://`.
+/// Whether `unix://` URLs are supported.
 pub(crate) const HAS_PATH_SOCKETS: bool = true;
 
-/// Whether work can go on beside other work.
+/// Whether the engine can start threads.
 pub(crate) const HAS_THREADS: bool = true;
 
-/// The engine has a thread of its own.
+/// Returns `None`, because the engine starts a dedicated thread.
 pub(crate) fn runtime_of_host() -> Option<Handle> {
     None
 }
 
-/// Connects to the socket with this path.
+/// Connects to the Unix domain socket at `path`.
 pub(crate) async fn connect_to_path(path: &str) -> io::Result<UnixStream> {
     off_standard_streams(UnixSocket::new_stream)?
         .connect(path)
         .await
 }
 
-/// The last number of a standard stream.
+/// The highest descriptor of a standard stream.
 const STDERR_FD: i32 = 2;
 
-/// Runs `open`, which opens descriptors, so that none gets the number of a standard stream that the program has
-/// closed: what it prints all the same would go to a server.
+/// Runs `open` while descriptors 0 to 2 are occupied, so that the descriptors that it opens are higher.
+///
+/// If the program has closed its standard output and a socket took that number, anything that the program prints would
+/// be sent to a server.
 pub(crate) fn off_standard_streams<T>(open: impl FnOnce() -> T) -> T {
-    let mut taken = Vec::new();
-    // A folder: nothing can be read from it nor written to it, as if the number were free.
-    while let Ok(folder) = File::open("/") {
-        if folder.as_raw_fd() > STDERR_FD {
+    let mut placeholders = Vec::new();
+    // A directory is the placeholder, because reads and writes on it fail, as they do on a closed descriptor.
+    while let Ok(directory) = File::open("/") {
+        if directory.as_raw_fd() > STDERR_FD {
             break;
         }
-        taken.push(folder);
+        placeholders.push(directory);
     }
     open()
 }
 
-/// Starts a thread that never gets a signal: they belong to the application's threads. It is born so, because one
-/// that blocks them itself can get one before.
+/// Starts a thread with all signals blocked, so that the application's threads receive them.
+///
+/// The new thread inherits the mask from the caller. If it set the mask itself, a signal could arrive first.
 pub(crate) fn spawn_without_signals(
     thread: Builder,
     body: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK);
+    let previous = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK);
     let spawned = thread.spawn(body);
-    if let Ok(before) = before {
-        // It was in force until now, so it is valid.
-        let _ = before.thread_set_mask();
+    if let Ok(previous) = previous {
+        // Restoring a mask that was just in use cannot fail.
+        let _ = previous.thread_set_mask();
     }
     spawned
 }
 
-/// A descriptor that nobody uses, and which file it is. A program that closes all it has, as daemons do, closes this
-/// one as well.
-struct Anchor {
+/// An unused descriptor and the identity of its file. A program that closes all its descriptors, as daemons do, also
+/// closes this one. Afterwards the number is invalid or refers to a different file.
+struct SentinelFd {
     descriptor: OwnedFd,
     file: (dev_t, ino_t),
 }
 
-impl Anchor {
-    fn holds(&self) -> bool {
-        file(&self.descriptor) == Some(self.file)
+impl SentinelFd {
+    fn is_intact(&self) -> bool {
+        file_id(&self.descriptor) == Some(self.file)
     }
 }
 
-/// The anchor of all that the engine's threads have open.
-static ANCHOR: ArcSwapOption<Anchor> = ArcSwapOption::const_empty();
+/// The sentinel that represents all descriptors of the engine.
+static SENTINEL: ArcSwapOption<SentinelFd> = ArcSwapOption::const_empty();
 
-/// From now on [`were_descriptors_closed`] tells.
+/// Opens the sentinel that [`were_descriptors_closed`] checks, unless an intact one exists.
 pub(crate) fn watch_descriptors() -> io::Result<()> {
-    if ANCHOR.load().as_ref().is_some_and(|anchor| anchor.holds()) {
+    if SENTINEL
+        .load()
+        .as_ref()
+        .is_some_and(|sentinel| sentinel.is_intact())
+    {
         return Ok(());
     }
     let descriptor = off_standard_streams(UnixDatagram::unbound)?.into();
-    let file = file(&descriptor).ok_or_else(io::Error::last_os_error)?;
-    let before = ANCHOR.swap(Some(Arc::new(Anchor { descriptor, file })));
-    // Dropped, it would close what has its number now.
-    std::mem::forget(before);
+    let file = file_id(&descriptor).ok_or_else(io::Error::last_os_error)?;
+    let previous = SENTINEL.swap(Some(Arc::new(SentinelFd { descriptor, file })));
+    // Dropping the old sentinel would close the program's file that now has its number.
+    std::mem::forget(previous);
     Ok(())
 }
 
-/// True once the program has closed our descriptors: their numbers must not be used any more, not even to close
-/// them, because they are, or will be, its own files.
+/// Returns true if the program has closed the engine's descriptors. The engine must then neither use nor close them,
+/// because the program can reuse their numbers for other files.
 pub(crate) fn were_descriptors_closed() -> bool {
-    ANCHOR.load().as_ref().is_some_and(|anchor| !anchor.holds())
+    SENTINEL
+        .load()
+        .as_ref()
+        .is_some_and(|sentinel| !sentinel.is_intact())
 }
 
-/// Which file an open descriptor is of.
-fn file(descriptor: &OwnedFd) -> Option<(dev_t, ino_t)> {
+/// Returns the device and inode of a descriptor's file, or `None` if the descriptor is closed.
+fn file_id(descriptor: &OwnedFd) -> Option<(dev_t, ino_t)> {
     let status = fstat(descriptor).ok()?;
     Some((status.st_dev, status.st_ino))
 }

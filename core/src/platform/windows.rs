@@ -1,7 +1,8 @@
-//! What Windows gives: the machine's name, and threads. Servers cannot be reached by a path, and there are no signals. Its
-//! performance counter counts suspend.
+//! The platform layer for Windows, which has threads but no signals. `unix://` URLs are not supported.
+//!
+//! The standard library's clock uses the performance counter, which advances during system suspend.
 
-mod plain;
+mod non_unix;
 
 use std::io;
 pub(crate) use std::process::id as process_number;
@@ -10,32 +11,32 @@ use std::thread::{Builder, JoinHandle};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-pub(crate) use plain::{
+pub(crate) use non_unix::{
     off_standard_streams, since_boot, watch_descriptors, were_descriptors_closed,
 };
 
-/// What the machine is called.
+/// Returns the host name.
 pub(crate) fn machine_name() -> Option<String> {
     std::env::var("COMPUTERNAME").ok()
 }
 
-/// Whether a server can be reached by a path: `unix://`.
+/// Whether `unix://` URLs are supported.
 pub(crate) const HAS_PATH_SOCKETS: bool = false;
 
-/// Whether work can go on beside other work.
+/// Whether the engine can start threads.
 pub(crate) const HAS_THREADS: bool = true;
 
-/// The engine has a thread of its own.
+/// Returns `None`, because the engine starts a dedicated thread.
 pub(crate) fn runtime_of_host() -> Option<Handle> {
     None
 }
 
-/// Nothing has a path: such an address is refused before.
+/// Always fails. URL validation rejects `unix://` before this is called.
 pub(crate) async fn connect_to_path(_: &str) -> io::Result<TcpStream> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Starts a thread.
+/// Starts a thread. Windows has no signals to block.
 pub(crate) fn spawn_without_signals(
     thread: Builder,
     body: impl FnOnce() + Send + 'static,

@@ -410,7 +410,7 @@ impl Command {
         self.properties().votes
     }
 
-    /// Returns the longest TTL that this command sets on a lock key.
+    /// Returns the maximum TTL that this command sets on a lock key.
     pub fn ttl_max(&self) -> Option<Ttl> {
         self.properties().ttl_max
     }

@@ -88,7 +88,7 @@ pub fn classify(code: &str, text: &str) -> Fault {
     }
 }
 
-/// Classifies a generic `ERR` by its text. These texts are stable across Redis 6 to 8 and Valkey 7 to 9.
+/// Classifies a generic `ERR` by its text. These messages are stable across Redis 6 to 8 and Valkey 7 to 9.
 fn classify_err_text(text: &str) -> Fault {
     use FaultClass::{ForeignFormat, Operator, Permission, Transient, Unknown, Unsupported};
     let has = |part: &str| text.contains(part);

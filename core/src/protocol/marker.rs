@@ -1,7 +1,7 @@
 //! The restart marker: a key on each node that reveals whether the server has lost its data.
 //!
 //! A server that restarts without its data could grant a lock that it has already granted. The marker stores the *run*
-//! of the server (an ID of the server process), the longest TTL in use, and whether the node may vote. If the marker is
+//! of the server (an ID of the server process), the maximum TTL in use, and whether the node may vote. If the marker is
 //! missing or belongs to another run, the node does not vote until that TTL has passed.
 //!
 //! This file defines the input and the result of `scripts/marker.lua`. The `quorum` module compares the markers of all
@@ -22,9 +22,9 @@ pub struct MarkerUpdate {
     pub key: Arc<str>,
     /// The additional operation to perform.
     pub op: MarkerOp,
-    /// The longest TTL that this client uses. A voting node remembers it for as long as such a lease can live.
+    /// The maximum TTL that this client uses. A voting node remembers it for as long as such a lease can live.
     pub ttl: Ttl,
-    /// The longest TTL that any client is known to use. A node that has lost its data waits this long.
+    /// The maximum TTL that any client is known to use. A node that has lost its data waits this long.
     pub ttl_max: Ttl,
     /// A random ID, which becomes the node's ID if the node turns out to have lost its data.
     pub fresh_id: String,
@@ -48,7 +48,7 @@ pub enum MarkerOp {
         /// The IDs of all nodes at that time.
         with: Vec<String>,
     },
-    /// Lets the node vote once the longest TTL has passed since its data loss was detected.
+    /// Lets the node vote once the maximum TTL has passed since its data loss was detected.
     NotVoting {
         /// The node's ID when it was checked. The operation is ignored if the ID has changed.
         id: String,
@@ -66,7 +66,7 @@ pub enum MarkerState {
     New,
     /// The node had no marker, and none of the checked nodes shows earlier use.
     Blank,
-    /// The node restarted, and the other nodes have not been asked for their longest TTL yet.
+    /// The node restarted, and the other nodes have not been asked for their maximum TTL yet.
     Lost,
     /// The node restarted, and votes again when its waiting period ends.
     NotVoting,
@@ -83,9 +83,9 @@ pub struct Marker {
     pub id: String,
     /// The milliseconds until the node votes, by the server's clock.
     pub left_ms: u64,
-    /// The longest TTL that the node remembers, in milliseconds.
+    /// The maximum TTL that the node remembers, in milliseconds.
     pub ttl_max_ms: u64,
-    /// The longest TTL recorded in the current period, in milliseconds. Votes for a longer TTL do not count, because
+    /// The maximum TTL recorded in the current period, in milliseconds. Votes for a longer TTL do not count, because
     /// the node would forget that TTL while the lease is still live.
     pub recorded_ttl_ms: u64,
     /// The IDs of the blank nodes that were opened together with this one.

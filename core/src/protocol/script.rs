@@ -16,7 +16,7 @@ pub struct Script {
 /// Declares the scripts. By default a script is `lib.lua` followed by its file.
 ///
 /// * `alone` omits `lib.lua`.
-/// * `beside "file"` inserts another helper file after `lib.lua`.
+/// * `with "file"` inserts another helper file after `lib.lua`.
 /// * `after "file"` puts a fast path before `lib.lua`.
 ///
 /// A server recreates a script's functions on every call, so frequent cases avoid `lib.lua` or return before it.
@@ -26,7 +26,7 @@ macro_rules! scripts {
     (@body $file:literal after $common:literal) => {
         concat!(include_str!($common), include_str!("scripts/lib.lua"), include_str!($file))
     };
-    (@body $file:literal $(beside $more:literal)+) => {
+    (@body $file:literal $(with $more:literal)+) => {
         concat!(include_str!("scripts/lib.lua"), $(include_str!($more),)+ include_str!($file))
     };
     ($( $(#[$doc:meta])* $name:ident = $file:literal $($how:ident $($common:literal)?)*; )*) => { $(
@@ -63,13 +63,13 @@ scripts! {
     /// Releases locks if only a compare-and-delete is needed.
     DELETE = "scripts/delete.lua" alone;
     /// Renews a batch of leases.
-    EXTEND = "scripts/extend.lua" beside "scripts/sequence.lua";
+    EXTEND = "scripts/extend.lua" with "scripts/sequence.lua";
     /// Renews a batch of leases if only the expiries change.
     RENEW = "scripts/renew.lua" alone;
     /// Raises fencing counters.
     RAISE = "scripts/raise.lua";
     /// Transfers a lock to the adopter of a ticket.
-    ADOPT = "scripts/adopt.lua" beside "scripts/ticket.lua";
+    ADOPT = "scripts/adopt.lua" with "scripts/ticket.lua";
     /// Rolls back an adoption.
     UNADOPT = "scripts/unadopt.lua" alone;
     /// Reads the state of a mutex or semaphore.
@@ -77,25 +77,25 @@ scripts! {
     /// Reads and updates the restart marker.
     MARKER = "scripts/marker.lua" alone;
     /// Acquires a read/write lock.
-    SHARED_CLAIM = "scripts/shared_claim.lua" beside "scripts/shared.lua";
+    SHARED_CLAIM = "scripts/shared_claim.lua" with "scripts/shared.lua";
     /// Releases a read/write lock.
-    SHARED_RELEASE = "scripts/shared_release.lua" beside "scripts/shared.lua";
+    SHARED_RELEASE = "scripts/shared_release.lua" with "scripts/shared.lua";
     /// Renews leases of read/write locks.
-    SHARED_EXTEND = "scripts/shared_extend.lua" beside "scripts/shared.lua" beside "scripts/sequence.lua";
+    SHARED_EXTEND = "scripts/shared_extend.lua" with "scripts/shared.lua" with "scripts/sequence.lua";
     /// Downgrades a read/write lock, or rolls back an upgrade.
-    SHARED_SHIFT = "scripts/shared_shift.lua" beside "scripts/shared.lua";
+    SHARED_SHIFT = "scripts/shared_shift.lua" with "scripts/shared.lua";
     /// Raises the fencing counter of a read/write lock.
-    SHARED_RAISE = "scripts/shared_raise.lua" beside "scripts/shared.lua";
+    SHARED_RAISE = "scripts/shared_raise.lua" with "scripts/shared.lua";
     /// Registers a waiting writer.
-    SHARED_INTEND = "scripts/shared_intend.lua" beside "scripts/shared.lua";
+    SHARED_INTEND = "scripts/shared_intend.lua" with "scripts/shared.lua";
     /// Leaves the queue of a read/write lock.
-    SHARED_LEAVE = "scripts/shared_leave.lua" beside "scripts/shared.lua";
+    SHARED_LEAVE = "scripts/shared_leave.lua" with "scripts/shared.lua";
     /// Transfers a read/write lock to the adopter of a ticket.
-    SHARED_ADOPT = "scripts/shared_adopt.lua" beside "scripts/shared.lua" beside "scripts/ticket.lua";
+    SHARED_ADOPT = "scripts/shared_adopt.lua" with "scripts/shared.lua" with "scripts/ticket.lua";
     /// Rolls back the adoption of a read/write lock.
-    SHARED_UNADOPT = "scripts/shared_unadopt.lua" beside "scripts/shared.lua";
+    SHARED_UNADOPT = "scripts/shared_unadopt.lua" with "scripts/shared.lua";
     /// Lists the holders of a read/write lock.
-    SHARED_INSPECT = "scripts/shared_inspect.lua" beside "scripts/shared.lua";
+    SHARED_INSPECT = "scripts/shared_inspect.lua" with "scripts/shared.lua";
     /// Detects a proxy that sends scripts to different servers.
     ROUTING = "scripts/routing.lua" alone;
     /// Detects which commands the ACL allows.

@@ -1,5 +1,7 @@
-//! The trial lock of `health`: acquires, renews and releases a reserved key with the same commands and scripts as a real
-//! mutex, so that the trial fails if locking would.
+//! The trial lock of the `health` check.
+//!
+//! A trial acquires, renews and releases a reserved key with the same commands and scripts as a real mutex. It
+//! therefore fails whenever locking would, for example because of a missing ACL permission.
 
 use crate::error::{Fault, FaultClass};
 use crate::protocol::capabilities::Capabilities;

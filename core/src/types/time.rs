@@ -61,7 +61,7 @@ pub trait Clock: Send + Sync + 'static {
     /// Returns this machine's Unix time in microseconds.
     fn wall_micros(&self) -> u64;
 
-    /// Returns the longest time that the engine may sleep between two clock checks. Timers can pause during system
+    /// Returns the maximum time that the engine may sleep between two clock checks. Timers can pause during system
     /// suspend, so a longer sleep would delay the report of a lost lease after a resume.
     fn max_sleep(&self) -> Duration;
 }

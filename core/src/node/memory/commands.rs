@@ -33,8 +33,8 @@ impl Server for Commands<'_> {
             [b"GET", key] => bulk(self.text(key)?),
             // MGET returns nil for a key of another type.
             [b"MGET", ref keys @ ..] => {
-                let texts = keys.iter().map(|key| bulk(self.text(key).ok().flatten()));
-                list(texts)
+                let values = keys.iter().map(|key| bulk(self.text(key).ok().flatten()));
+                list(values)
             }
             [b"SET", key, value, ref options @ ..] => self.set(key, value, options)?,
             [b"MSETEX", count, ref rest @ ..] => self.msetex(integer(count)?, rest)?,

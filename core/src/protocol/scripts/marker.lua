@@ -2,14 +2,14 @@
 -- run is the ID of one server process. See "The marker" in docs/wire-format.md.
 -- KEYS 1 marker
 -- ARGV 1 'look' | 'open' | 'guard' | 'admit'  2 run, '?run' if a proxy may have switched servers, or ''
---      3 durable: '1', '0' or '' = unknown  4 longest TTL of any client, in ms  5 new node ID if data was lost
+--      3 durable: '1', '0' or '' = unknown  4 maximum TTL of any client, in ms  5 new node ID if data was lost
 --      6 expected node ID  7 'open': IDs opened together, 'guard': '1' = other nodes show earlier use
---      8 longest TTL of this client, in ms  9 newest format that the client reads
--- -> {state, ID, ms until it votes, longest TTL, IDs opened together, run or '-', 1 = two runs alternate,
---     longest TTL for which votes count} | {'newer', required format or 0}
+--      8 maximum TTL of this client, in ms  9 newest format that the client reads
+-- -> {state, ID, ms until it votes, maximum TTL, IDs opened together, run or '-', 1 = two runs alternate,
+--     maximum TTL for which votes count} | {'newer', required format or 0}
 -- States: n new  b blank  l lost  g guarded  o open (votes)
 -- Value: 'state id run ttl seen keeps ids[ was:runs] told:since,ttl[ needs:format]'. `seen` is when data loss was
--- detected, `keeps` is durability, `was` lists replaced runs (latest first), and `told` is the longest TTL recorded in
+-- detected, `keeps` is durability, `was` lists replaced runs (latest first), and `told` is the maximum TTL recorded in
 -- the current period. Unknown trailing fields are preserved.
 local function is_start(run)
   return string.match(run, '^start:(%d+)$')
@@ -94,7 +94,7 @@ if state == 'o' then
     -- Older clients are connected. Each new period costs them a write, which a full server rejects, so wait longer.
     ends = ends + 3600000
   elseif ttl_now < told then
-    -- Let a client with the longest TTL start the next period, so that its TTL is always recorded.
+    -- Let a client with the maximum TTL start the next period, so that its TTL is always recorded.
     ends = ends + told / 2
   end
   if now >= ends then ttl, told, since, seen = told, ttl_now, now, FAR end
