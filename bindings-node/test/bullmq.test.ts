@@ -208,7 +208,7 @@ test('a job that waited longer than its ticket fails if asked, and says what to 
   await expire(job.data.quorlock.ticket ?? '')
   line.work(() => Promise.resolve(), { whenExpired: 'fail' })
   const failed = await line.until(job.id, 'failed', 'completed')
-  assert.match(failed.failedReason, /run out or was released.*ttlMs.*whenExpired: 'acquire'/)
+  assert.match(failed.failedReason, /has expired or was released.*ttlMs.*whenExpired: 'acquire'/)
   assert.equal(failed.attemptsMade, 1, 'another try would find the same')
 })
 

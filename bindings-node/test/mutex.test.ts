@@ -242,7 +242,7 @@ test('whoever waits for a lock of its own client is told so', async () => {
     const other = new Client(nodes, { waitMs: 0 }).mutex('a')
     await assert.rejects(
       client.mutex('a').using(() => other.acquire()),
-      (error) => error instanceof LockContendedError && error.message.includes('this very process'),
+      (error) => error instanceof LockContendedError && error.message.includes('in this process'),
     )
   }
 })

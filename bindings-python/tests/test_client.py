@@ -211,22 +211,22 @@ def test_asking_whether_it_is_locked(client: Client, memory: list[str]) -> None:
 
 def test_who_holds_it_in_this_very_process_is_said(client: Client, memory: list[str]) -> None:
     with client.mutex("a"):
-        with pytest.raises(LockTimeoutError, match=r"this very client has it.*reenter\(\)"):
+        with pytest.raises(LockTimeoutError, match=r"on the same client.*reenter\(\)"):
             client.mutex("a").acquire(timeout=0.01)
-        with pytest.raises(LockContendedError, match="this very client has it"):
+        with pytest.raises(LockContendedError, match="on the same client"):
             client.multi(["b", "a"]).acquire(timeout=0)
-        with Client(memory) as other, pytest.raises(LockContendedError, match="of this very process"):
+        with Client(memory) as other, pytest.raises(LockContendedError, match="in this process"):
             other.mutex("a").acquire(timeout=0)
-    with client.rwlock("a").read(), pytest.raises(LockContendedError, match="this very client"):
+    with client.rwlock("a").read(), pytest.raises(LockContendedError, match="on the same client"):
         client.rwlock("a").write().acquire(timeout=0)
-    with client.semaphore("a", 1), pytest.raises(LockContendedError, match="this very client"):
+    with client.semaphore("a", 1), pytest.raises(LockContendedError, match="on the same client"):
         client.semaphore("a", 1).acquire(timeout=0)
 
 
 def test_who_upgrades_is_not_in_its_own_way(client: Client, memory: list[str]) -> None:
     with Client(memory) as other, other.rwlock("a").read(), client.rwlock("a").read() as guard:
-        # Not "this very client", which has it as well.
-        with pytest.raises(LockContendedError, match="another client of this very process"):
+        # Not "on the same client", which has it as well.
+        with pytest.raises(LockContendedError, match="another client in this process"):
             guard.upgrade(0)
         guard.check()
 

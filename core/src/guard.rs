@@ -600,7 +600,7 @@ fn check_completed(released: &Released, node_count: usize) -> Result<()> {
         Released::Released | Released::StillHeld => Ok(()),
         Released::AlreadyExpired => Err(Error::new(
             ErrorKind::LeaseLost,
-            "the lease was gone before the nodes were told that the job is done",
+            "the lock expired before the job was recorded as done, so the job may run again",
         )),
         Released::Unknown(outcomes) => Err(Error::new(
             ErrorKind::QuorumUnavailable,

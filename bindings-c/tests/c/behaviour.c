@@ -242,7 +242,7 @@ static void a_waiting_call_is_given_up_from_another_thread(void) {
     for (int i = 0; i < 3; i++) {
         pthread_join(threads[i], NULL);
         CHECK(waiters[i].status == QUORLOCK_CANCELLED && waiters[i].guard == NULL);
-        CHECK(strstr(waiters[i].code, "gave up") != NULL);
+        CHECK(strstr(waiters[i].code, "was cancelled") != NULL);
     }
     CHECK(now_ms() - before < 5000);
     /* It stays cancelled, and again changes nothing. */
@@ -344,7 +344,7 @@ static void a_ticket_that_ran_out_says_so(void) {
         }
         EXPECT(QUORLOCK_NOT_HELD, quorlock_client_adopt(client, ticket, NULL, &none));
         CHECK(same(last_error().ticket_state, "expired"));
-        CHECK(strstr(last_error().message, "run out") != NULL);
+        CHECK(strstr(last_error().message, "has expired") != NULL);
         OK(quorlock_guard_check(other));
         OK(quorlock_guard_free(other));
         OK(quorlock_ticket_free(ticket));

@@ -267,7 +267,7 @@ impl Acquisition {
                 Err(self.report_failure(error, Vec::new()))
             }
             _ => {
-                let reason = "other callers of this client were first";
+                let reason = "earlier calls on the same client are still waiting for the lock";
                 Err(self.contention_error(Vec::new(), reason))
             }
         }
@@ -615,13 +615,15 @@ impl Acquisition {
     pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
         let outcomes = failure.outcomes.clone();
         match &failure.reason {
-            FailReason::Vote(VoteFailure::Contended) => {
-                self.contention_error(outcomes, "somebody else has it")
-            }
+            FailReason::Vote(VoteFailure::Contended) => self.contention_error(
+                outcomes,
+                "another client holds the lock or is ahead in the queue",
+            ),
             // The queue node has a key of another type under this name, so another program holds the lock.
-            FailReason::QueueNodeFailed if failure.refusals.foreign => {
-                self.contention_error(outcomes, "somebody else has it")
-            }
+            FailReason::QueueNodeFailed if failure.refusals.foreign => self.contention_error(
+                outcomes,
+                "another client holds the lock or is ahead in the queue",
+            ),
             FailReason::ValidityExpired => {
                 let error = Error::new(ErrorKind::QuorumUnavailable, GRANTED_TOO_LATE);
                 self.report_failure(error, outcomes)
@@ -644,7 +646,7 @@ impl Acquisition {
             return self.report_failure(Error::new(ErrorKind::Contended, reason), outcomes);
         }
         let message = format!(
-            "not acquired within {} ms: {reason}",
+            "timed out after {} ms: {reason}",
             self.options.wait.as_millis()
         );
         self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)

@@ -190,7 +190,7 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
     match reason {
         AdoptFailReason::Spent => not_held(
             TicketState::Spent,
-            "the ticket was used and its work is done: a duplicate can stop",
+            "the ticket was already used and its work is done. Skip this duplicate",
         ),
         AdoptFailReason::Adopted => not_held(
             TicketState::Adopted,
@@ -198,20 +198,20 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::NewerFormat => not_held(
             TicketState::Adopted,
-            "a newer version of Quorlock is at work, and this one cannot read what has become of the ticket there",
+            "a newer version of Quorlock wrote this ticket's state, and this version cannot read it. \
+             Upgrade this worker",
         ),
         AdoptFailReason::Overtaken => not_held(
             TicketState::Expired,
-            "the lease of this ticket has run out, and somebody else holds the lock: acquire it afresh",
+            "the ticket has expired, and another client holds the lock. Acquire the lock again",
         ),
         AdoptFailReason::Expired => not_held(
             TicketState::Expired,
-            "the lease of this ticket has run out or was released, if these are the nodes that it was made on: acquire the \
-             lock afresh",
+            "the ticket has expired or was released, or it was created on different nodes. Acquire the lock again",
         ),
         AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
             ErrorKind::Contended,
-            "several adopters of this ticket split the votes",
+            "several clients tried to adopt this ticket concurrently, and none reached a majority. Try again",
         ),
         AdoptFailReason::NoQuorum(
             FailReason::Vote(VoteFailure::Unavailable | VoteFailure::Permanent)

@@ -25,7 +25,7 @@ use crate::runtime::locked;
 use crate::types::Mode;
 
 /// The action that [`Lease::check_not_reentered`] names in its error.
-const MODE_CHANGE_ACTION: &str = "its mode changes";
+const MODE_CHANGE_ACTION: &str = "upgrading or downgrading it";
 
 /// Upgrades `lease` to write mode, waiting up to `options.wait` for readers. A plain reader gets only one attempt,
 /// because two waiting readers would deadlock.
@@ -109,7 +109,7 @@ pub(crate) async fn try_upgrade(
         }
     };
     if rollback.mode == Mode::Read && !options.wait.is_zero() {
-        let message = "it was downgraded while it waited to be upgraded";
+        let message = "the lock was downgraded while this call was waiting to upgrade it";
         return Err(fatal_failure(Error::new(ErrorKind::NotHeld, message)));
     }
     let target = ClaimTarget {

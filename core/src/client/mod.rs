@@ -349,7 +349,7 @@ impl Client {
         // Use the newest list, which includes a node that `change_nodes` is still adding.
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         if nodes.env.markers.is_none() {
-            let message = "no node is kept from voting: restart_guard is off, or auto with fewer than three nodes";
+            let message = "does not need to be admitted, because restart_guard is off (auto is off with fewer than three nodes)";
             return Err(Error::invalid("node", message));
         }
         // Normalize the URL, so that it matches with or without a password.
@@ -360,7 +360,12 @@ impl Client {
                     .as_deref()
                     .is_ok_and(|wanted| wanted == one.address())
         });
-        let unknown = || Error::invalid("node", "is none of the nodes of this client");
+        let unknown = || {
+            Error::invalid(
+                "node",
+                "is not one of this client's nodes. Use an address from the health report",
+            )
+        };
         Ok((nodes, index.ok_or_else(unknown)?))
     }
 

@@ -22,7 +22,7 @@ use crate::runtime::locked;
 use crate::types::{Ticket, TicketId, Ttl};
 
 /// The action that [`Lease::check_not_reentered`] names in its error.
-const DETACH_ACTION: &str = "it is handed over";
+const DETACH_ACTION: &str = "detaching it";
 
 /// Renews `lease` now. If `ttl` is given, it becomes the lease's TTL.
 pub(crate) async fn extend(lease: &Arc<Lease>, ttl: Option<Ttl>) -> Result<()> {
@@ -50,7 +50,7 @@ pub(crate) async fn detach(
     let annotate = |error| lease.annotate("detach", error);
     lease.check_not_reentered(DETACH_ACTION).map_err(annotate)?;
     if lease.options.once_retention_ms.is_some() {
-        let error = Error::invalid("guard", "a job that runs once cannot be handed over");
+        let error = Error::invalid("guard", "the lock of a run-once job cannot be detached");
         return Err(annotate(error));
     }
     let nodes = &lease.context.nodes;

@@ -32,8 +32,8 @@ pub(crate) fn describe_local_holder(
 ) -> Option<&'static str> {
     if holds(client, keys, own_lease) {
         return Some(
-            "this very client has it, in another call: work that has it already gets it again by its guard's reenter(); \
-             work with several locks takes them in the same order everywhere",
+            "the lock is held by another call on the same client. If that call is waiting for this one, \
+             use guard.reenter() for nested locking, and always acquire multiple locks in the same order",
         );
     }
     let others: Vec<_> = {
@@ -46,7 +46,7 @@ pub(crate) fn describe_local_holder(
     others
         .iter()
         .any(conflicts)
-        .then_some("another client of this very process has it")
+        .then_some("the lock is held by another client in this process")
 }
 
 fn holds(client: &LeaseContext, keys: &Keys, except: Option<u64>) -> bool {

@@ -57,7 +57,9 @@ impl LocalQueues {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             return Err(Error::new(
                 ErrorKind::Contended,
-                format!("{limit} callers of this client wait already"),
+                format!(
+                    "too many waiting calls: this client already has {limit}, which is its waiters_max"
+                ),
             ));
         }
         let mut queues = locked(&self.queues);

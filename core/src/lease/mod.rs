@@ -250,7 +250,10 @@ impl Lease {
     pub(crate) fn ended_error(&self) -> Error {
         match self.status() {
             LeaseStatus::Lost(loss) => self.lost_error(loss),
-            _ => Error::new(ErrorKind::NotHeld, "it was released or handed over"),
+            _ => Error::new(
+                ErrorKind::NotHeld,
+                "the lock was already released or detached",
+            ),
         }
     }
 
@@ -267,7 +270,7 @@ impl Lease {
         if locked(&self.state).guards <= 1 {
             return Ok(());
         }
-        let message = format!("the lock was re-entered: release the other guards before {action}");
+        let message = format!("the lock was re-entered. Release its other guards before {action}");
         Err(Error::invalid("guard", message))
     }
 

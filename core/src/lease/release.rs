@@ -61,7 +61,7 @@ impl Share {
     pub(crate) fn reenter(&self) -> Result<Share> {
         let mut state = locked(&self.lease.state);
         if state.end.is_some() || state.lease.status() != LeaseStatus::Held {
-            return Err(Error::new(ErrorKind::NotHeld, "it has ended"));
+            return Err(Error::new(ErrorKind::NotHeld, "the lock is no longer held"));
         }
         state.guards += 1;
         state.shares += 1;
@@ -251,7 +251,10 @@ impl Lease {
             }
             Some(released) => Ok(released),
             None => {
-                let error = Error::new(ErrorKind::NotHeld, "it was handed over");
+                let error = Error::new(
+                    ErrorKind::NotHeld,
+                    "the lock was detached, so only the adopter of its ticket can release it",
+                );
                 Err(self.annotate("release", error))
             }
         }

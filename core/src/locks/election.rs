@@ -145,7 +145,10 @@ impl Election {
                 Some(limit) => timeout(limit, candidate.wait_until_leader())
                     .await
                     .unwrap_or_else(|_| {
-                        let message = format!("not elected within {} ms", limit.as_millis());
+                        let message = format!(
+                            "timed out after {} ms waiting to become leader",
+                            limit.as_millis()
+                        );
                         Err(Error::new(ErrorKind::Timeout, message))
                     }),
             };
@@ -403,7 +406,12 @@ impl Candidate {
     /// Cancels the campaign, and returns the current term's guard.
     fn stop(&self) -> Option<Guard> {
         let mut state = locked(&self.state);
-        let resigned = || Error::new(ErrorKind::NotHeld, "it was resigned");
+        let resigned = || {
+            Error::new(
+                ErrorKind::NotHeld,
+                "this candidate has resigned from the election",
+            )
+        };
         state.stopped.get_or_insert_with(resigned);
         let (campaign, term) = (state.campaign.take(), state.term.take());
         drop(state);

@@ -48,7 +48,7 @@ impl<T> Completer<T> {
         let abort = abort.unwrap_or_else(|| AbortHandle::new_pair().1);
         // Combinators store `operation` once. An async block would store it twice and double the task's size.
         Abortable::new(operation, abort).map(move |result| {
-            let cancelled = |_| Err(Error::new(ErrorKind::Cancelled, "the caller gave up"));
+            let cancelled = |_| Err(Error::new(ErrorKind::Cancelled, "the call was cancelled"));
             self.complete(result.unwrap_or_else(cancelled));
         })
     }
@@ -71,9 +71,12 @@ impl<T> Drop for Completer<T> {
             return;
         }
         let error = if std::thread::panicking() {
-            Error::new(ErrorKind::Internal, "the engine's task panicked")
+            Error::new(
+                ErrorKind::Internal,
+                "the call panicked inside Quorlock. This is a bug; please report it",
+            )
         } else {
-            let message = "the runtime that the client was given has been shut down";
+            let message = "the client's Tokio runtime was shut down. Create a new client";
             Error::new(ErrorKind::Closed, message)
         };
         call.finish(Err(error));
@@ -158,9 +161,10 @@ impl<T> Call<T> {
 
 pub(crate) fn forked_error() -> Error {
     let message = if has_lost_runtime() {
-        "belongs to an engine that this process has lost, by closing its descriptors or by a fork; make a new one"
+        "this object can no longer be used, because the process forked, closed Quorlock's file descriptors \
+         or lost Quorlock's background thread. Create a new one"
     } else {
-        "belongs to the parent of this forked process; make a new one here"
+        "this object belongs to the parent of this forked process. Create a new one in the child"
     };
     Error::new(ErrorKind::Forked, message)
 }
@@ -384,7 +388,7 @@ impl<T: Send> Cancel for Call<T> {
 fn already_consumed_error() -> Error {
     Error::new(
         ErrorKind::Internal,
-        "the result of this call was taken before",
+        "the result of this call was already consumed",
     )
 }
 

@@ -168,8 +168,12 @@ impl<T: Clone> ProcessLocal<T> {
         }
         // Another thread stored its value first.
         drop(fresh);
-        self.get()
-            .ok_or_else(|| Error::new(ErrorKind::Internal, "the value of this process vanished"))
+        self.get().ok_or_else(|| {
+            Error::new(
+                ErrorKind::Internal,
+                "the engine was lost while it was starting",
+            )
+        })
     }
 
     /// Returns true if a value was created in this epoch or an earlier one.

@@ -48,16 +48,16 @@ pub(crate) fn is_engine_thread() -> bool {
 /// Returns `InvalidArgument` if a blocking call on this thread would deadlock or stall an async runtime.
 pub(crate) fn check_may_block() -> Result<()> {
     if !HAS_THREADS {
-        let message = "a blocking call would wait for itself here: there are no threads";
+        let message = "blocking calls are not supported on this platform. Use the async API";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
     }
     if is_engine_thread() {
-        let message = "a blocking call on the engine's own thread would wait for itself; do not block in a callback";
+        let message = "a blocking call inside a Quorlock callback would deadlock. Make the call from another thread";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
     }
     if Handle::try_current().is_ok() && is_inside_task() {
-        let message = "a blocking call inside an async runtime would block it; use quorlock::Client there, \
-                       or spawn_blocking";
+        let message = "cannot make a blocking call inside an async runtime. Use the async quorlock::Client, \
+                       or move the call into spawn_blocking";
         return Err(Error::new(ErrorKind::InvalidArgument, message));
     }
     Ok(())
@@ -208,7 +208,9 @@ impl EngineRuntime {
         let failed = |what: &str| {
             Error::new(
                 ErrorKind::Internal,
-                format!("cannot start the engine's {what}"),
+                format!(
+                    "cannot start Quorlock's background {what}. Check the limits on threads and open files"
+                ),
             )
         };
         watch_descriptors().map_err(|_| failed("runtime"))?;

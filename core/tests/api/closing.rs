@@ -128,7 +128,7 @@ async fn whatever_races_with_it_ends_closed_or_gives_back() {
             // Not taken: its ticket is as good as before, or was given up and is not spent.
             match other.adopt(&ticket).await {
                 Ok(guard) => drop(guard.release().await.expect("held")),
-                Err(error) => assert!(error.message().contains("acquire the lock afresh")),
+                Err(error) => assert!(error.message().contains("Acquire the lock again")),
             }
         }
     }
@@ -162,7 +162,7 @@ async fn a_closed_client_does_not_use_a_ticket_up() {
             }
         };
         assert!(
-            error.message().contains("acquire the lock afresh"),
+            error.message().contains("Acquire the lock again"),
             "{given_up}: {error}"
         );
     }

@@ -224,7 +224,7 @@ async fn a_ticket_that_has_run_out_is_locked_afresh_and_used_up_with_that() {
     let ticket = guard.detach().await.expect("held");
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let error = worker.adopt(&ticket).await.expect_err("too late");
-    assert!(error.message().contains("run out"), "{error}");
+    assert!(error.message().contains("has expired"), "{error}");
     let afresh = || within(0).relock(true);
     let failed = worker.adopt_with(&ticket, afresh()).await.expect("free");
     assert!(failed.fencing_token() > guard.fencing_token());

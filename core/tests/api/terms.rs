@@ -185,9 +185,9 @@ async fn an_error_says_who_of_this_process_has_the_lock() {
     let once = || AcquireOptions::new().wait(Duration::ZERO);
     let guard = here.mutex("a").acquire(()).await.expect("free");
     let error = here.mutex("a").acquire(once()).await.expect_err("held");
-    assert!(error.message().contains("this very client"), "{error}");
+    assert!(error.message().contains("on the same client"), "{error}");
     let error = there.mutex("a").acquire(once()).await.expect_err("held");
-    assert!(error.message().contains("of this very process"), "{error}");
+    assert!(error.message().contains("in this process"), "{error}");
     let others = elsewhere.mutex("a").acquire(()).await.expect("free");
     drop((guard, others));
 }

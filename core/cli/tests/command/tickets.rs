@@ -79,7 +79,7 @@ fn a_ticket_lives_as_long_as_it_was_made_for() {
         "{refused:?}"
     );
     assert!(
-        refused.err.contains("acquire the lock afresh"),
+        refused.err.contains("Acquire the lock again"),
         "{refused:?}"
     );
     let adopted = adopt(&long, &["run", "--", "echo", "yes"]);

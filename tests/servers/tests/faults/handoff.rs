@@ -128,7 +128,7 @@ fn a_ticket_delivered_after_its_ttl_is_refused_as_expired() {
     eventually(LONG, "the keys run out", || {
         servers.iter().all(|server| value(server, "a").is_none())
     });
-    refused(client.adopt(&ticket), "run out");
+    refused(client.adopt(&ticket), "has expired");
     // Somebody else has it since.
     let guard = client.mutex("a").acquire(()).expect("free");
     assert_eq!(
