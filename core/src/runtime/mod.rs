@@ -7,6 +7,7 @@
 mod caller_poll;
 mod calls;
 mod eager_start;
+mod fd_guard;
 mod pending;
 mod process;
 mod system;
@@ -15,15 +16,14 @@ mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
 pub(crate) use calls::{CallStyle, Calls, check_open};
+pub use fd_guard::lose_engine;
+pub(crate) use fd_guard::{OnRuntimeLost, check_descriptors, notify_on_runtime_lost};
 pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
 pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
 pub(crate) use system::{SystemClock, SystemEntropy};
-pub use thread::lose_engine;
-pub(crate) use thread::{
-    Executor, OnRuntimeLost, check_descriptors, check_may_block, notify_on_runtime_lost,
-};
+pub(crate) use thread::{Executor, check_may_block};
 pub use watchdog::Pulse;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -20,9 +20,9 @@ use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 use crate::error::{Error, ErrorKind, Result};
 use crate::quorum::CallerPolled;
 use crate::runtime::caller_poll::record_engine_submission;
+use crate::runtime::fd_guard::StallDetector;
 use crate::runtime::locked;
 use crate::runtime::process::{ProcessEpoch, current_epoch, has_lost_runtime};
-use crate::runtime::thread::StallDetector;
 use crate::runtime::thread::check_may_block;
 
 /// How long a blocked caller waits between checks that the engine thread still responds.
