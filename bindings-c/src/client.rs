@@ -157,6 +157,8 @@ pub unsafe extern "C" fn quorlock_client_connect(
         // SAFETY: the same.
         let (builder, callbacks) = unsafe { given.builder() }?;
         keep_calm();
+        // C programs may close the library's descriptors. See "Closed descriptors" in the README.
+        engine::enable_fd_guard();
         let connected = builder.connect(urls);
         let client = connected.map_err(|error| given.as_typed(error))?;
         out.set(CLIENTS.insert(HeldClient { client, callbacks })?);

@@ -67,9 +67,9 @@ pub use crate::report::{
     Event, EventKind, FullInspection, Health, HeldSlot, Inspection, LockState, NodeHealth,
     NodeView, SharerView, Stats, Warning,
 };
-#[doc(hidden)]
-pub use crate::runtime::lose_engine;
 pub use crate::runtime::{Canceller, Pending, Process, Pulse};
+#[doc(hidden)]
+pub use crate::runtime::{enable_fd_guard, lose_engine};
 pub use crate::types::{Fencing, FencingToken, Mode, Ticket};
 pub use error::{
     Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Renamed, Result, TicketState,

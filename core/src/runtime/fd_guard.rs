@@ -5,19 +5,40 @@
 //! the same file. That check runs before each call, before a caller writes to a socket, and whenever the engine thread
 //! parks or wakes.
 //!
+//! The checks cost three or more system calls for each lock, and only the C library promises this protection. So they
+//! are off until [`enable_fd_guard`] is called. Fork detection (`process.rs`) is separate and always on.
+//!
 //! If the check fails, or the engine thread panics, the runtime is *lost*. It is then treated like state inherited
 //! through a fork: it is leaked, its leases are reported lost, and the next call starts a new runtime.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
 use tokio::runtime::Handle;
 
-use crate::platform::were_descriptors_closed;
+use crate::platform::{watch_descriptors, were_descriptors_closed};
 use crate::runtime::locked;
 use crate::runtime::process::advance_epoch;
 use crate::runtime::thread::{SHARED, is_engine_thread, spawn_engine_thread};
+
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
+/// Turns on the detection of closed file descriptors for this process and its forked children. Call it before the first
+/// client is created: an engine thread that is already running is not protected.
+pub fn enable_fd_guard() {
+    IS_ENABLED.store(true, Ordering::Release);
+}
+
+/// Opens the sentinel descriptor for a new runtime, if the guard is enabled. Without a sentinel, every check passes and
+/// makes no system call.
+pub(super) fn open_sentinel() -> io::Result<()> {
+    match IS_ENABLED.load(Ordering::Acquire) {
+        true => watch_descriptors(),
+        false => Ok(()),
+    }
+}
 
 /// Marks the runtime as lost if the program has closed its file descriptors. Runs before each call, so that the call
 /// uses a new runtime.
@@ -52,8 +73,11 @@ impl StallDetector {
     const IDLE_CHECKS_MAX: u32 = 8;
 
     /// Checks whether the engine thread has woken since the last check, and tries to wake it again. A busy thread
-    /// counts as responsive.
+    /// counts as responsive. Does nothing unless the guard is enabled.
     pub(crate) fn check(&mut self) {
+        if !IS_ENABLED.load(Ordering::Acquire) {
+            return;
+        }
         let Some(runtime) = SHARED.get() else {
             return;
         };

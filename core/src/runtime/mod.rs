@@ -16,8 +16,8 @@ mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
 pub(crate) use calls::{CallStyle, Calls, check_open};
-pub use fd_guard::lose_engine;
 pub(crate) use fd_guard::{OnRuntimeLost, check_descriptors, notify_on_runtime_lost};
+pub use fd_guard::{enable_fd_guard, lose_engine};
 pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
 pub use process::Process;

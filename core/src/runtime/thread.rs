@@ -19,13 +19,11 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::platform::{
-    HAS_THREADS, off_standard_streams, runtime_of_host, spawn_without_signals, watch_descriptors,
-};
+use crate::platform::{HAS_THREADS, off_standard_streams, runtime_of_host, spawn_without_signals};
 use crate::quorum::{CallerPolled, Spawn, Task};
 use crate::runtime::caller_poll::{CallerPolledTasks, caller_poll_in_order};
 use crate::runtime::eager_start::start_eagerly;
-use crate::runtime::fd_guard::RuntimeMonitor;
+use crate::runtime::fd_guard::{RuntimeMonitor, open_sentinel};
 use crate::runtime::process::ProcessLocal;
 
 /// The stack size of the engine thread. Engine code does not recurse deeply.
@@ -146,7 +144,7 @@ impl EngineRuntime {
                 ),
             )
         };
-        watch_descriptors().map_err(|_| failed("runtime"))?;
+        open_sentinel().map_err(|_| failed("runtime"))?;
         let monitor = Arc::<RuntimeMonitor>::default();
         let mut builder = Builder::new_current_thread();
         builder
