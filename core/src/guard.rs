@@ -511,7 +511,7 @@ impl Guard {
 
     /// Detaches like [`Guard::detach`], with a ticket that is valid for `ttl`, from 10 ms to 24 h.
     ///
-    /// Choose the longest time that the job may spend in its queue. If the lock's own TTL is longer, that TTL is used.
+    /// Choose a `ttl` that covers the wait in the job queue. If the lock's own TTL is longer, that TTL is used.
     ///
     /// # Errors
     /// `InvalidArgument` if `ttl` is out of range, and the errors of [`Guard::detach`].

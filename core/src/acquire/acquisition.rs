@@ -612,6 +612,7 @@ impl Acquisition {
         }
     }
 
+    /// Returns the error for a call whose last attempt ended with `failure`.
     pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
         let outcomes = failure.outcomes.clone();
         match &failure.reason {
@@ -637,6 +638,7 @@ impl Acquisition {
         Error::new(ErrorKind::QuorumUnavailable, message)
     }
 
+    /// Returns `Timeout`, or `Contended` if the wait is zero. Prefers naming a holder in this process over `reason`.
     fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
         let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
         let reason =
@@ -652,6 +654,7 @@ impl Acquisition {
         self.report_failure(Error::new(ErrorKind::Timeout, message), outcomes)
     }
 
+    /// Adds the call's context to `error`, and emits the failure event.
     pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
         let elapsed = self.engine.env.clock.now().since(self.started);
         let error = error

@@ -151,6 +151,7 @@ fn not_rwlock_error() -> Error {
     Error::invalid("guard", message)
 }
 
+/// Wraps `error` in a failure that the acquisition does not retry.
 fn fatal_failure(error: Error) -> ClaimFailure {
     early_failure(FailReason::Misconfigured(error))
 }

@@ -23,7 +23,7 @@ use crate::quorum::{
 };
 use crate::types::{Keys, Mode, RwState};
 
-/// The longest time between polls. Each poll keeps the waiter's position alive.
+/// The maximum time between polls. Each poll keeps the waiter's position alive.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between polls, for a waiter near the front that cannot receive notifications.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -272,6 +272,7 @@ impl Waiter {
         }
     }
 
+    /// Updates the position, the queue node to use and the backoff state after a failed attempt.
     pub(crate) fn record_failure(&mut self, queue_node: Option<usize>, failure: &ClaimFailure) {
         self.score = failure.refusals.score.or(self.score);
         // For a read/write lock, only the queue node knows who goes next after a release.

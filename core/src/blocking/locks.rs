@@ -1,6 +1,6 @@
 //! The blocking lock types, run-once job and election.
 //!
-//! Each wraps its async counterpart and has no state of its own. A method starts the async call and parks the thread
+//! Each wraps its async counterpart and adds no state. A method starts the async call and parks the thread
 //! until the call completes. Unlike the async versions, `using` and `run` cannot cancel work when the lock is lost.
 
 use std::time::Duration;
@@ -254,7 +254,7 @@ impl Election {
         self.wait_until_leader_within(limit)
     }
 
-    /// Queries the nodes for the leader's label. Returns `None` if there is no leader.
+    /// Queries the nodes for the leader's label. Returns `None` if no candidate leads.
     ///
     /// # Errors
     /// Same as [`crate::Election::leader`], and `InvalidArgument` inside an async task.

@@ -349,7 +349,8 @@ impl Client {
         // Use the newest list, which includes a node that `change_nodes` is still adding.
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         if nodes.env.markers.is_none() {
-            let message = "does not need to be admitted, because restart_guard is off (auto is off with fewer than three nodes)";
+            let message = "does not need to be admitted, because restart_guard is off \
+                           (auto is off with fewer than three nodes)";
             return Err(Error::invalid("node", message));
         }
         // Normalize the URL, so that it matches with or without a password.

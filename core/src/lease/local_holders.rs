@@ -49,6 +49,7 @@ pub(crate) fn describe_local_holder(
         .then_some("the lock is held by another client in this process")
 }
 
+/// Returns true if `client` holds a lease, other than `except`, on any of `keys`.
 fn holds(client: &LeaseContext, keys: &Keys, except: Option<u64>) -> bool {
     let overlaps = |held: &Keys| {
         held.queue_key() == keys.queue_key()

@@ -157,7 +157,8 @@ impl Lease {
             .min(acquired.deadline)
             .min(now + options.hold_max);
         let id = context.leases.next_id();
-        // After a relock, another majority than the one that granted the lock may have registered the worker lock.
+        // A relocked ticket registers its worker lock (the key that shows that its job is running) in a separate
+        // round, possibly on a different majority. So no node is known to have confirmed both.
         let registers_later =
             acquired.held.adopted().is_none() && acquired.held.worker_lock().is_some();
         let backed_by = match registers_later && acquired.nodes.quorum() < acquired.nodes.size() {
@@ -385,6 +386,7 @@ impl Lease {
         state.lease.status()
     }
 
+    /// Marks the lease as lost if its deadline has passed. Returns true if this call did so.
     fn expire(&self, state: &mut State) -> bool {
         let now = self.context.nodes.env.now();
         let reached_limit = self.options.renew && state.renewals >= self.options.renewals_max;

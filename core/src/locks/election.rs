@@ -140,7 +140,7 @@ impl Election {
             return Pending::ready(Err(forked_error()));
         };
         self.candidate.engine.calls.run(async move {
-            let won = match limit {
+            let result = match limit {
                 None => candidate.wait_until_leader().await,
                 Some(limit) => timeout(limit, candidate.wait_until_leader())
                     .await
@@ -152,11 +152,11 @@ impl Election {
                         Err(Error::new(ErrorKind::Timeout, message))
                     }),
             };
-            won.map_err(|error| candidate.annotate(error, "won"))
+            result.map_err(|error| candidate.annotate(error, "won"))
         })
     }
 
-    /// Queries the nodes for the leader's label, `host/pid/language/text`. Returns `None` if there is no leader.
+    /// Queries the nodes for the leader's label, `host/pid/language/text`. Returns `None` if no candidate leads.
     ///
     /// The leader may have changed by the time this returns.
     ///

@@ -159,6 +159,7 @@ impl<T> Call<T> {
     }
 }
 
+/// Returns the error for an object that belongs to an earlier [`ProcessEpoch`].
 pub(crate) fn forked_error() -> Error {
     let message = if has_lost_runtime() {
         "this object can no longer be used, because the process forked, closed Quorlock's file descriptors \
