@@ -23,8 +23,7 @@ use crate::acquire::waiter::{Waiter, WriteIntents};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::guard::Guard;
-use crate::lease::{HandedLock, Lease, LocalWaiter, local_holders};
+use crate::lease::{HandedLock, Lease, LocalWaiter, Share, local_holders};
 use crate::protocol::SpentTicket;
 use crate::quorum::{
     Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
@@ -99,7 +98,7 @@ pub(crate) async fn try_acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
     options: LeaseOptions,
-) -> Result<Option<Guard>> {
+) -> Result<Option<Share>> {
     let mut acquisition = Acquisition::new(engine, request.into(), options, "try_acquire");
     let Ok(local_waiter) = acquisition.join_queue() else {
         return Ok(acquisition.contended());
@@ -114,7 +113,7 @@ pub(crate) async fn try_acquire(
     acquisition.connect().await?;
     let _voting = acquisition.refresh_nodes();
     match acquisition.try_once().await {
-        Ok(acquired) => acquisition.create_guard(acquired, local_waiter).map(Some),
+        Ok(acquired) => acquisition.begin_lease(acquired, local_waiter).map(Some),
         Err(failure) => match acquisition.check_retryable(failure) {
             Ok(failure) if matches!(failure.reason, FailReason::Vote(VoteFailure::Contended)) => {
                 Ok(acquisition.contended())
@@ -130,7 +129,7 @@ pub(crate) async fn acquire(
     engine: Arc<Engine>,
     request: impl Into<LockRequest>,
     options: LeaseOptions,
-) -> Result<Guard> {
+) -> Result<Share> {
     let request = request.into();
     let operation = match request.consumes_ticket {
         Some(_) => "adopt",
@@ -177,7 +176,7 @@ pub(crate) async fn acquire(
             false => acquisition.attempt(Strategy::Newcomer).await,
         };
         match first {
-            Ok(acquired) => return acquisition.create_guard(acquired, local_waiter),
+            Ok(acquired) => return acquisition.begin_lease(acquired, local_waiter),
             Err(failure) => last = Some(acquisition.check_retryable(failure)?),
         }
     }
@@ -189,7 +188,7 @@ pub(crate) async fn acquire(
     // The next local caller can join the queue on the nodes while this one holds the lock.
     drop(turn);
     match source? {
-        LockSource::Nodes(acquired) => acquisition.create_guard(acquired, local_waiter),
+        LockSource::Nodes(acquired) => acquisition.begin_lease(acquired, local_waiter),
         LockSource::LocalHolder(handed) => Ok(acquisition.take_over(handed, local_waiter)),
     }
 }
@@ -467,7 +466,7 @@ impl Acquisition {
         }
     }
 
-    fn create_guard(&self, mut acquired: Acquired, local_waiter: LocalWaiter) -> Result<Guard> {
+    fn begin_lease(&self, mut acquired: Acquired, local_waiter: LocalWaiter) -> Result<Share> {
         if let Some((ticket, retention_ms)) = &self.request.consumes_ticket {
             acquired.held.ticket = Some(SpentTicket {
                 ticket: ticket.clone(),
@@ -486,7 +485,7 @@ impl Acquisition {
         self.engine
             .events
             .acquired(&self.request.keys, waited, self.attempts);
-        Ok(Guard::new(&self.engine, share))
+        Ok(share)
     }
 
     /// Retries until the lock is acquired or the deadline passes. Waits on the queue node, or with jittered backoff if
@@ -777,8 +776,8 @@ impl Acquisition {
         }
     }
 
-    /// Creates the guard for a handed-over lock, and reports the release and the acquisition as events.
-    pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Guard {
+    /// Takes the share of a handed-over lock, and reports the release and the acquisition as events.
+    pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Share {
         let HandedLock { share, held_for } = handed;
         share.lease.set_local_waiter(local_waiter);
         share.lease.check_remote_waiters();
@@ -786,6 +785,6 @@ impl Acquisition {
         events.released(keys, &Released::Released, Duration::ZERO, held_for);
         let waited = self.engine.env.clock.now().since(self.started);
         events.acquired(keys, waited, self.attempts);
-        Guard::new(&self.engine, share)
+        share
     }
 }

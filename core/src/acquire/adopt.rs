@@ -15,8 +15,7 @@ use crate::acquire::acquisition::{LockRequest, acquire};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result, TicketState};
-use crate::guard::Guard;
-use crate::lease::{Lease, extend};
+use crate::lease::{Lease, Share, extend};
 use crate::quorum::{
     AdoptFailReason, AdoptFailure, FailReason, GRANTED_TOO_LATE, VoteFailure, adopt as try_once,
     no_quorum_message, register_worker, retry_on_slow_nodes,
@@ -32,7 +31,7 @@ pub(crate) async fn adopt(
     (keys, options): (Keys, LeaseOptions),
     ticket: Ticket,
     relock: bool,
-) -> Result<Guard> {
+) -> Result<Share> {
     let nodes = &engine.membership;
     let started = nodes.env.clock.now();
     let deadline = match relock {
@@ -68,14 +67,13 @@ pub(crate) async fn adopt(
             Ok(acquired) => {
                 let share = Lease::begin(&engine.context, acquired, options, None)
                     .map_err(|closed| report_failure(closed, attempts, Vec::new()))?;
-                let guard = Guard::new(&engine, share);
-                let lease = guard.lease();
+                let lease = &share.lease;
                 if lease.held.ttl > options.ttl {
                     // The keys still have the ticket's TTL, which would block the lock for too long if this process
                     // crashed. If shortening it fails, the next renewal tries again.
                     drop(extend(lease, None).await);
                 }
-                if !guard.is_held() {
+                if !share.lease.is_held() {
                     return Err(report_failure(
                         rejection_error(
                             AdoptFailReason::NoQuorum(FailReason::ValidityExpired),
@@ -87,7 +85,7 @@ pub(crate) async fn adopt(
                 }
                 let waited = nodes.env.clock.now().since(started);
                 engine.events.adopted(&keys, waited, attempts);
-                return Ok(guard);
+                return Ok(share);
             }
             Err(failure) => failure,
         };
@@ -100,10 +98,10 @@ pub(crate) async fn adopt(
                 AdoptFailReason::Expired | AdoptFailReason::Overtaken
             )
         {
-            let guard = Box::pin(reacquire(&engine, &keys, &ticket, options, deadline)).await?;
-            match Box::pin(become_worker(&engine, &guard)).await {
-                Ok(()) => return Ok(guard),
-                // Dropping the guard releases the lock without marking the ticket as spent.
+            let share = Box::pin(reacquire(&engine, &keys, &ticket, options, deadline)).await?;
+            match Box::pin(become_worker(&engine, &share)).await {
+                Ok(()) => return Ok(share),
+                // Dropping the share releases the lock without marking the ticket as spent.
                 Err(rejected) => failure = rejected,
             }
         }
@@ -140,14 +138,14 @@ fn unanswered(error: &AdoptFailure) -> Option<&[NodeOutcome]> {
     is_unanswered.then_some(&error.outcomes)
 }
 
-/// Acquires the lock of an expired ticket, waiting until `deadline`. Releasing the guard marks the ticket as spent.
+/// Acquires the lock of an expired ticket, waiting until `deadline`. Releasing the lock marks the ticket as spent.
 async fn reacquire(
     engine: &Arc<Engine>,
     keys: &Keys,
     ticket: &Ticket,
     mut options: LeaseOptions,
     deadline: Instant,
-) -> Result<Guard> {
+) -> Result<Share> {
     // Any slots will do, but prefer the ticket's own: older clients detect a worker only there.
     engine.context.slot_hints.record_release(keys);
     let request = LockRequest {
@@ -166,15 +164,15 @@ async fn reacquire(
 }
 
 /// Checks the ticket again now that we hold the lock: another worker may have completed the job, or be running it.
-async fn become_worker(engine: &Engine, guard: &Guard) -> Result<(), AdoptFailure> {
+async fn become_worker(engine: &Engine, share: &Share) -> Result<(), AdoptFailure> {
     if engine.env.bugs.has(InjectedBug::RelockChecksTooEarly) {
         return Ok(());
     }
     let (list, _voting) = engine.membership.current_for_vote();
-    let held = &guard.lease().held;
+    let held = &share.lease.held;
     let round = || register_worker(&list, held);
     retry_on_slow_nodes(&list, held.ttl, round, unanswered).await?;
-    match guard.is_held() {
+    match share.lease.is_held() {
         true => Ok(()),
         false => Err(AdoptFailure {
             reason: AdoptFailReason::NoQuorum(FailReason::ValidityExpired),

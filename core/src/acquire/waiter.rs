@@ -335,8 +335,8 @@ impl Waiter {
         self.moves += 1;
     }
 
-    /// Returns `wanted`, or an earlier time if the position would expire by then. An attempt that waited for a slow node
-    /// has already used part of the heartbeat.
+    /// Returns `wanted`, or an earlier time if the position would expire by then. An attempt that waited for a slow
+    /// node has already used part of the heartbeat.
     pub(crate) fn poll_by(&self, wanted: Instant) -> Instant {
         match self.queued_on.is_empty() {
             true => wanted,

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::TryFutureExt;
 use tokio::time::Instant;
 
 use crate::config::{AcquireOptions, NodeAddress, Settings, node_change_wait, parse_nodes};
@@ -155,8 +156,9 @@ impl Client {
         };
         let call = ("adopt", Some(ticket.resource()));
         self.start_call(call, ready(), |engine, (wanted, ticket, relock)| {
-            let adopting = crate::acquire::adopt(engine.clone(), wanted, ticket, relock);
-            engine.calls.run(adopting)
+            let adopting = crate::acquire::adopt(Arc::clone(&engine), wanted, ticket, relock);
+            let calls = Arc::clone(&engine.calls);
+            calls.run(adopting.map_ok(move |share| Guard::new(&engine, share)))
         })
     }
 

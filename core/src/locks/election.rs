@@ -295,7 +295,8 @@ pub(super) async fn campaign(candidate: Arc<Candidate>) -> Result<()> {
             ..candidate.keys.clone().into()
         };
         match acquire(Arc::clone(engine), request, candidate.options).await {
-            Ok(term) => {
+            Ok(share) => {
+                let term = Guard::new(engine, share);
                 failed = 0;
                 let lease = Arc::clone(term.lease());
                 if !candidate.begin_term(term) {

@@ -6,7 +6,9 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::pin;
+use std::sync::Arc;
 
+use futures_util::TryFutureExt;
 use futures_util::future::{Either, select};
 
 use crate::acquire::{LockRequest, acquire, try_acquire};
@@ -216,10 +218,10 @@ impl<K> Lock<K> {
         let ready = self.request(options);
         self.client
             .start_call(call, ready, |engine, (request, lease_options)| {
-                engine.clone().calls.run_eager(
-                    (style, lease_options.ttl),
-                    acquire(engine, request, lease_options),
-                )
+                let calls = Arc::clone(&engine.calls);
+                let acquiring = acquire(Arc::clone(&engine), request, lease_options)
+                    .map_ok(move |share| Guard::new(&engine, share));
+                calls.run_eager((style, lease_options.ttl), acquiring)
             })
     }
 
@@ -237,10 +239,10 @@ impl<K> Lock<K> {
         let ready = self.request(options);
         self.client
             .start_call(call, ready, |engine, (request, lease_options)| {
-                engine.clone().calls.run_eager(
-                    (style, lease_options.ttl),
-                    try_acquire(engine, request, lease_options),
-                )
+                let calls = Arc::clone(&engine.calls);
+                let acquiring = try_acquire(Arc::clone(&engine), request, lease_options)
+                    .map_ok(move |share| share.map(|share| Guard::new(&engine, share)));
+                calls.run_eager((style, lease_options.ttl), acquiring)
             })
     }
 

@@ -179,7 +179,8 @@ async fn begin(
     }
     options.wait = call.1.saturating_duration_since(Instant::now());
     // From here on, an early return drops the guard, which releases the lock without recording the job.
-    let guard = acquire(Arc::clone(&engine), keys.clone(), options).await?;
+    let share = acquire(Arc::clone(&engine), keys.clone(), options).await?;
+    let guard = Guard::new(&engine, share);
     if engine.env.bugs.has(InjectedBug::OnceChecksTooEarly) {
         return Ok(Some(guard));
     }
