@@ -471,7 +471,7 @@ impl WriteIntents {
         self.send(&others, position.heartbeat_ms);
     }
 
-    fn send(&self, nodes: &[usize], beat_ms: u64) {
+    fn send(&self, nodes: &[usize], heartbeat_ms: u64) {
         let Some(waiter) = &self.waiter else {
             return;
         };
@@ -479,7 +479,7 @@ impl WriteIntents {
             keys: self.keys.clone(),
             waiter: waiter.clone(),
             upgrades: self.upgrades,
-            beat_ms,
+            heartbeat_ms,
         });
         for &node in nodes {
             self.nodes.send_and_forget(node, &command);

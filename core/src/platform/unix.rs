@@ -1,8 +1,8 @@
 //! The platform layer for Unix: the clock, the host name and Unix domain sockets.
 //!
 //! The engine runs inside other programs and must not interfere with them. Its threads therefore block all signals, and
-//! its sockets never take the descriptor of a standard stream. It can also detect that the program
-//! has closed its descriptors.
+//! its sockets never take the descriptor of a standard stream. The engine can also detect that the program has
+//! closed the engine's descriptors.
 
 use std::fs::File;
 use std::io;

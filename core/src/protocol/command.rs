@@ -92,7 +92,7 @@ pub enum Command {
         /// The ticket.
         ticket: TicketId,
         /// The TTL of the adopter's tombstone in milliseconds, or 0 for no tombstone.
-        tomb_ms: u64,
+        tombstone_ms: u64,
     },
     /// Applies a command to a read/write lock, for an owner in this state. The inner command is `Acquire`, `Poll`,
     /// `Leave`, `Release`, `RaiseFence`, `Adopt` or `Unadopt`.
@@ -106,7 +106,7 @@ pub enum Command {
         /// True if the waiter already holds the lock in upgradeable mode.
         upgrades: bool,
         /// How long the registration lasts, in milliseconds. 0 removes it.
-        beat_ms: u64,
+        heartbeat_ms: u64,
     },
     /// Switches to a weaker mode of a read/write lock, or rolls back an upgrade that did not reach a majority.
     Downgrade {
@@ -369,8 +369,10 @@ impl Command {
                 votes: true,
                 ..defaults(Some(keys))
             },
-            Command::WriteIntent { keys, beat_ms, .. } => Properties {
-                leaves_state: *beat_ms > 0,
+            Command::WriteIntent {
+                keys, heartbeat_ms, ..
+            } => Properties {
+                leaves_state: *heartbeat_ms > 0,
                 ..defaults(Some(keys))
             },
             Command::SetWaitingFlag { keys, .. } => Properties {
@@ -493,7 +495,7 @@ impl Command {
                 release.tombstone_ms = ms;
                 release.requeue.take_if(|position| !position.is_leaving());
             }
-            Command::Unadopt { tomb_ms, .. } => *tomb_ms = ms,
+            Command::Unadopt { tombstone_ms, .. } => *tombstone_ms = ms,
             _ => {}
         }
         command

@@ -46,14 +46,14 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         }
         Command::NotifyNext {
             keys,
-            even_if_locked: in_any_case,
+            even_if_locked,
         } => {
             for keys in keys.queue_keys() {
                 begin_leave(out, keys);
                 // An empty waiter makes the script notify the next waiter without removing one.
                 out.arg(b"");
                 channel_prefix_arg(out, keys, caps);
-                if *in_any_case {
+                if *even_if_locked {
                     out.arg(b"1");
                 }
             }
@@ -70,17 +70,18 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
         Command::Release(release) => release_script(out, release, caps),
         Command::Extend {
             leases,
-            restore_for: fill_in,
+            restore_for,
         } if !command.is_rwlock() => {
             if !caps.scripts {
                 plain::extend(out, leases);
                 return Ok(());
             }
-            if plain::can_use_pexpire(leases, fill_in.as_ref(), caps) {
+            if plain::can_use_pexpire(leases, restore_for.as_ref(), caps) {
                 plain::renew_with_pexpire(out, leases);
                 return Ok(());
             }
-            if caps.mget_in_scripts && plain::is_simple_renewal(leases, fill_in.as_ref(), caps) {
+            if caps.mget_in_scripts && plain::is_simple_renewal(leases, restore_for.as_ref(), caps)
+            {
                 renew(out, leases);
                 return Ok(());
             }
@@ -91,7 +92,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
                 let parts = lease.keys.parts().iter();
                 key_names.extend(parts.filter_map(|_| lease.sequence_key(caps)));
             }
-            let ticket = fill_in.iter().zip(leases.first());
+            let ticket = restore_for.iter().zip(leases.first());
             key_names.extend(
                 ticket.flat_map(|(ticket, lease)| {
                     lease.keys.late_command_markers(ticket, &lease.token)
@@ -112,21 +113,21 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             keys,
             token,
             to: fence,
-            must_increase: past,
+            must_increase,
         } => {
             let mut key_names = vec![caps.fence_key(keys)];
             key_names.extend(lock_keys(keys));
             out.call_script(&script::RAISE, key_names.iter());
             out.arg(token.as_bytes());
             out.number(*fence);
-            out.flag(*past);
+            out.flag(*must_increase);
             counter_args(out, keys, caps);
         }
         Command::Adopt {
             claim,
             from,
             ticket,
-            retention_ms: seen_ms,
+            retention_ms,
             takes_free,
         } => {
             let keys = &claim.keys;
@@ -137,7 +138,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.call_script(&script::ADOPT, key_names.iter());
             out.arg(from.as_bytes());
             claim_args(out, claim, caps);
-            out.number(*seen_ms);
+            out.number(*retention_ms);
             out.flag(keys.needs_worker_lock());
             out.flag(*takes_free);
             counter_args(out, keys, caps);
@@ -147,7 +148,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             from,
             to: adopter,
             ticket,
-            tomb_ms,
+            tombstone_ms,
         } => {
             let mut key_names = keys.late_command_markers(ticket, adopter).to_vec();
             key_names.extend(keys.worker_keys(ticket));
@@ -155,7 +156,7 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.call_script(&script::UNADOPT, key_names.iter());
             out.arg(from.as_bytes());
             out.arg(adopter.as_bytes());
-            out.number(*tomb_ms);
+            out.number(*tombstone_ms);
         }
         Command::Inspect { keys } if !caps.scripts => plain::inspect(out, keys),
         Command::Inspect { keys } => {

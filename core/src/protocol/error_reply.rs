@@ -107,10 +107,10 @@ fn classify_err_text(text: &str) -> Fault {
         }
     }
     if has("max number of clients") || has("max concurrent connections") {
-        let why = "the server has reached its connection limit. Raise maxclients, or upgrade the service plan";
-        Fault::refused(Transient, why)
-    } else if let Some(why) = plan_limit_message(text) {
-        Fault::refused(Operator, why)
+        let message = "the server has reached its connection limit. Raise maxclients, or upgrade the service plan";
+        Fault::refused(Transient, message)
+    } else if let Some(message) = plan_limit_message(text) {
+        Fault::refused(Operator, message)
     } else if has("can't run this command or subcommand")
         || has("executing the script")
         || has("ACL failure in script")
@@ -454,19 +454,21 @@ mod tests {
         let moved = || error("MOVED", "3999 127.0.0.1:6381");
         let ask = || error("ASK", "3999 ::1:6381");
         let followed = read(&[moved(), moved()])
-            .expect("a word")
+            .expect("a redirection")
             .expect("followed");
         assert_eq!(
             (followed.target.to_string(), followed.is_ask),
             ("127.0.0.1:6381".to_owned(), false)
         );
-        let followed = read(&[ask()]).expect("a word").expect("followed");
+        let followed = read(&[ask()]).expect("a redirection").expect("followed");
         assert_eq!(
             (followed.target.to_string(), followed.is_ask),
             ("[::1]:6381".to_owned(), true)
         );
         for responses in [vec![ask(), RespValue::Int(1)], vec![error("MOVED", "1")]] {
-            let fault = read(&responses).expect("a word").expect_err("not followed");
+            let fault = read(&responses)
+                .expect("a redirection")
+                .expect_err("not followed");
             assert_eq!(fault.class, FaultClass::Transient);
         }
         assert_eq!(read(&[RespValue::Int(1), error("CROSSSLOT", "")]), None);

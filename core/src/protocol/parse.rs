@@ -52,8 +52,8 @@ fn parse_main(
         }
         Command::Extend {
             leases,
-            restore_for: fill_in,
-        } if plain::can_use_pexpire(leases, fill_in.as_ref(), caps) => {
+            restore_for,
+        } if plain::can_use_pexpire(leases, restore_for.as_ref(), caps) => {
             return plain::parse_pexpire_renewal(leases, responses);
         }
         Command::Inspect { .. } if !caps.scripts => return plain::parse_view(responses),

@@ -74,10 +74,7 @@ pub(super) fn works_without_scripts(command: &Command, caps: &Capabilities) -> b
     match command {
         Command::Acquire(claim) => claim.is_plain(caps),
         Command::Release(release) => release.is_plain(caps),
-        Command::Extend {
-            restore_for: fill_in,
-            ..
-        } => fill_in.is_none(),
+        Command::Extend { restore_for, .. } => restore_for.is_none(),
         Command::Inspect { keys } => !keys.is_semaphore(),
         Command::Info
         | Command::RefreshInfo
@@ -185,7 +182,7 @@ pub(super) fn extend(out: &mut Encoded, leases: &[Renewal]) {
 /// cluster is excluded because it serves only single commands while a slot migrates.
 pub(super) fn is_simple_renewal(
     leases: &[Renewal],
-    fill_in: Option<&TicketId>,
+    restore_for: Option<&TicketId>,
     caps: &Capabilities,
 ) -> bool {
     let is_plain = |lease: &Renewal| {
@@ -194,16 +191,16 @@ pub(super) fn is_simple_renewal(
             && !lease.needs_script
             && !lease.is_numbered(caps)
     };
-    !caps.sharded && fill_in.is_none() && leases.iter().all(is_plain)
+    !caps.sharded && restore_for.is_none() && leases.iter().all(is_plain)
 }
 
 /// Returns true if the leases can be renewed by [`renew_with_pexpire`].
 pub(super) fn can_use_pexpire(
     leases: &[Renewal],
-    fill_in: Option<&TicketId>,
+    restore_for: Option<&TicketId>,
     caps: &Capabilities,
 ) -> bool {
-    caps.pexpire_gt && is_simple_renewal(leases, fill_in, caps)
+    caps.pexpire_gt && is_simple_renewal(leases, restore_for, caps)
 }
 
 /// Encodes `PEXPIRE … GT` for every key, followed by one `MGET` of the owners.

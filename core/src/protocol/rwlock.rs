@@ -79,7 +79,7 @@ pub(super) fn encode(
         Command::Release(release) => encode_release(out, state, release, caps),
         Command::Extend {
             leases,
-            restore_for: fill_in,
+            restore_for,
         } => {
             let mut key_names = Vec::with_capacity(3 + 3 * leases.len());
             key_names.extend(leases.first().map(|lease| caps.fence_key(&lease.keys)));
@@ -88,7 +88,7 @@ pub(super) fn encode(
                 key_names.extend([keys.exclusive(), keys.readers(), keys.operations()]);
             }
             key_names.extend(leases.iter().filter_map(|lease| lease.sequence_key(caps)));
-            let ticket = fill_in.iter().zip(leases.first());
+            let ticket = restore_for.iter().zip(leases.first());
             key_names.extend(
                 ticket.flat_map(|(ticket, lease)| {
                     lease.keys.late_command_markers(ticket, &lease.token)
@@ -107,19 +107,19 @@ pub(super) fn encode(
             keys,
             token,
             to,
-            must_increase: past,
+            must_increase,
         } => {
             call_script(out, caps, &script::SHARED_RAISE, keys, []);
             owner_args(out, token, state);
             out.number(*to);
-            out.flag(*past);
+            out.flag(*must_increase);
             counter_arg(out, keys, caps);
         }
         Command::Adopt {
             claim,
             from,
             ticket,
-            retention_ms: seen_ms,
+            retention_ms,
             takes_free,
         } => {
             let marks = claim.keys.late_command_markers(ticket, &claim.token);
@@ -129,7 +129,7 @@ pub(super) fn encode(
             out.number(claim.ttl.as_millis());
             proposal_arg(out, claim, caps);
             out.arg(from.as_bytes());
-            out.number(*seen_ms);
+            out.number(*retention_ms);
             out.flag(*takes_free);
             counter_arg(out, &claim.keys, caps);
         }
@@ -138,20 +138,20 @@ pub(super) fn encode(
             from,
             to,
             ticket,
-            tomb_ms,
+            tombstone_ms,
         } => {
             let marks = keys.late_command_markers(ticket, to);
             let marks = marks.into_iter().chain(keys.worker_keys(ticket));
             call_script(out, caps, &script::SHARED_UNADOPT, keys, marks);
             out.arg(from.as_bytes());
             out.arg(to.as_bytes());
-            out.number(*tomb_ms);
+            out.number(*tombstone_ms);
         }
         Command::WriteIntent {
             keys,
             waiter,
             upgrades,
-            beat_ms,
+            heartbeat_ms,
         } => {
             let kind = match upgrades {
                 true => WaiterKind::Upgrader,
@@ -159,7 +159,7 @@ pub(super) fn encode(
             };
             call_script(out, caps, &script::SHARED_INTEND, keys, []);
             out.arg(queue_member(waiter, kind, caps.wake).as_bytes());
-            out.number(*beat_ms);
+            out.number(*heartbeat_ms);
         }
         Command::Downgrade {
             keys,

@@ -38,16 +38,16 @@ pub(super) fn commands(
         queued_since: None,
         checks_flag: false,
     });
-    let renew = |by_script| Command::Extend {
+    let renew = |needs_script| Command::Extend {
         leases: vec![Renewal {
             keys: keys.clone(),
             token: token.clone(),
             ttl,
-            needs_script: by_script,
+            needs_script,
             sequence: 1,
             worker_lock: None,
             is_exact: false,
-            fence: fence.filter(|_| by_script),
+            fence: fence.filter(|_| needs_script),
             rw_state: None,
         }],
         restore_for: None,
@@ -100,7 +100,7 @@ fn classify_trial_error(code: &str, text: &str) -> Fault {
     if fault.class != FaultClass::ForeignFormat {
         return fault;
     }
-    let why = "WRONGTYPE: one of Quorlock's own keys (quorlock:fence or quorlock:trial) has another type. Delete \
+    let message = "WRONGTYPE: one of Quorlock's own keys (quorlock:fence or quorlock:trial) has another type. Delete \
                the key or use another key prefix";
-    Fault::refused(FaultClass::Operator, why)
+    Fault::refused(FaultClass::Operator, message)
 }

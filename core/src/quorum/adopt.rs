@@ -229,7 +229,7 @@ impl Drop for Adoption<'_> {
                 from: self.ticket.from.clone(),
                 to: held.token.clone(),
                 ticket: self.ticket.ticket.clone(),
-                tomb_ms: 0,
+                tombstone_ms: 0,
             }),
         ));
     }

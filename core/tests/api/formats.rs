@@ -112,8 +112,8 @@ impl Server {
         });
     }
 
-    fn release(&mut self, keys: &Keys, by: u8, tomb_ms: u64, spent: Option<SpentTicket>) {
-        self.run(Command::Release(release(keys, by, tomb_ms, spent)));
+    fn release(&mut self, keys: &Keys, by: u8, tombstone_ms: u64, spent: Option<SpentTicket>) {
+        self.run(Command::Release(release(keys, by, tombstone_ms, spent)));
     }
 
     /// The same about a read/write lock, by an owner that claims it in this mode.
@@ -146,12 +146,12 @@ fn place(number: u8) -> QueuePosition {
     }
 }
 
-fn release(keys: &Keys, by: u8, tomb_ms: u64, spent: Option<SpentTicket>) -> Release {
+fn release(keys: &Keys, by: u8, tombstone_ms: u64, spent: Option<SpentTicket>) -> Release {
     Release {
         keys: keys.clone(),
         token: owner(by),
         fence: None,
-        tombstone_ms: tomb_ms,
+        tombstone_ms,
         spent,
         wake: Wake::Skip,
         requeue: None,
@@ -253,7 +253,7 @@ fn stored(row: &Row) -> Value {
                 keys: lock,
                 waiter: place(5).waiter,
                 upgrades: true,
-                beat_ms: 600,
+                heartbeat_ms: 600,
             });
         }
         "an upgradeable beside a reader" => {

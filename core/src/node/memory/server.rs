@@ -49,10 +49,10 @@ impl MemoryServer {
         // The run ID only has to be unique within the process.
         static SERVERS: AtomicU64 = AtomicU64::new(0);
         let run_id = format!("memory-{}", SERVERS.fetch_add(1, Ordering::Relaxed));
-        let ahead_micros = clock.wall_micros().saturating_sub(elapsed_micros(&*clock));
+        let unix_offset_micros = clock.wall_micros().saturating_sub(elapsed_micros(&*clock));
         Arc::new(MemoryServer {
             clock,
-            unix_offset_micros: ahead_micros,
+            unix_offset_micros,
             run_id,
             inner: Mutex::default(),
         })
@@ -213,19 +213,19 @@ impl Node for MemoryNode {
     fn submit(&self, submission: Submission) {
         let Submission {
             command,
-            cancelled: void,
-            responder: answer,
+            cancelled,
+            responder,
             ..
         } = submission;
-        if void.is_set() && command.leaves_state() {
-            answer.respond(Err(Fault::refused(
+        if cancelled.is_set() && command.leaves_state() {
+            responder.respond(Err(Fault::refused(
                 FaultClass::Timeout,
                 "the attempt was cancelled before it was sent",
             )));
             return;
         }
         let result = self.server.run(&self.client, self.connection, &command);
-        answer.respond(result.unwrap_or_else(|| Err(closed())));
+        responder.respond(result.unwrap_or_else(|| Err(closed())));
     }
 
     fn connection_state(&self) -> watch::Receiver<ConnectionState> {

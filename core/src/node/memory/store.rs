@@ -20,7 +20,7 @@ use crate::types::is_own_format;
 pub struct MemoryStore {
     keys: Keyspace,
     /// The bug that a test has injected into the server's scripts, if any.
-    planted: InjectedBugs,
+    bugs: InjectedBugs,
 }
 
 impl MemoryStore {
@@ -64,7 +64,7 @@ impl MemoryStore {
         };
         let mut args = encoded.args_of(frame);
         let Some(script) = frame.script else {
-            if self.planted.has(InjectedBug::RenewalShortens) && args.last() == Some(&&b"GT"[..]) {
+            if self.bugs.has(InjectedBug::RenewalShortens) && args.last() == Some(&&b"GT"[..]) {
                 args.pop();
             }
             return commands
@@ -78,7 +78,7 @@ impl MemoryStore {
         let keys = keys.and_then(|count| count.parse().ok()).unwrap_or(0);
         let args = args.get(1..).and_then(|args| args.split_at_checked(keys));
         let (keys, arguments) = args.unwrap_or_default();
-        lua::run(script, &self.planted, [keys, arguments], &mut commands)
+        lua::run(script, &self.bugs, [keys, arguments], &mut commands)
     }
 }
 
@@ -98,9 +98,9 @@ pub struct LiveLock {
 #[cfg(any(test, feature = "testing"))]
 impl MemoryStore {
     /// Creates an empty store with an injected bug.
-    pub fn planted(planted: InjectedBugs) -> Self {
+    pub fn with_bugs(bugs: InjectedBugs) -> Self {
         MemoryStore {
-            planted,
+            bugs,
             ..MemoryStore::default()
         }
     }

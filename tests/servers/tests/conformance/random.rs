@@ -96,8 +96,8 @@ impl Random {
                 extend(leases, fill_in)
             }
             74..79 => {
-                let beat_ms = if self.one_in(3) { 0 } else { LONG_MS };
-                return intend(name, self.place().waiter, self.one_in(4), beat_ms);
+                let heartbeat_ms = if self.one_in(3) { 0 } else { LONG_MS };
+                return intend(name, self.place().waiter, self.one_in(4), heartbeat_ms);
             }
             79..86 => return shift(name, by, mode, op, self.one_in(2)),
             86..90 => raise(name, by, self.number(TOKEN_MAX)),

@@ -218,12 +218,12 @@ pub(crate) fn shared(mode: Mode, op: u64, step: Step) -> Step {
     }
 }
 
-pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, beat_ms: u64) -> Step {
+pub(crate) fn intend(name: &str, waiter: WaiterId, upgrades: bool, heartbeat_ms: u64) -> Step {
     Step::Run(Command::WriteIntent {
         keys: keys(name),
         waiter,
         upgrades,
-        beat_ms,
+        heartbeat_ms,
     })
 }
 
@@ -241,12 +241,12 @@ pub(crate) fn shift(name: &str, by: u64, mode: Mode, op: u64, undo: bool) -> Ste
     })
 }
 
-pub(crate) fn unadopt(name: &str, from: u64, to: u64, tomb_ms: u64) -> Step {
+pub(crate) fn unadopt(name: &str, from: u64, to: u64, tombstone_ms: u64) -> Step {
     Step::Run(Command::Unadopt {
         keys: keys(name),
         from: owner(from),
         to: owner(to),
         ticket: ticket(1),
-        tomb_ms,
+        tombstone_ms,
     })
 }

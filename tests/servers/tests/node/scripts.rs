@@ -358,12 +358,12 @@ async fn adoption_swaps_and_swaps_back() {
             RefusalKind::Missing
         );
         let first = counted(node.ask(fenced("t", &old, 40)).await);
-        let unadopt = |tomb_ms| Command::Unadopt {
+        let unadopt = |tombstone_ms| Command::Unadopt {
             keys: keys("t"),
             from: old.clone(),
             to: late.clone(),
             ticket: ticket.clone(),
-            tomb_ms,
+            tombstone_ms,
         };
         assert_eq!(
             node.ask(unadopt(60_000)).await,
@@ -382,7 +382,7 @@ async fn adoption_swaps_and_swaps_back() {
             from: old.clone(),
             to: new.clone(),
             ticket: ticket.clone(),
-            tomb_ms: 0,
+            tombstone_ms: 0,
         };
         assert_eq!(
             node.ask(back.clone()).await,

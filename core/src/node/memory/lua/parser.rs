@@ -46,8 +46,12 @@ fn tokens(mut text: &'static str) -> ParseResult<Vec<Token>> {
             let number = word.parse().map_err(|_| format!("invalid number {word}"))?;
             (Token::Number(number), word.len())
         } else if !word.is_empty() {
-            let is_mark = KEYWORDS.split(' ').any(|mark| mark == word);
-            let token = if is_mark { Token::Symbol } else { Token::Name };
+            let is_keyword = KEYWORDS.split(' ').any(|keyword| keyword == word);
+            let token = if is_keyword {
+                Token::Symbol
+            } else {
+                Token::Name
+            };
             (token(word), word.len())
         } else if let '\'' | '"' = first {
             let (inner, _) = text[1..].split_once(first).ok_or("unterminated string")?;

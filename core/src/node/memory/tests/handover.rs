@@ -12,13 +12,13 @@ fn adopt(from: u8, to: u8) -> Command {
     }
 }
 
-fn unadopt(from: u8, to: u8, tomb_ms: u64) -> Command {
+fn unadopt(from: u8, to: u8, tombstone_ms: u64) -> Command {
     Command::Unadopt {
         keys: keys(),
         from: token(from),
         to: token(to),
         ticket: ticket("t"),
-        tomb_ms,
+        tombstone_ms,
     }
 }
 

@@ -109,7 +109,7 @@ fn a_ticket_marked_in_another_way_is_not_taken_and_its_owner_does_not_come_back(
         from: token(1),
         to: token(2),
         ticket: ticket("t"),
-        tomb_ms: 0,
+        tombstone_ms: 0,
     };
     for keys in [keys(), door()] {
         let said = |command| match keys.is_rwlock() {
