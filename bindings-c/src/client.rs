@@ -14,9 +14,11 @@ use crate::credentials::Asker;
 use crate::handle::{Live, Table};
 use crate::outs::Out;
 use crate::pulse::Host;
-use crate::report::{Report, said};
+use crate::report::Report;
+use crate::report_fields::OwnedReport;
+use crate::report_structs::CEvent;
 use crate::status::Status;
-use crate::text::{given_all, micros, owned};
+use crate::text::given_all;
 use crate::wait::{wait, wait_or_cancel};
 
 /// A client of N independent servers.
@@ -48,47 +50,16 @@ pub(crate) fn client_of(handle: *const ClientHandle) -> Result<Arc<Live<HeldClie
     CLIENTS.get("client", handle)
 }
 
-/// One thing that happened to a lock of a client. The texts live until the callback returns.
-#[repr(C)]
-pub struct EventGiven {
-    /// The size of this struct in the library.
-    pub size: usize,
-    /// What happened: `acquired`, `contended`, `failed`, `renewed`, `lost`, `released`, `detached`,
-    /// `adopted`; `guarded` of a node that came back without its data and is not voting, `admitted` once
-    /// it votes again; `unverified` of one whose certificate is not checked, because `tls_verify` is 0;
-    /// `unshared` of an embedded node that is used in one of several processes; `warned` of what weakens
-    /// the locks on a node, once when the client is first connected to it; `node_lost` of one that cannot be reached or
-    /// used, `node_slow` of one whose votes come too late, and `node_back` once it votes again, and in time.
-    pub kind: *const c_char,
-    /// The resource; empty where it is about a node.
-    pub resource: *const c_char,
-    /// `failed`: the error's code. `lost`: the reason. `released`: `released`, `already_expired` or
-    /// `unknown`. `detached`: the ticket's id. `guarded`, `admitted`, `unverified`, `unshared`,
-    /// `node_lost`, `node_slow`, `node_back`: the node's address. `warned`: the warning as `quorlock_health_warning` names it. Else empty.
-    pub detail: *const c_char,
-    /// `acquired`, `adopted`, `failed`: time since the call. `renewed`: validity that was left.
-    /// `released`: how long the lock was held. `guarded`: until the node votes. `node_slow`: how
-    /// long its answers take. `node_back`: how long it was away or slow. Else 0.
-    pub span_us: u64,
-    /// Rounds tried; 0 where there are none.
-    pub attempts: u32,
-    /// `lost`: why nodes did not renew it, where that is the reason. `warned`: what is wrong with which node,
-    /// and what helps. `node_lost`, `node_slow`, `node_back`: what happened to which node, how many can vote, and how
-    /// many more may fail before no lock can be had. Else empty.
-    pub cause: *const c_char,
-}
-
 /// Told of everything that happens to a client's locks.
 ///
 /// It runs on the engine's thread or on a caller's, possibly on several at once; it must be short,
 /// must not wait, must not throw or `longjmp`. Functions that do not wait may be called; those that
 /// wait return `QUORLOCK_INVALID_ARGUMENT`.
-pub type EventCallback =
-    Option<unsafe extern "C" fn(event: *const EventGiven, user_data: *mut c_void)>;
+pub type EventCallback = Option<unsafe extern "C" fn(event: *const CEvent, user_data: *mut c_void)>;
 
 /// Where a client's events go.
 pub(crate) struct EventSink {
-    function: unsafe extern "C" fn(*const EventGiven, *mut c_void),
+    function: unsafe extern "C" fn(*const CEvent, *mut c_void),
     user_data: *mut c_void,
     door: Door,
 }
@@ -101,7 +72,7 @@ unsafe impl Sync for EventSink {}
 
 impl EventSink {
     pub(crate) fn new(
-        function: unsafe extern "C" fn(*const EventGiven, *mut c_void),
+        function: unsafe extern "C" fn(*const CEvent, *mut c_void),
         user_data: *mut c_void,
     ) -> Self {
         EventSink {
@@ -112,21 +83,8 @@ impl EventSink {
     }
 
     pub(crate) fn tell(&self, event: &Event) {
-        let texts = (
-            owned(event.kind.name()),
-            owned(&event.resource),
-            owned(&event.detail),
-            said(&event.cause),
-        );
-        let event = EventGiven {
-            size: size_of::<EventGiven>(),
-            kind: texts.0.as_ptr(),
-            resource: texts.1.as_ptr(),
-            detail: texts.2.as_ptr(),
-            span_us: micros(event.span),
-            attempts: event.attempts,
-            cause: texts.3.as_ptr(),
-        };
+        let owner = OwnedReport::<CEvent>::new(event);
+        let event = owner.get();
         self.door.pass(|| {
             // SAFETY: the function and its data are good until the client is freed, which shuts the
             // door and waits for this to end.

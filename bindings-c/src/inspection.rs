@@ -1,325 +1,161 @@
-//! Who holds a resource, node by node.
+//! The C functions that inspect a lock and read the result.
+//!
+//! The result is converted once and stored behind a handle, so the strings that the getters return stay valid until
+//! the handle is freed. The structs are generated, see `report_structs.rs`.
 
-use std::ffi::{CString, c_char};
-use std::mem::offset_of;
+use std::ffi::c_char;
 use std::sync::Arc;
 
-use engine::{FencingToken, Inspection, NodeView, SharerView};
+use engine::Inspection;
 
 use crate::boundary::boundary;
 use crate::client::{ClientHandle, client_of};
 use crate::handle::{Live, Table};
 use crate::outs::{Out, OutStruct};
-use crate::report::{Report, said};
-use crate::rwlock::Mode;
+use crate::report::Report;
+use crate::report_fields::OwnedReport;
+use crate::report_structs::{CInspectionInfo, CNodeView, CSharerView, CSlotView};
 use crate::status::Status;
-use crate::text::{given, millis, owned, pointer};
-use crate::versioned::Versioned;
+use crate::text::given;
 use crate::wait::wait;
 
-/// What the nodes showed of one resource at one moment.
+/// A snapshot of what the nodes store for one lock. Read it with `quorlock_inspection_read`.
 ///
-/// Threads: may be used by any number of threads at once. Fork: good in a child too.
+/// Threads: any number of threads may use it concurrently. Fork: it stays valid in the child.
 pub struct InspectionHandle {
     _opaque: [u8; 0],
 }
 
-/// What the nodes show together. Set `size` with `QUORLOCK_INSPECTION_INFO_INIT`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-pub struct InspectionInfo {
-    /// `sizeof(quorlock_inspection_info)`.
-    pub size: usize,
-    /// The resource.
-    pub resource: *const c_char,
-    /// The owner whose key a majority shows, as it labelled itself (`host/pid/language/text`);
-    /// `foreign` where another library wrote the key, `newer` where a newer version did; NULL where nobody
-    /// holds it.
-    pub holder: *const c_char,
-    /// Votes that make a majority.
-    pub quorum: usize,
-    /// How many nodes `quorlock_inspection_node` can read.
-    pub node_count: usize,
-    /// How many slots `quorlock_inspection_slot` can read: those of a semaphore that are taken.
-    pub slot_count: usize,
-    /// `free` or `held` if a quorum of nodes confirms it, otherwise `unknown`. `holder` alone is NULL both for a
-    /// free lock and during an outage. For a semaphore, `held` means that at least one permit is held.
-    pub state: *const c_char,
+static INSPECTIONS: Table<StoredInspection> = Table::new(5);
+
+/// The inspection behind an [`InspectionHandle`].
+struct StoredInspection {
+    info: OwnedReport<CInspectionInfo>,
+    nodes: Vec<OwnedReport<CNodeView>>,
+    slots: Vec<OwnedReport<CSlotView>>,
+    /// The holders of the read/write lock, with one list for each node.
+    sharers: Vec<Vec<OwnedReport<CSharerView>>>,
 }
 
-/// What one node shows. Set `size` with `QUORLOCK_NODE_VIEW_INIT`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-pub struct NodeViewGiven {
-    /// `sizeof(quorlock_node_view)`.
-    pub size: usize,
-    /// The node's address.
-    pub node: *const c_char,
-    /// The label of the owner; NULL where there is no key.
-    pub owner: *const c_char,
-    /// The class of the fault that kept it from answering; NULL where it answered.
-    pub fault: *const c_char,
-    /// A few words on the fault; NULL where it answered.
-    pub detail: *const c_char,
-    /// How long the key still lives; -1 where it is not known.
-    pub remaining_ms: i64,
-    /// Waiters in the queue there; -1 where the user may not ask.
-    pub waiters: i64,
-    /// The resource's fencing counter there; 0 where it is not known.
-    pub fencing_counter: u64,
-    /// The older name of `not_voting_ms`.
-    pub guarded_ms: i64,
-    /// Waiters for the read/write lock of the name; -1 where the user may not ask.
-    pub sharers_waiting: i64,
-    /// How many holders of that lock `quorlock_inspection_sharer` can read.
-    pub sharer_count: usize,
-    /// How long its answers do not count, where it came back without its data; -1 where they count.
-    pub not_voting_ms: i64,
+/// Stores an inspection and returns a new handle for it.
+pub(crate) fn inspection_handle(
+    inspection: Inspection,
+) -> Result<*mut InspectionHandle, Box<Report>> {
+    let sharers = inspection
+        .nodes
+        .iter()
+        .map(|node| OwnedReport::list(&node.sharers));
+    INSPECTIONS.insert(StoredInspection {
+        info: OwnedReport::new(&inspection),
+        nodes: OwnedReport::list(&inspection.nodes),
+        slots: OwnedReport::list(&inspection.slots),
+        sharers: sharers.collect(),
+    })
 }
 
-/// A slot of a semaphore that is taken. Set `size` with `QUORLOCK_SLOT_VIEW_INIT`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-pub struct SlotViewGiven {
-    /// `sizeof(quorlock_slot_view)`.
-    pub size: usize,
-    /// The label of the owner whose key a majority shows.
-    pub holder: *const c_char,
-    /// The slot's number.
-    pub slot: u32,
-}
-
-/// One holder of a read/write lock, as one node shows it. Set `size` with
-/// `QUORLOCK_SHARER_VIEW_INIT`.
-#[repr(C)]
-#[derive(Clone, Copy)]
-pub struct SharerViewGiven {
-    /// `sizeof(quorlock_sharer_view)`.
-    pub size: usize,
-    /// The label of the owner.
-    pub owner: *const c_char,
-    /// How long its place still lives.
-    pub remaining_ms: u64,
-    /// How it is held.
-    pub mode: Mode,
-}
-
-// SAFETY: `repr(C)`, `size` first, integers and pointers.
-unsafe impl Versioned for InspectionInfo {
-    const SIZE_MIN: usize = offset_of!(Self, slot_count);
-}
-// SAFETY: as above.
-unsafe impl Versioned for NodeViewGiven {
-    const SIZE_MIN: usize = offset_of!(Self, guarded_ms);
-}
-// SAFETY: as above.
-unsafe impl Versioned for SlotViewGiven {
-    const SIZE_MIN: usize = size_of::<Self>();
-}
-// SAFETY: as above; zero is `QUORLOCK_MODE_NONE`.
-unsafe impl Versioned for SharerViewGiven {
-    const SIZE_MIN: usize = size_of::<Self>();
-}
-
-static INSPECTIONS: Table<Inspected> = Table::new(5);
-
-struct Inspected {
-    state: CString,
-    resource: CString,
-    holder: Option<CString>,
-    quorum: usize,
-    nodes: Vec<View>,
-    slots: Vec<(u32, CString)>,
-}
-
-struct View {
-    node: CString,
-    owner: Option<CString>,
-    fault: Option<CString>,
-    detail: Option<CString>,
-    remaining_ms: i64,
-    waiters: i64,
-    fencing_counter: u64,
-    not_voting_ms: i64,
-    sharers_waiting: i64,
-    sharers: Vec<Sharer>,
-}
-
-struct Sharer {
-    owner: CString,
-    remaining_ms: u64,
-    mode: Mode,
-}
-
-impl From<Inspection> for Inspected {
-    fn from(inspection: Inspection) -> Self {
-        Inspected {
-            state: owned(inspection.state().name()),
-            resource: owned(&inspection.resource),
-            holder: inspection.holder.as_deref().map(owned),
-            quorum: inspection.quorum,
-            nodes: inspection.nodes.iter().map(View::from).collect(),
-            slots: inspection
-                .slots
-                .iter()
-                .map(|held| (held.slot, owned(&held.holder)))
-                .collect(),
-        }
-    }
-}
-
-impl From<&NodeView> for View {
-    fn from(view: &NodeView) -> Self {
-        View {
-            node: owned(&view.node),
-            owner: view.owner.as_deref().map(owned),
-            fault: view.fault.as_ref().map(|fault| owned(fault.class.name())),
-            detail: view.fault.as_ref().map(|fault| said(&fault.detail)),
-            remaining_ms: known(view.remaining.map(millis)),
-            waiters: known(view.waiters),
-            fencing_counter: view.fencing_counter.map_or(0, FencingToken::get),
-            not_voting_ms: known(view.not_voting().map(millis)),
-            sharers_waiting: known(view.sharers_waiting),
-            sharers: view.sharers.iter().map(Sharer::from).collect(),
-        }
-    }
-}
-
-impl From<&SharerView> for Sharer {
-    fn from(sharer: &SharerView) -> Self {
-        Sharer {
-            owner: owned(&sharer.owner),
-            remaining_ms: millis(sharer.remaining),
-            mode: Mode::of(Some(sharer.mode)),
-        }
-    }
-}
-
-/// A number that may be missing, as C reads it.
-pub(crate) fn known(number: Option<u64>) -> i64 {
-    number.map_or(-1, |number| i64::try_from(number).unwrap_or(i64::MAX))
-}
-
-/// A handle for what was seen.
-pub(crate) fn show(inspection: Inspection) -> Result<*mut InspectionHandle, Box<Report>> {
-    INSPECTIONS.insert(Inspected::from(inspection))
-}
-
-fn inspection_of(handle: *const InspectionHandle) -> Result<Arc<Live<Inspected>>, Box<Report>> {
+fn inspection_of(
+    handle: *const InspectionHandle,
+) -> Result<Arc<Live<StoredInspection>>, Box<Report>> {
     INSPECTIONS.get("inspection", handle)
 }
 
-/// Shows, node by node, who holds `name`, the mutex and the read/write lock: read-only. A node that does
-/// not answer is part of the result. Waits for one connection timeout at most. For a semaphore see
+/// Reads from every node who holds the mutex and the read/write lock called `name`. Writes nothing.
+/// A node that does not respond is part of the result and does not make the call fail. Waits for
+/// at most one connection timeout and two node timeouts. For a semaphore, use
 /// `quorlock_semaphore_inspect`.
 ///
-/// `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`. Ownership: free the inspection with
-/// `quorlock_inspection_free`. Threads: any.
+/// Returns `QUORLOCK_INVALID_ARGUMENT` for an invalid name, and `QUORLOCK_CLOSED` if the client is
+/// closed.
+///
+/// Ownership: free the inspection with `quorlock_inspection_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_inspect(
     client: *const ClientHandle,
     name: *const c_char,
     inspection_out: *mut *mut InspectionHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("inspection_out", inspection_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promise: NULL or a string.
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
         let name = unsafe { given("name", name) };
         let (client, name) = (client_of(client)?.client.clone(), name?);
         let inspection = wait(|| client.start_inspect(name))?;
-        out.set(show(inspection)?);
+        out.set(inspection_handle(inspection)?);
         Ok(())
     })
 }
 
-/// What the nodes show together. The texts live until the inspection is freed.
+/// Reads the summary of an inspection, including the holder and the state of the lock. The strings
+/// are valid until the inspection is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_read(
     inspection: *const InspectionHandle,
-    info_out: *mut InspectionInfo,
+    info_out: *mut CInspectionInfo,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("info_out", info_out) };
     boundary(out, |out| {
-        let inspected = inspection_of(inspection)?;
-        out.set(InspectionInfo {
-            size: size_of::<InspectionInfo>(),
-            resource: inspected.resource.as_ptr(),
-            holder: pointer(inspected.holder.as_ref()),
-            quorum: inspected.quorum,
-            node_count: inspected.nodes.len(),
-            slot_count: inspected.slots.len(),
-            state: inspected.state.as_ptr(),
-        });
+        let report = inspection_of(inspection)?;
+        out.set(report.info.get());
         Ok(())
     })
 }
 
-/// What one node shows, in the order of the configuration from index 0. The texts live until the
-/// inspection is freed.
+/// Reads what one node stores for the lock. Nodes are in the configured order, starting at index 0.
+/// The strings are valid until the inspection is freed.
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `node_count`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_node(
     inspection: *const InspectionHandle,
     index: usize,
-    node_out: *mut NodeViewGiven,
+    node_out: *mut CNodeView,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("node_out", node_out) };
     boundary(out, |out| {
-        let inspected = inspection_of(inspection)?;
-        let beyond = || Report::misuse("index", "is beyond the last node");
-        let view = inspected.nodes.get(index).ok_or_else(beyond)?;
-        out.set(NodeViewGiven {
-            size: size_of::<NodeViewGiven>(),
-            node: view.node.as_ptr(),
-            owner: pointer(view.owner.as_ref()),
-            fault: pointer(view.fault.as_ref()),
-            detail: pointer(view.detail.as_ref()),
-            remaining_ms: view.remaining_ms,
-            waiters: view.waiters,
-            fencing_counter: view.fencing_counter,
-            guarded_ms: view.not_voting_ms,
-            sharers_waiting: view.sharers_waiting,
-            sharer_count: view.sharers.len(),
-            not_voting_ms: view.not_voting_ms,
-        });
+        let report = inspection_of(inspection)?;
+        let entry = report.nodes.get(index);
+        let entry = entry.ok_or_else(|| Report::misuse("index", "must be less than node_count"))?;
+        out.set(entry.get());
         Ok(())
     })
 }
 
-/// A slot of a semaphore that a majority shows as taken, in the order of their numbers from index 0.
-/// The text lives until the inspection is freed.
+/// Reads one held permit of a semaphore. Permits are sorted by slot number, starting at index 0.
+/// The string is valid until the inspection is freed.
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `slot_count`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_slot(
     inspection: *const InspectionHandle,
     index: usize,
-    slot_out: *mut SlotViewGiven,
+    slot_out: *mut CSlotView,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("slot_out", slot_out) };
     boundary(out, |out| {
-        let inspected = inspection_of(inspection)?;
-        let beyond = || Report::misuse("index", "is beyond the last slot that is taken");
-        let (slot, holder) = inspected.slots.get(index).ok_or_else(beyond)?;
-        out.set(SlotViewGiven {
-            size: size_of::<SlotViewGiven>(),
-            holder: holder.as_ptr(),
-            slot: *slot,
-        });
+        let report = inspection_of(inspection)?;
+        let entry = report.slots.get(index);
+        let entry = entry.ok_or_else(|| Report::misuse("index", "must be less than slot_count"))?;
+        out.set(entry.get());
         Ok(())
     })
 }
 
-/// A holder of the read/write lock of the name, as the node of index `node` shows it: the strongest
-/// first, readers in the order in which their time ends, from index 0. The text lives until the
-/// inspection is freed.
+/// Reads one holder of the read/write lock, as the node at index `node` stores it. A writer or
+/// upgradeable holder has index 0, followed by the readers in order of expiry. The string is valid
+/// until the inspection is freed.
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT` unless `node` is less than `node_count` and `index` is less
+/// than that node's `sharer_count`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -327,27 +163,24 @@ pub unsafe extern "C" fn quorlock_inspection_sharer(
     inspection: *const InspectionHandle,
     node: usize,
     index: usize,
-    sharer_out: *mut SharerViewGiven,
+    sharer_out: *mut CSharerView,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("sharer_out", sharer_out) };
     boundary(out, |out| {
-        let inspected = inspection_of(inspection)?;
-        let no_node = || Report::misuse("node", "is beyond the last node");
-        let beyond = || Report::misuse("index", "is beyond the last holder");
-        let view = inspected.nodes.get(node).ok_or_else(no_node)?;
-        let sharer = view.sharers.get(index).ok_or_else(beyond)?;
-        out.set(SharerViewGiven {
-            size: size_of::<SharerViewGiven>(),
-            owner: sharer.owner.as_ptr(),
-            remaining_ms: sharer.remaining_ms,
-            mode: sharer.mode,
-        });
+        let report = inspection_of(inspection)?;
+        let sharers = report.sharers.get(node);
+        let sharers =
+            sharers.ok_or_else(|| Report::misuse("node", "must be less than node_count"))?;
+        let entry = sharers.get(index);
+        let entry =
+            entry.ok_or_else(|| Report::misuse("index", "must be less than sharer_count"))?;
+        out.set(entry.get());
         Ok(())
     })
 }
 
-/// Frees an inspection. NULL is fine.
+/// Frees an inspection and its strings. Does nothing if `inspection` is NULL.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]

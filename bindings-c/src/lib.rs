@@ -29,6 +29,8 @@ mod outs;
 mod pulse;
 mod release;
 mod report;
+mod report_fields;
+mod report_structs;
 mod rwlock;
 mod semaphore;
 mod stats;

@@ -9,7 +9,7 @@ use crate::boundary::boundary;
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::count;
 use crate::guard::GuardHandle;
-use crate::inspection::{InspectionHandle, show};
+use crate::inspection::{InspectionHandle, inspection_handle};
 use crate::lock::{acquire, try_acquire};
 use crate::outs::Out;
 use crate::report::Report;
@@ -81,7 +81,7 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect(
     boundary(out, |out| {
         // SAFETY: the caller's promise: NULL or a string.
         let semaphore = unsafe { semaphore(&client_of(client)?.client, name, limit) }?;
-        out.set(show(wait(|| semaphore.start_inspect())?)?);
+        out.set(inspection_handle(wait(|| semaphore.start_inspect())?)?);
         Ok(())
     })
 }

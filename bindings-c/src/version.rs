@@ -3,10 +3,7 @@
 use std::ffi::{CStr, c_char};
 
 use crate::boundary::boundary_or;
-
-/// The version of the interface: grows when something is added, and the SONAME changes when
-/// something is taken away.
-const ABI_VERSION: u32 = 9;
+use crate::report_structs::ABI_VERSION;
 
 const VERSION: &CStr =
     match CStr::from_bytes_with_nul(concat!(env!("CARGO_PKG_VERSION"), "\0").as_bytes()) {

@@ -10,7 +10,7 @@ use quorlock::{Error, Event, Guard, Health, Inspection, Loss, Released, Ticket};
 use crate::credentials::NativeAsked;
 use crate::failure::Failure;
 use crate::guard::NativeGuard;
-use crate::report::{EventReport, HealthReport, InspectionReport, ReleaseReport};
+use crate::report::{ReleaseReport, ReportObject};
 use crate::ticket::TicketReport;
 
 /// The result of a call, or an event for a listener.
@@ -132,13 +132,13 @@ impl ToNapiValue for Answer {
                     ToNapiValue::to_napi_value(env, TicketReport::from(&ticket))
                 }
                 Answer::Inspection(seen) => {
-                    ToNapiValue::to_napi_value(env, InspectionReport::from(seen))
+                    ToNapiValue::to_napi_value(env, ReportObject::from(&seen))
                 }
                 Answer::Health(health) => {
-                    ToNapiValue::to_napi_value(env, HealthReport::from(health))
+                    ToNapiValue::to_napi_value(env, ReportObject::from(&health))
                 }
                 Answer::Label(label) => ToNapiValue::to_napi_value(env, label),
-                Answer::Event(event) => ToNapiValue::to_napi_value(env, EventReport::from(event)),
+                Answer::Event(event) => ToNapiValue::to_napi_value(env, ReportObject::from(&event)),
                 Answer::Asked(asked) => ToNapiValue::to_napi_value(env, asked),
                 Answer::Loss(loss) => ToNapiValue::to_napi_value(env, loss.name()),
                 Answer::Failed(failure) => ToNapiValue::to_napi_value(env, *failure),

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::link::Link;
 use crate::lock::NativeLock;
 use crate::options::{NativeClientOptions, NativeTerms, acquire_options, count};
-use crate::report::StatsReport;
+use crate::report::ReportObject;
 
 /// The native side of a `Client`.
 #[napi]
@@ -192,10 +192,10 @@ impl NativeClient {
         self.link.begin(&env, id, pending, Answer::Health);
     }
 
-    #[napi]
-    pub fn stats(&self) -> Either<StatsReport, Failure> {
+    #[napi(ts_return_type = "object | Failure")]
+    pub fn stats(&self) -> Either<ReportObject, Failure> {
         match self.client.stats() {
-            Ok(stats) => Either::A(StatsReport::from(stats)),
+            Ok(stats) => Either::A(ReportObject::from(&stats)),
             Err(error) => Either::B(Failure::from(&error)),
         }
     }

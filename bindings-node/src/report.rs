@@ -1,32 +1,178 @@
-//! What the engine tells, as plain JavaScript objects.
+//! Converts the engine's reports to plain JavaScript objects, for both the native addon and WebAssembly.
+//!
+//! A report, such as `Health`, gets one property for each field of its `report!` declaration in the engine. Names are
+//! in camel case, and durations are in milliseconds. `ts/reports.ts` has the matching generated types.
 
-use std::time::Duration;
-
+use napi::bindgen_prelude::{ToNapiValue, TypeName};
+use napi::{Result, ValueType, sys};
 use napi_derive::napi;
-use quorlock::{
-    Event, Fault, Health, HeldSlot, Inspection, NodeHealth, NodeView, Released, SharerView, Stats,
-};
+use quorlock::report_schema::{Field, Fields, Kind, Report, Value};
+use quorlock::{Event, Health, Inspection, Released, Stats};
 
 use crate::failure::{OutcomeReport, in_javascript};
-use crate::guard::number_of;
 
-/// A node's failure to serve.
-#[napi(object, use_nullable = true)]
-pub struct FaultReport {
-    pub class: String,
-    pub detail: String,
+/// A JavaScript object that has not been created yet: its properties, in order.
+pub struct ReportObject(Vec<(String, Property)>);
+
+/// The value of one property.
+enum Property {
+    Null,
+    Boolean(bool),
+    Number(f64),
+    String(String),
+    Object(ReportObject),
+    Objects(Vec<ReportObject>),
 }
 
-impl From<Fault> for FaultReport {
-    fn from(fault: Fault) -> Self {
-        FaultReport {
-            class: fault.class.name().to_owned(),
-            detail: in_javascript(&fault.detail),
+impl ReportObject {
+    fn new<const N: usize>(properties: [(&str, Property); N]) -> Self {
+        ReportObject(
+            properties
+                .map(|(name, value)| (name.to_owned(), value))
+                .into(),
+        )
+    }
+
+    fn from_fields(fields: Fields) -> Self {
+        let convert = |(field, value): (&Field, Value)| {
+            (field.javascript_name(), Property::new(field, value))
+        };
+        ReportObject(fields.into_iter().map(convert).collect())
+    }
+
+    fn with(mut self, name: &str, value: Property) -> Self {
+        self.0.push((name.to_owned(), value));
+        self
+    }
+}
+
+impl Property {
+    fn new(field: &Field, value: Value) -> Self {
+        match value {
+            Value::None => Property::Null,
+            Value::Bool(flag) => Property::Boolean(flag),
+            Value::Integer(number) => Property::Number(number as f64),
+            Value::Duration(duration) => Property::millis(duration),
+            Value::Text(text) if matches!(field.kind, Kind::Message) => Property::message(&text),
+            Value::Text(text) => Property::String(text.into_owned()),
+            Value::Mode(mode) => Property::text(mode.name()),
+            Value::Fault(fault) => Property::Object(ReportObject::new([
+                ("class", Property::text(fault.class.name())),
+                ("detail", Property::message(&fault.detail)),
+            ])),
+            Value::List(reports) => {
+                Property::Objects(reports.into_iter().map(ReportObject::from_fields).collect())
+            }
+        }
+    }
+
+    fn text(text: &str) -> Self {
+        Property::String(text.to_owned())
+    }
+
+    /// Returns a message with its option names spelled as in JavaScript.
+    fn message(message: &str) -> Self {
+        Property::String(in_javascript(message))
+    }
+
+    fn millis(duration: std::time::Duration) -> Self {
+        Property::Number(duration.as_secs_f64() * 1e3)
+    }
+}
+
+impl From<&Inspection> for ReportObject {
+    fn from(inspection: &Inspection) -> Self {
+        ReportObject::from_fields(inspection.fields())
+    }
+}
+
+impl From<&Health> for ReportObject {
+    fn from(health: &Health) -> Self {
+        let engine = if cfg!(target_family = "wasm") {
+            "webassembly"
+        } else {
+            "native"
+        };
+        ReportObject::from_fields(health.fields()).with("engine", Property::text(engine))
+    }
+}
+
+impl From<&Stats> for ReportObject {
+    fn from(stats: &Stats) -> Self {
+        // The property's original name, which existing programs still read.
+        let margin = stats
+            .renewal_margin_min
+            .map_or(Property::Null, Property::millis);
+        ReportObject::from_fields(stats.fields()).with("renewalMarginMsMin", margin)
+    }
+}
+
+/// Builds the `EventDelivery` that `ts/client.ts` receives: the event, and the process warning for it, if any.
+impl From<&Event> for ReportObject {
+    fn from(event: &Event) -> Self {
+        let alert = event.alert().map_or(Property::Null, |alert| {
+            Property::Object(ReportObject::new([
+                ("code", Property::text(alert.code)),
+                ("message", Property::message(&event.message())),
+                (
+                    "onceKey",
+                    alert.once_key.map_or(Property::Null, Property::text),
+                ),
+            ]))
+        });
+        let event = Property::Object(ReportObject::from_fields(event.fields()));
+        ReportObject::new([("event", event), ("alert", alert)])
+    }
+}
+
+impl TypeName for ReportObject {
+    fn type_name() -> &'static str {
+        "object"
+    }
+
+    fn value_type() -> ValueType {
+        ValueType::Object
+    }
+}
+
+impl ToNapiValue for ReportObject {
+    #[cfg(not(target_family = "wasm"))]
+    unsafe fn to_napi_value(env: sys::napi_env, report: Self) -> Result<sys::napi_value> {
+        let mut object = napi::bindgen_prelude::Object::new(&napi::Env::from_raw(env))?;
+        for (name, value) in report.0 {
+            object.set(name, value)?;
+        }
+        // SAFETY: the caller guarantees that `env` belongs to the current thread.
+        unsafe { ToNapiValue::to_napi_value(env, object) }
+    }
+
+    #[cfg(target_family = "wasm")]
+    unsafe fn to_napi_value(env: sys::napi_env, report: Self) -> Result<sys::napi_value> {
+        let mut object = napi::Object::new(env);
+        for (name, value) in report.0 {
+            object.put(&name, value)?;
+        }
+        Ok(object.end())
+    }
+}
+
+impl ToNapiValue for Property {
+    unsafe fn to_napi_value(env: sys::napi_env, property: Self) -> Result<sys::napi_value> {
+        // SAFETY: the caller guarantees that `env` belongs to the current thread.
+        unsafe {
+            match property {
+                Property::Null => ToNapiValue::to_napi_value(env, None::<bool>),
+                Property::Boolean(flag) => ToNapiValue::to_napi_value(env, flag),
+                Property::Number(number) => ToNapiValue::to_napi_value(env, number),
+                Property::String(text) => ToNapiValue::to_napi_value(env, text),
+                Property::Object(object) => ToNapiValue::to_napi_value(env, object),
+                Property::Objects(objects) => ToNapiValue::to_napi_value(env, objects),
+            }
         }
     }
 }
 
-/// What became of a release; the nodes that did not answer.
+/// The result of a release. It is a plain struct because every lock call returns one, and its fields are final.
 #[napi(object, use_nullable = true)]
 pub struct ReleaseReport {
     pub result: String,
@@ -44,250 +190,4 @@ impl From<&Released> for ReleaseReport {
             nodes,
         }
     }
-}
-
-/// Who holds a resource.
-#[napi(object, use_nullable = true)]
-pub struct InspectionReport {
-    pub resource: String,
-    pub holder: Option<String>,
-    pub quorum: u32,
-    pub nodes: Vec<NodeViewReport>,
-    pub slots: Vec<SlotReport>,
-    pub state: String,
-}
-
-/// A slot of a semaphore and who holds it.
-#[napi(object, use_nullable = true)]
-pub struct SlotReport {
-    pub slot: u32,
-    pub holder: String,
-}
-
-impl From<HeldSlot> for SlotReport {
-    fn from(HeldSlot { slot, holder }: HeldSlot) -> Self {
-        SlotReport { slot, holder }
-    }
-}
-
-/// What one node shows of a resource.
-#[napi(object, use_nullable = true)]
-pub struct NodeViewReport {
-    pub node: String,
-    pub owner: Option<String>,
-    pub remaining_ms: Option<f64>,
-    pub fencing_counter: Option<f64>,
-    pub waiters: Option<f64>,
-    pub not_voting_ms: Option<f64>,
-    pub guarded_ms: Option<f64>,
-    pub sharers: Vec<SharerReport>,
-    pub sharers_waiting: Option<f64>,
-    pub fault: Option<FaultReport>,
-}
-
-/// One holder of a read/write lock.
-#[napi(object, use_nullable = true)]
-pub struct SharerReport {
-    pub mode: String,
-    pub owner: String,
-    pub remaining_ms: f64,
-}
-
-impl From<SharerView> for SharerReport {
-    fn from(sharer: SharerView) -> Self {
-        SharerReport {
-            mode: sharer.mode.name().to_owned(),
-            owner: sharer.owner,
-            remaining_ms: sharer.remaining.as_secs_f64() * 1e3,
-        }
-    }
-}
-
-impl From<NodeView> for NodeViewReport {
-    fn from(view: NodeView) -> Self {
-        NodeViewReport {
-            node: view.node,
-            owner: view.owner,
-            remaining_ms: view.remaining.map(ms),
-            fencing_counter: view.fencing_counter.map(number_of),
-            waiters: view.waiters.map(|count| count as f64),
-            not_voting_ms: view.guarded.map(ms),
-            guarded_ms: view.guarded.map(ms),
-            sharers: view.sharers.into_iter().map(SharerReport::from).collect(),
-            sharers_waiting: view.sharers_waiting.map(|count| count as f64),
-            fault: view.fault.map(FaultReport::from),
-        }
-    }
-}
-
-impl From<Inspection> for InspectionReport {
-    fn from(seen: Inspection) -> Self {
-        InspectionReport {
-            state: seen.state().name().to_owned(),
-            resource: seen.resource,
-            holder: seen.holder,
-            quorum: size(seen.quorum),
-            nodes: seen.nodes.into_iter().map(NodeViewReport::from).collect(),
-            slots: seen.slots.into_iter().map(SlotReport::from).collect(),
-        }
-    }
-}
-
-/// What is known of the nodes.
-#[napi(object, use_nullable = true)]
-pub struct HealthReport {
-    pub engine: String,
-    pub has_quorum: bool,
-    pub quorum: u32,
-    pub nodes: Vec<NodeHealthReport>,
-    pub warnings: Vec<WarningReport>,
-}
-
-/// What one node says of itself.
-#[napi(object, use_nullable = true)]
-pub struct NodeHealthReport {
-    pub node: String,
-    pub fault: Option<FaultReport>,
-    pub round_trip_ms: f64,
-    pub server: Option<String>,
-    pub version: Option<String>,
-    pub mode: Option<String>,
-    pub role: Option<String>,
-    pub append_only: Option<bool>,
-    pub eviction: Option<String>,
-    pub replicas: Option<f64>,
-    pub not_voting_ms: Option<f64>,
-    pub guarded_ms: Option<f64>,
-}
-
-impl From<NodeHealth> for NodeHealthReport {
-    fn from(node: NodeHealth) -> Self {
-        NodeHealthReport {
-            node: node.node,
-            fault: node.fault.map(FaultReport::from),
-            round_trip_ms: node.round_trip.as_secs_f64() * 1e3,
-            server: node.server,
-            version: node.version,
-            mode: node.mode,
-            role: node.role,
-            append_only: node.append_only,
-            eviction: node.eviction,
-            replicas: node.replicas.map(|count| count as f64),
-            not_voting_ms: node.guarded.map(ms),
-            guarded_ms: node.guarded.map(ms),
-        }
-    }
-}
-
-/// One thing worth a look.
-#[napi(object, use_nullable = true)]
-pub struct WarningReport {
-    pub name: String,
-    pub message: String,
-}
-
-impl From<Health> for HealthReport {
-    fn from(health: Health) -> Self {
-        let engine = if cfg!(target_family = "wasm") {
-            "webassembly"
-        } else {
-            "native"
-        };
-        HealthReport {
-            engine: engine.to_owned(),
-            has_quorum: health.has_quorum(),
-            quorum: size(health.quorum),
-            warnings: health
-                .warnings
-                .iter()
-                .map(|warning| WarningReport {
-                    name: warning.name().to_owned(),
-                    message: in_javascript(&warning.to_string()),
-                })
-                .collect(),
-            nodes: health
-                .nodes
-                .into_iter()
-                .map(NodeHealthReport::from)
-                .collect(),
-        }
-    }
-}
-
-/// One thing that happened to a lock.
-#[napi(object, use_nullable = true)]
-pub struct EventReport {
-    pub kind: String,
-    pub resource: String,
-    pub detail: String,
-    pub span_ms: f64,
-    pub attempts: u32,
-    pub cause: String,
-}
-
-impl From<Event> for EventReport {
-    fn from(event: Event) -> Self {
-        EventReport {
-            kind: event.kind.name().to_owned(),
-            resource: event.resource,
-            detail: event.detail.into_owned(),
-            span_ms: event.span.as_secs_f64() * 1e3,
-            attempts: event.attempts,
-            cause: in_javascript(&event.cause),
-        }
-    }
-}
-
-/// What a client counts.
-#[napi(object, use_nullable = true)]
-pub struct StatsReport {
-    pub acquired: f64,
-    pub contended: f64,
-    pub failed: f64,
-    pub renewed: f64,
-    pub lost: f64,
-    pub released: f64,
-    pub detached: f64,
-    pub adopted: f64,
-    pub node_faults: f64,
-    pub rounds: f64,
-    pub waited_ms: f64,
-    pub held_ms: f64,
-    pub renewal_margin_min_ms: Option<f64>,
-    pub renewal_margin_ms_min: Option<f64>,
-    pub nodes_lost: f64,
-    pub nodes_slow: f64,
-    pub nodes_back: f64,
-}
-
-impl From<Stats> for StatsReport {
-    fn from(stats: Stats) -> Self {
-        StatsReport {
-            acquired: stats.acquired as f64,
-            contended: stats.contended as f64,
-            failed: stats.failed as f64,
-            renewed: stats.renewed as f64,
-            lost: stats.lost as f64,
-            released: stats.released as f64,
-            detached: stats.detached as f64,
-            adopted: stats.adopted as f64,
-            node_faults: stats.node_faults as f64,
-            rounds: stats.rounds as f64,
-            waited_ms: stats.waited.as_secs_f64() * 1e3,
-            held_ms: stats.held.as_secs_f64() * 1e3,
-            renewal_margin_min_ms: stats.renewal_margin_min.map(ms),
-            renewal_margin_ms_min: stats.renewal_margin_min.map(ms),
-            nodes_lost: stats.nodes_lost as f64,
-            nodes_slow: stats.nodes_slow as f64,
-            nodes_back: stats.nodes_back as f64,
-        }
-    }
-}
-
-fn ms(span: Duration) -> f64 {
-    span.as_secs_f64() * 1e3
-}
-
-fn size(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }

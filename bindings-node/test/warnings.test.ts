@@ -69,7 +69,7 @@ test('a certificate that is not checked is warned of', async () => {
   await eventually(() => warned.length > 0)
   const [warning, ...more] = warned
   assert.equal(warning?.code, 'QUORLOCK_UNVERIFIED')
-  assert.match(warning.message, /certificate of rediss:.* tlsVerify: false/)
+  assert.match(warning.message, /^rediss:.* its TLS certificate, because tlsVerify is off/)
   assert.deepEqual(more, [])
   await client.close()
 })

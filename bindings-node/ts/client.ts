@@ -473,7 +473,7 @@ export class Client {
   stats(): Stats {
     const stats = this.#native.stats()
     if ('code' in stats) throw errorOf(stats)
-    return stats
+    return stats as Stats
   }
 
   /**
@@ -511,10 +511,11 @@ export class Client {
       })
       return
     }
-    this.#warnOfNodes(event as LockEvent)
+    const delivery = event as EventDelivery
+    if (delivery.alert !== null) this.#warnOfNodes(delivery.alert)
     this.#context?.runInAsyncScope(() => {
       try {
-        this.#onEvent?.(event as LockEvent)
+        this.#onEvent?.(delivery.event)
       } catch (error) {
         // Rethrow later, so that the listener's error does not interrupt the rest of the batch.
         queueMicrotask(() => {
@@ -524,17 +525,22 @@ export class Client {
     })
   }
 
-  /** Emits process warnings for unsafe configurations and node outages, even if there is no `onEvent` listener. */
-  #warnOfNodes({ kind, detail, cause }: LockEvent): void {
-    if (kind === 'warned') {
-      this.#warnings.warn('QUORLOCK_WEAK_LOCKS', detail, cause)
-    } else if (kind === 'node_lost' || kind === 'node_slow' || kind === 'node_back') {
-      this.#warnings.warn(`QUORLOCK_${kind.toUpperCase()}`, kind, cause, 0)
-    } else if (kind === 'unverified') {
-      const message =
-        `the certificate of ${detail} is not checked, as tlsVerify: false asks: whoever can reach the network can ` +
-        'read and change everything there'
-      this.#warnings.warn('QUORLOCK_UNVERIFIED', kind, message)
-    }
+  /** Emits a process warning, so that operators see a node's problem even without `onEvent`. */
+  #warnOfNodes({ code, message, onceKey }: Alert): void {
+    if (onceKey === null) this.#warnings.warn(code, code, message, 0)
+    else this.#warnings.warn(code, onceKey, message)
   }
+}
+
+/** An event as `src/report.rs` delivers it. The engine decides which events need an alert. */
+interface EventDelivery {
+  readonly event: LockEvent
+  readonly alert: Alert | null
+}
+
+interface Alert {
+  readonly code: string
+  readonly message: string
+  /** If set, only the client's first alert with this key is shown. */
+  readonly onceKey: string | null
 }

@@ -1,17 +1,32 @@
-/** What one node said in an operation. */
+// The types of read-only results: node outcomes, releases, inspections, health checks, statistics
+// and events. The addon builds these objects in `src/report.rs` and `src/failure.rs`.
+
+/** How one node responded during an operation. */
 export interface NodeOutcome {
-  /** The node's address without user, password or query. */
+  /** The node's address, without credentials or query parameters. */
   readonly node: string
-  /** What it said. */
+  /** The node's response. */
   readonly status: NodeStatus
-  /** Why it could not serve, where `status` is `faulted`. */
+  /** The class of the error if `status` is `faulted`, otherwise `null`. */
   readonly fault: FaultClass | null
-  /** The fault in a few words. */
+  /** A description of the error if `status` is `faulted`, otherwise `null`. */
   readonly detail: string | null
-  /** From sending to the answer, or to the end of waiting for one, in milliseconds. */
+  /** How long the client waited for this node, in milliseconds. */
   readonly elapsedMs: number
 }
 
+/**
+ * A node's response to a request.
+ *
+ * - `granted`: the request succeeded.
+ * - `held_by_another`: another owner holds the key.
+ * - `queued`: the key is free, but earlier waiters are in the queue.
+ * - `missing`: the key does not exist.
+ * - `spent`: the ticket's job is already completed.
+ * - `faulted`: the request failed with an error.
+ * - `unheard`: the operation was decided before this node responded.
+ * - `not_asked`: the operation was decided without a request to this node.
+ */
 export type NodeStatus =
   | 'granted'
   | 'held_by_another'
@@ -22,6 +37,25 @@ export type NodeStatus =
   | 'unheard'
   | 'not_asked'
 
+/**
+ * The class of a node's error.
+ *
+ * - `unreachable`: no connection could be made.
+ * - `disconnected`: the connection closed before the response arrived.
+ * - `timeout`: the node did not respond within `nodeTimeoutMs`.
+ * - `stalled`: the request was not sent, because an earlier request is still unanswered.
+ * - `transient`: the server is temporarily unavailable, for example `LOADING` or `BUSY`.
+ * - `operator`: the server needs attention, for example `OOM`, `MISCONF` or `READONLY`.
+ * - `permission`: authentication failed, or the ACL denies the request.
+ * - `topology`: the node list or the cluster layout does not match the servers.
+ * - `unsupported`: the server lacks a required command.
+ * - `foreign_format`: the lock's key holds another Redis data type.
+ * - `protocol`: the response was invalid.
+ * - `tls`: the TLS handshake failed.
+ * - `unknown`: the server returned an unrecognized error.
+ * - `closed`: the client was closed.
+ * - `guarded`: the node may have lost its data and cannot vote yet.
+ */
 export type FaultClass =
   | 'unreachable'
   | 'disconnected'
@@ -39,124 +73,199 @@ export type FaultClass =
   | 'closed'
   | 'guarded'
 
-/** A node's failure to serve a command. */
+/** An error from one node. */
 export interface Fault {
+  /** The class of the error. */
   readonly class: FaultClass
+  /** A description for people to read. It never contains a secret. */
   readonly detail: string
 }
 
-/** Why a lock was lost. */
+/**
+ * The reason why a lock was lost.
+ *
+ * - `majority`: a majority of nodes no longer has the lock's key.
+ * - `expired`: the lease expired, because renewal is off or no majority confirmed a renewal in time.
+ * - `hold_limit`: the lock was held for `holdMaxMs`.
+ * - `renewal_limit`: the lease was renewed `renewalsMax` times.
+ * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
+ * - `resigned`: the leader resigned.
+ * - `closed`: the client was closed.
+ */
 export type LossReason =
   'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed'
 
-/** What became of a release. */
+/**
+ * The mode in which a read/write lock is held.
+ *
+ * - `read`: shared with other readers and with one upgradeable holder.
+ * - `upgradeable`: shared with readers only. The holder can upgrade to `write`.
+ * - `write`: exclusive.
+ */
+export type Mode = 'read' | 'upgradeable' | 'write'
+
+/** The result of releasing a lock. */
 export interface Released {
   /**
-   * `released`: a majority deleted the key, or the next caller of the same client has the lock, and no
-   * server was asked (`localHandover`). `already_expired`: there was nothing left to give back, or the
-   * client was closed before: a job that is done once, or came by a ticket, does not count as done then.
-   * `still_held`: other guards of the lock are left, see `Guard.reenter`.
-   * `unknown`: too few nodes answered; the engine goes on releasing until they do or the ttl ends.
+   * What happened to the lock:
+   *
+   * - `released`: the lock was released, or handed to the next waiter in the same client.
+   * - `already_expired`: the lease had expired or the client was closed. A run-once job or an
+   *   adopted ticket is not recorded as completed.
+   * - `still_held`: another guard from `Guard.reenter` still holds the lock.
+   * - `unknown`: too few nodes responded. The client retries in the background until they respond
+   *   or the TTL expires.
    */
   readonly result: 'released' | 'already_expired' | 'still_held' | 'unknown'
-  /** The nodes that did not answer, where the result is `unknown`. */
+  /** The nodes that did not confirm the release. Empty unless `result` is `unknown`. */
   readonly nodes: readonly NodeOutcome[]
 }
 
-/** Who holds a resource, node by node. */
+// `make api` generates the rest of this file from core/src/report. Do not edit it.
+
+/** The result of inspecting a lock: who holds it, and what each node stores for it. */
 export interface Inspection {
+  /** The name of the lock. */
   readonly resource: string
+  /** What each node stores for the lock, in the configured order. */
+  readonly nodes: readonly NodeView[]
   /**
-   * `host/pid/language/text` of the owner that a majority shows, `foreign` for another library's, `newer` for one that
-   * only a newer version of Quorlock can read.
+   * The owner that holds the mutex on a majority of nodes, as `host/pid/language/label`. The
+   * value is `foreign` if another library wrote the key, and `newer` if only a newer version of
+   * Quorlock can read it. `null` if no owner has a majority, which is also the case during an
+   * outage: check `state`.
    */
   readonly holder: string | null
-  /** Votes that make a majority. */
+  /** The number of nodes that form a majority. */
   readonly quorum: number
-  readonly nodes: readonly NodeView[]
-  /** The slots of a semaphore that a majority shows as taken, see `Semaphore.inspect`; else empty. */
+  /** The semaphore permits that are held on a majority of nodes. Other locks have none. */
   readonly slots: readonly HeldSlot[]
   /**
-   * `free` or `held` if a quorum of nodes confirms it, otherwise `unknown`. `holder` alone is `null` both for a free
-   * lock and during an outage. `Client.inspect` covers the mutex and the read/write lock of the name. For
-   * `Semaphore.inspect`, `held` means that at least one permit is held.
+   * `free` or `held` if a majority of nodes confirms it, otherwise `unknown`. Inspecting a name
+   * covers both its mutex and its read/write lock. For a semaphore, `held` means that at least
+   * one permit is held.
    */
   readonly state: 'free' | 'held' | 'unknown'
 }
 
-/** A slot of a semaphore and who holds it, as `host/pid/language/text`. */
+/** A semaphore permit that is held. Each permit is stored in a numbered slot. */
 export interface HeldSlot {
+  /** The number of the slot, starting at 0. */
   readonly slot: number
+  /** The owner of the permit, as `host/pid/language/label`. */
   readonly holder: string
 }
 
-/** What one node shows of a resource. */
+/** What one node stores for a lock. */
 export interface NodeView {
+  /** The node's address, without credentials. */
   readonly node: string
+  /**
+   * The owner of the mutex key on this node, as `host/pid/language/label`. The value is
+   * `foreign` if another library wrote the key, and `newer` if only a newer version of Quorlock
+   * can read it. `null` if there is no key.
+   */
   readonly owner: string | null
-  /** How long the key still lives, in milliseconds. */
+  /**
+   * The time until the key expires, in milliseconds. `null` if there is no key or its expiry is
+   * unknown.
+   */
   readonly remainingMs: number | null
+  /** The value of the lock's fencing counter on this node. `null` if unknown. */
   readonly fencingCounter: number | null
-  /** Waiters in the queue there; `null` where the user may not ask. */
+  /**
+   * The number of waiters in the mutex's queue on this node. `null` if unknown, for example
+   * because the ACL denies reading the queue.
+   */
   readonly waiters: number | null
-  /** How long its answers do not count, where it came back without its data; else `null`. */
-  readonly notVotingMs: number | null
-  /** The older name of `notVotingMs`. */
+  /** The original name of `notVotingMs`, with the same value, in milliseconds. */
   readonly guardedMs: number | null
-  /** Who holds the read/write lock of the name there: the strongest first. */
+  /**
+   * The holders of the read/write lock with the same name. A writer or upgradeable holder comes
+   * first, followed by the readers in order of expiry.
+   */
   readonly sharers: readonly Sharer[]
-  /** Waiters for the read/write lock; `null` where the user may not ask. */
+  /**
+   * The number of waiters for the read/write lock. `null` if unknown, for example because the
+   * ACL denies reading the queue.
+   */
   readonly sharersWaiting: number | null
-  /** Why the node did not answer, if it did not. */
+  /** The error that prevented reading this node. `null` if no error occurred. */
   readonly fault: Fault | null
+  /**
+   * The time until a node that restarted without its data can vote again, in milliseconds.
+   * Until then, its keys do not count towards a majority. `null` for any other node.
+   */
+  readonly notVotingMs: number | null
 }
 
-/** How a read/write lock is held: beside readers, beside readers with the right to write, or alone. */
-export type Mode = 'read' | 'upgradeable' | 'write'
-
-/** One holder of a read/write lock, as one node shows it. */
+/** One holder of a read/write lock, as one node stores it. */
 export interface Sharer {
+  /** The mode in which the lock is held. */
   readonly mode: Mode
+  /** The owner, as `host/pid/language/label`. */
   readonly owner: string
-  /** How long its place still lives, in milliseconds. */
+  /** The time until this holder's lease expires on the node, in milliseconds. */
   readonly remainingMs: number
 }
 
-/** What is known of the nodes, and what is wrong with them. */
+/** The result of a health check: the state of each node, and the problems that were found. */
 export interface Health {
-  /** What this client runs as: the native module, or WebAssembly where there is none. */
-  readonly engine: 'native' | 'webassembly'
-  /** True where a majority can be reached: locks can be had. */
-  readonly hasQuorum: boolean
-  readonly quorum: number
+  /** The state of each node, in the configured order. */
   readonly nodes: readonly NodeHealth[]
-  /** Everything worth a look, most serious first. */
+  /** The number of nodes that form a majority. */
+  readonly quorum: number
+  /** The problems that were found, most serious first. */
   readonly warnings: readonly HealthWarning[]
+  /** True if a majority of nodes can vote, so that locks can be acquired. */
+  readonly hasQuorum: boolean
+  /** Whether this client runs on the native addon or on its WebAssembly fallback. */
+  readonly engine: 'native' | 'webassembly'
 }
 
-/** What one node says of itself, as far as its user may ask. */
+/**
+ * The state of one node in a health check. A server detail is `null` if the node did not
+ * respond or its ACL hides that detail.
+ */
 export interface NodeHealth {
+  /** The node's address, without credentials. */
   readonly node: string
+  /**
+   * The error that keeps the node from voting, for example because it is unreachable, responds
+   * too slowly or rejects writes. `null` if no error occurred.
+   */
   readonly fault: Fault | null
+  /**
+   * The node's response time, in milliseconds. For a slow node, this is the best of up to three
+   * attempts.
+   */
   readonly roundTripMs: number
-  /** `redis`, `valkey` or `memory`. */
+  /** The server software: `redis`, `valkey` or `memory`. `null` if unknown. */
   readonly server: string | null
+  /** The server's version. `null` if unknown. */
   readonly version: string | null
-  /** `standalone`, `cluster` or `sentinel`. */
+  /** The server's mode: `standalone`, `cluster` or `sentinel`. `null` if unknown. */
   readonly mode: string | null
-  /** `master` or `slave`. */
+  /** The server's replication role: `master` or `slave`. `null` if unknown. */
   readonly role: string | null
+  /** Whether AOF persistence is on. `null` if unknown. */
   readonly appendOnly: boolean | null
+  /** The server's `maxmemory-policy`. `null` if unknown. */
   readonly eviction: string | null
+  /** The number of connected replicas. `null` if unknown. */
   readonly replicas: number | null
-  /** How long its answers do not count, where it came back without its data; else `null`. */
-  readonly notVotingMs: number | null
-  /** The older name of `notVotingMs`. */
+  /** The original name of `notVotingMs`, with the same value, in milliseconds. */
   readonly guardedMs: number | null
+  /**
+   * The time until a node that restarted without its data can vote again, in milliseconds.
+   * `null` for any other node.
+   */
+  readonly notVotingMs: number | null
 }
 
-/** One thing worth a look. */
+/** A problem that a health check found. */
 export interface HealthWarning {
+  /** The stable name of the problem. */
   readonly name:
     | 'same_server'
     | 'not_primary'
@@ -178,42 +287,72 @@ export interface HealthWarning {
     | 'no_spare'
     | 'unreadable_ca'
     | 'sentinel_acl'
+  /**
+   * A description of the problem and its fix, for people to read. The wording can change
+   * between versions.
+   */
   readonly message: string
 }
 
-/** What one client did since it was made. */
+/**
+ * A snapshot of one client's counters and timings, since the client was created in this
+ * process.
+ */
 export interface Stats {
+  /** The number of locks that were acquired. Adopted locks are counted in `adopted`. */
   readonly acquired: number
-  /** Tries that found somebody else holding the lock. */
+  /** The number of calls that did not wait because the lock was already held. */
   readonly contended: number
+  /** The number of acquire, adopt and run-once calls that failed with an error. */
   readonly failed: number
+  /** The number of lease renewals that a majority of nodes confirmed. */
   readonly renewed: number
+  /** The number of locks that were lost while they were held. */
   readonly lost: number
+  /** The number of locks that were released. */
   readonly released: number
+  /** The number of locks that were detached as tickets. */
   readonly detached: number
+  /** The number of locks that were adopted from tickets. */
   readonly adopted: number
-  /** Nodes that could not serve their part of a failed call. */
+  /** The number of node errors in failed calls. One call can add one for each node. */
   readonly nodeFaults: number
-  /** Rounds it took to win, in all. */
+  /** The total number of attempts that the acquired and adopted locks needed. */
   readonly rounds: number
-  /** Time from the call to the lock, over all locks won. */
+  /** The total time that callers waited for the acquired locks, in milliseconds. */
   readonly waitedMs: number
-  /** Time locks were held, over all given back. */
+  /** The total time for which the released locks were held, in milliseconds. */
   readonly heldMs: number
-  /** The least validity that was left when a renewal was confirmed; `null` before the first. */
+  /**
+   * The shortest time that any lease had left when its renewal was confirmed, in milliseconds.
+   * A value near zero means that a lock was almost lost. `null` before the first renewal.
+   */
   readonly renewalMarginMinMs: number | null
-  /** The older name of `renewalMarginMinMs`. */
-  readonly renewalMarginMsMin: number | null
-  /** How often a node was lost. */
+  /** The number of times that a node became unavailable. */
   readonly nodesLost: number
-  /** How often a node became so slow that its votes did not count. */
+  /** The number of times that a node became slow. */
   readonly nodesSlow: number
-  /** How often a node that was lost or slow came back. */
+  /** The number of times that an unavailable or slow node recovered. */
   readonly nodesBack: number
+  /** The original name of `renewalMarginMinMs`, with the same value. */
+  readonly renewalMarginMsMin: number | null
 }
 
-/** One thing that happened to a lock of a client. */
+/** Something that happened to one of a client's locks or nodes. */
 export interface LockEvent {
+  /**
+   * What happened. These kinds are about a node, and all others are about a lock:
+   *
+   * - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
+   * - `admitted`: a guarded node can vote again.
+   * - `unverified`: the node's TLS certificate is not verified.
+   * - `unshared`: a `memory://` node is used by one of several processes, which do not share
+   *   it.
+   * - `left_behind`: the client closed before the node had confirmed every release.
+   * - `warned`: the first connection to the node found a problem that weakens its locks.
+   * - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or
+   *   recovered.
+   */
   readonly kind:
     | 'acquired'
     | 'contended'
@@ -232,29 +371,44 @@ export interface LockEvent {
     | 'node_lost'
     | 'node_slow'
     | 'node_back'
-  /** The resource; empty where it is about a node. */
+  /** The name of the lock. Empty for an event about a node. */
   readonly resource: string
   /**
-   * `failed`: the error's code. `lost`: the reason. `released`: `released`, `already_expired` or
-   * `unknown`. `detached`: the ticket's id. `guarded`, `admitted`, `left_behind`, `unshared`,
-   * `unverified` (its certificate is not checked), `node_lost` (it cannot be reached or used), `node_slow` (its votes
-   * come too late), `node_back`: the node. `warned`: the name of a
-   * {@link HealthWarning} that weakens the locks on a node, told once when the client is first
-   * connected to it. Else empty.
+   * A short value that depends on `kind`:
+   *
+   * - `failed`: the error code.
+   * - `lost`: the reason, such as `expired`.
+   * - `released`: the result, which is `released`, `already_expired` or `unknown`.
+   * - `detached`: the ticket's ID.
+   * - `warned`: the name of the health warning, such as `evicts`.
+   * - Other events about a node: the node's address.
+   * - Other events about a lock: empty.
    */
   readonly detail: string
   /**
-   * `acquired`, `adopted`, `failed`: time since the call. `renewed`: validity that was left.
-   * `released`: how long the lock was held. `guarded`: until the node votes. `node_slow`: how long its
-   * answers take. `node_back`: how long it was away or slow. Else 0.
-   */
-  readonly spanMs: number
-  /** Rounds tried; 0 where there are none. */
-  readonly attempts: number
-  /**
-   * `lost`: why nodes did not renew it, where that is the reason. `warned`: what is wrong with which
-   * node, and what helps. `node_lost`, `node_slow`, `node_back`: what happened to which node, how many can vote, and
-   * how many more may fail before no lock can be had. Else empty.
+   * An explanation for people to read, which depends on `kind`:
+   *
+   * - `lost`: the node errors that prevented the renewal, if there were any.
+   * - `warned`: the node, its problem, and the fix.
+   * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+   * - Other kinds: empty.
    */
   readonly cause: string
+  /**
+   * A duration that depends on `kind`, in milliseconds:
+   *
+   * - `acquired`, `adopted`, `failed`: how long the call took.
+   * - `renewed`: the time that the lease had left before the renewal.
+   * - `released`: how long the lock was held.
+   * - `guarded`: the time until the node can vote.
+   * - `node_slow`: the node's response time.
+   * - `node_back`: how long the node was unavailable or slow.
+   * - Other kinds: zero.
+   */
+  readonly spanMs: number
+  /**
+   * The number of attempts that an `acquired`, `adopted` or `failed` call made. 0 for other
+   * kinds.
+   */
+  readonly attempts: number
 }

@@ -9,15 +9,14 @@ use std::time::Duration;
 use pyo3::IntoPyObjectExt;
 use pyo3::intern;
 use pyo3::prelude::*;
-use quorlock::{ErrorKind, Event, Result};
+use quorlock::{ErrorKind, Result};
 
 use crate::call::NativeCall;
 use crate::credentials::NativeAsked;
 use crate::errors;
 use crate::exit::Detached;
-use crate::host;
 use crate::outbox::{Delivery, Outbox};
-use crate::reports::Yield;
+use crate::reports::{CallResult, event_to_python};
 use crate::slots::{SlotId, Slots};
 
 /// How long the callback thread waits before it looks whether it shall end.
@@ -41,7 +40,7 @@ impl NativeBridge {
 
     /// Gives the result of the call `id` to its future. A lock that nobody takes any more is
     /// dropped, which gives it back.
-    fn resolve(&self, py: Python<'_>, id: SlotId, done: Result<Yield>) -> PyResult<()> {
+    fn resolve(&self, py: Python<'_>, id: SlotId, done: Result<CallResult>) -> PyResult<()> {
         let Some(future) = self.slots().end(id) else {
             return Ok(());
         };
@@ -105,8 +104,8 @@ impl NativeBridge {
     }
 
     /// Resolves the futures of all calls that ended and answers the engine's questions. Returns the
-    /// rest: `("lost", guard key, reason)`, `("event", client key, (kind, resource, detail, span,
-    /// attempts, cause, level))`, `("asked", client key, credentials to be given)` and `("dropped", 0, number of events)`.
+    /// rest: `("lost", guard key, reason)`, `("event", client key, (fields, log level,
+    /// log message))`, `("asked", client key, credentials to be given)` and `("dropped", 0, number of events)`.
     fn drain(&self, py: Python<'_>) -> PyResult<Vec<Py<PyAny>>> {
         let drained = self.outbox.drain();
         let mut rest = Vec::new();
@@ -122,7 +121,7 @@ impl NativeBridge {
                     rest.push(("lost", key, loss.name()).into_py_any(py)?);
                 }
                 Delivery::Happened(key, event) => {
-                    rest.push(("event", key, parts(&event)).into_py_any(py)?);
+                    rest.push(("event", key, event_to_python(py, &event)?).into_py_any(py)?);
                 }
                 Delivery::Asked(key, asked) => {
                     rest.push(("asked", key, NativeAsked(asked)).into_py_any(py)?);
@@ -181,18 +180,4 @@ impl Drop for NativeBridge {
     fn drop(&mut self) {
         self.close();
     }
-}
-
-type Parts<'a> = (&'static str, &'a str, &'a str, f64, u32, &'a str, u8);
-
-fn parts(event: &Event) -> Parts<'_> {
-    (
-        event.kind.name(),
-        &event.resource,
-        &event.detail,
-        event.span.as_secs_f64(),
-        event.attempts,
-        &event.cause,
-        host::level(event),
-    )
 }

@@ -9,22 +9,22 @@ use quorlock::{Canceller, Pending, Result};
 
 use crate::errors::raised;
 use crate::exit::Detached;
-use crate::reports::Yield;
+use crate::reports::CallResult;
 
 /// How long a thread waits before it looks for signals.
 const SLICE: Duration = Duration::from_millis(50);
 
 /// What takes the result of a call.
-pub(crate) type Sink = Box<dyn FnOnce(Result<Yield>) + Send>;
+pub(crate) type Sink = Box<dyn FnOnce(Result<CallResult>) + Send>;
 
 /// A call of the engine under way, whatever it ends with.
 trait Begun: Send {
-    fn wait_for(&mut self, limit: Duration) -> Option<Result<Yield>>;
+    fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>>;
     fn deliver(self: Box<Self>, sink: Sink) -> Canceller;
 }
 
-impl<T: Into<Yield> + Send + 'static> Begun for Pending<T> {
-    fn wait_for(&mut self, limit: Duration) -> Option<Result<Yield>> {
+impl<T: Into<CallResult> + Send + 'static> Begun for Pending<T> {
+    fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>> {
         Pending::wait_for(self, limit).map(|done| done.map(Into::into))
     }
 
@@ -40,7 +40,7 @@ pub(crate) struct NativeCall {
 }
 
 impl NativeCall {
-    pub(crate) fn new<T: Into<Yield> + Send + 'static>(pending: Pending<T>) -> Self {
+    pub(crate) fn new<T: Into<CallResult> + Send + 'static>(pending: Pending<T>) -> Self {
         NativeCall {
             begun: Mutex::new(Some(Box::new(pending))),
         }

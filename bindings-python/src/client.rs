@@ -15,7 +15,7 @@ use crate::errors::{Raised, Raising};
 use crate::host::Host;
 use crate::lock::{NativeLock, NativeRwLock};
 use crate::once::NativeOnce;
-use crate::reports;
+use crate::reports::report_to_python;
 use crate::ticket::NativeTicket;
 
 type Argument<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
@@ -164,6 +164,12 @@ impl NativeClient {
         }))
     }
 
+    fn is_locked(&self, name: &Bound<'_, PyAny>) -> Raising<NativeCall> {
+        Ok(NativeCall::new(
+            self.client.start_is_locked(&text("name", name)?),
+        ))
+    }
+
     fn admit(&self, node: &Bound<'_, PyAny>) -> Raising<NativeCall> {
         let pending = self.client.start_admit(&text("node", node)?);
         Ok(NativeCall::new(pending))
@@ -182,7 +188,7 @@ impl NativeClient {
 
     fn stats(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let stats = self.client.stats().map_err(Raised::from)?;
-        reports::stats(py, &stats)
+        report_to_python(py, &stats)
     }
 
     fn close(&self, limit: &Bound<'_, PyAny>) -> Raising<NativeCall> {

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
-use quorlock::{Event, EventKind, Loss, Pulse};
+use quorlock::{Event, Pulse};
 
 use crate::credentials::Asked;
 use crate::outbox::{Delivery, Outbox};
+use crate::reports::log_level;
 
 /// As many connections have asked at a time at most: one for each node. Older ones have given up.
 const EARLY_MAX: usize = 31;
@@ -146,7 +147,7 @@ impl Host {
 
     /// Passes on `event` if anybody wants to hear it.
     pub(crate) fn observe(&self, event: &Event) {
-        if level(event) < self.level_min.load(Ordering::Relaxed) {
+        if log_level(event) < self.level_min.load(Ordering::Relaxed) {
             return;
         }
         if self.loops.load().is_empty() {
@@ -164,23 +165,5 @@ impl Host {
         if let Some(outbox) = last_first.find(|outbox| !outbox.has_closed()) {
             outbox.push(told);
         }
-    }
-}
-
-/// The level at which `logging` shows `event`. What the program did itself is no loss to warn of.
-pub(crate) fn level(event: &Event) -> u8 {
-    match event.kind {
-        EventKind::Lost
-            if ![Loss::Resigned, Loss::Closed]
-                .map(Loss::name)
-                .contains(&&*event.detail) =>
-        {
-            30
-        }
-        EventKind::LeftBehind | EventKind::Unshared | EventKind::Warned => 30,
-        // Whoever sees that a node is lost is to see that it is back.
-        EventKind::NodeLost | EventKind::NodeSlow | EventKind::NodeBack => 30,
-        EventKind::Lost | EventKind::Failed | EventKind::Detached | EventKind::Adopted => 20,
-        _ => 10,
     }
 }

@@ -10,7 +10,7 @@ use quorlock::{Event, Loss, Process, Result};
 
 use crate::credentials::Asked;
 use crate::host::Host;
-use crate::reports::Yield;
+use crate::reports::CallResult;
 use crate::slots::SlotId;
 use crate::wake::Wake;
 
@@ -20,7 +20,7 @@ const EVENTS_MAX: usize = 10_000;
 /// Something for Python.
 pub(crate) enum Delivery {
     /// A call ended.
-    Ended(SlotId, Result<Yield>),
+    Ended(SlotId, Result<CallResult>),
     /// The guard of this key lost its lock.
     Lost(u64, Loss),
     /// Something happened to a lock of the client of this key.

@@ -1,16 +1,21 @@
-//! What a call ended with, as Python objects.
+//! Converts the results of engine calls to Python objects.
+//!
+//! A report, such as `Health`, becomes a dict with one entry for each field of its `report!` declaration in the engine.
+//! The generated classes in `quorlock/reports.py` build themselves from that dict. This module runs no Python code, so
+//! a signal handler cannot raise an exception in the middle of a conversion.
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
-use quorlock::{Guard, Health, Inspection, Released, Stats, Ticket};
+use pyo3::types::PyDict;
+use quorlock::report_schema::{Fields, LogLevel, Report, Value};
+use quorlock::{Event, Guard, Health, Inspection, Released, Ticket};
 
 use crate::errors::{fault, outcome};
 use crate::guard::NativeGuard;
 use crate::ticket::NativeTicket;
 
-/// What calls end with. Reports are tuples, which the package makes classes of.
-pub(crate) enum Yield {
+/// The successful result of any engine call. It holds no Python object, so the engine's thread can create it.
+pub(crate) enum CallResult {
     Guard(Guard),
     MaybeGuard(Option<Guard>),
     Released(Released),
@@ -18,145 +23,112 @@ pub(crate) enum Yield {
     Ticket(Ticket),
     Inspection(Inspection),
     Health(Health),
-    Yes(bool),
+    Bool(bool),
     Label(Option<String>),
 }
 
-macro_rules! yields {
+/// Implements `From` for each result type and its variant.
+macro_rules! call_results {
     ($($type:ty => $variant:ident),* $(,)?) => {
-        $(impl From<$type> for Yield {
+        $(impl From<$type> for CallResult {
             fn from(value: $type) -> Self {
-                Yield::$variant(value)
+                CallResult::$variant(value)
             }
         })*
     };
 }
 
-yields! {
+call_results! {
     Guard => Guard,
     Option<Guard> => MaybeGuard,
     Released => Released,
     Ticket => Ticket,
     Inspection => Inspection,
     Health => Health,
-    bool => Yes,
+    bool => Bool,
     Option<String> => Label,
 }
 
-impl From<()> for Yield {
+impl From<()> for CallResult {
     fn from((): ()) -> Self {
-        Yield::Done
+        CallResult::Done
     }
 }
 
-impl Yield {
-    /// As a Python object.
+impl CallResult {
     pub(crate) fn into_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self {
-            Yield::Guard(guard) | Yield::MaybeGuard(Some(guard)) => {
+            CallResult::Guard(guard) | CallResult::MaybeGuard(Some(guard)) => {
                 Ok(Py::new(py, NativeGuard::new(guard))?.into_any())
             }
-            Yield::MaybeGuard(None) | Yield::Done => Ok(py.None()),
-            Yield::Released(released) => self::released(py, &released),
-            Yield::Ticket(ticket) => Ok(Py::new(py, NativeTicket::new(ticket))?.into_any()),
-            Yield::Inspection(inspection) => self::inspection(py, &inspection),
-            Yield::Health(health) => self::health(py, &health),
-            Yield::Yes(yes) => yes.into_py_any(py),
-            Yield::Label(label) => label.into_py_any(py),
+            CallResult::MaybeGuard(None) | CallResult::Done => Ok(py.None()),
+            CallResult::Released(released) => released_to_python(py, &released),
+            CallResult::Ticket(ticket) => Ok(Py::new(py, NativeTicket::new(ticket))?.into_any()),
+            CallResult::Inspection(inspection) => report_to_python(py, &inspection),
+            CallResult::Health(health) => report_to_python(py, &health),
+            CallResult::Bool(flag) => flag.into_py_any(py),
+            CallResult::Label(label) => label.into_py_any(py),
         }
     }
 }
 
-fn released(py: Python<'_>, released: &Released) -> PyResult<Py<PyAny>> {
-    let outcomes = match released {
-        Released::Unknown(outcomes) => outcomes.as_slice(),
-        _ => &[],
-    };
-    let outcomes = outcomes
-        .iter()
-        .map(|one| outcome(py, one))
-        .collect::<PyResult<Vec<_>>>()?;
-    (released.name(), outcomes).into_py_any(py)
+/// Returns a report as a dict. Durations are in seconds.
+pub(crate) fn report_to_python(py: Python<'_>, report: &impl Report) -> PyResult<Py<PyAny>> {
+    fields_to_python(py, report.fields())
 }
 
-fn inspection(py: Python<'_>, inspection: &Inspection) -> PyResult<Py<PyAny>> {
-    let nodes = inspection.nodes.iter().map(|view| {
-        let sharers = view.sharers.iter().map(|sharer| {
-            let remaining = sharer.remaining.as_secs_f64();
-            (sharer.mode.name(), &sharer.owner, remaining)
-        });
-        (
-            &view.node,
-            view.owner.as_deref(),
-            view.remaining.map(|left| left.as_secs_f64()),
-            view.fencing_counter.map(|token| token.get()),
-            view.waiters,
-            sharers.collect::<Vec<_>>(),
-            view.sharers_waiting,
-            view.guarded.map(|left| left.as_secs_f64()),
-            view.fault.as_ref().map(fault),
-        )
-    });
-    let nodes = PyTuple::new(py, nodes.collect::<Vec<_>>())?;
-    let slots = inspection
-        .slots
-        .iter()
-        .map(|held| (held.slot, &held.holder));
+/// Returns the tuple `(fields, log level, log message)` for an event.
+pub(crate) fn event_to_python(py: Python<'_>, event: &Event) -> PyResult<Py<PyAny>> {
     (
-        &inspection.resource,
-        inspection.holder.as_deref(),
-        inspection.quorum,
-        nodes,
-        slots.collect::<Vec<_>>(),
-        inspection.state().name(),
+        report_to_python(py, event)?,
+        log_level(event),
+        event.message(),
     )
         .into_py_any(py)
 }
 
-fn health(py: Python<'_>, health: &Health) -> PyResult<Py<PyAny>> {
-    let nodes = health.nodes.iter().map(|node| {
-        (
-            &node.node,
-            node.fault.as_ref().map(fault),
-            node.round_trip.as_secs_f64(),
-            node.server.as_deref(),
-            node.version.as_deref(),
-            node.mode.as_deref(),
-            node.role.as_deref(),
-            node.append_only,
-            node.eviction.as_deref(),
-            node.replicas,
-            node.guarded.map(|left| left.as_secs_f64()),
-        )
-    });
-    let nodes = PyTuple::new(py, nodes.collect::<Vec<_>>())?;
-    let warnings = health
-        .warnings
-        .iter()
-        .map(|warning| (warning.name(), warning.to_string()));
-    let warnings = PyTuple::new(py, warnings.collect::<Vec<_>>())?;
-    (health.has_quorum(), health.quorum, nodes, warnings).into_py_any(py)
+/// Returns the event's level as a number of Python's `logging` module.
+pub(crate) fn log_level(event: &Event) -> u8 {
+    match event.level() {
+        LogLevel::Debug => 10,
+        LogLevel::Info => 20,
+        LogLevel::Warning => 30,
+    }
 }
 
-/// Counts and times in the order of `quorlock.Stats`.
-pub(crate) fn stats(py: Python<'_>, stats: &Stats) -> PyResult<Py<PyAny>> {
-    let counts = [
-        stats.acquired,
-        stats.contended,
-        stats.failed,
-        stats.renewed,
-        stats.lost,
-        stats.released,
-        stats.detached,
-        stats.adopted,
-        stats.node_faults,
-        stats.rounds,
-    ];
-    let times = (
-        stats.waited.as_secs_f64(),
-        stats.held.as_secs_f64(),
-        stats.renewal_margin_min.map(|margin| margin.as_secs_f64()),
-    );
-    let nodes = [stats.nodes_lost, stats.nodes_slow, stats.nodes_back];
-    (counts, times, nodes).into_py_any(py)
+fn fields_to_python(py: Python<'_>, fields: Fields) -> PyResult<Py<PyAny>> {
+    let dict = PyDict::new(py);
+    for (field, value) in fields {
+        dict.set_item(field.name, value_to_python(py, value)?)?;
+    }
+    dict.into_py_any(py)
+}
+
+fn value_to_python(py: Python<'_>, value: Value) -> PyResult<Py<PyAny>> {
+    match value {
+        Value::None => Ok(py.None()),
+        Value::Bool(flag) => flag.into_py_any(py),
+        Value::Integer(number) => number.into_py_any(py),
+        Value::Duration(duration) => duration.as_secs_f64().into_py_any(py),
+        // Python spells options like the engine, so messages need no respelling.
+        Value::Text(text) => text.into_py_any(py),
+        Value::Mode(mode) => mode.name().into_py_any(py),
+        Value::Fault(error) => fault(&error).into_py_any(py),
+        Value::List(reports) => {
+            let dicts = reports
+                .into_iter()
+                .map(|fields| fields_to_python(py, fields));
+            dicts.collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+        }
+    }
+}
+
+/// Returns the tuple `(result, outcomes)` for a release.
+fn released_to_python(py: Python<'_>, released: &Released) -> PyResult<Py<PyAny>> {
+    let outcomes = match released {
+        Released::Unknown(outcomes) => outcomes.as_slice(),
+        _ => &[],
+    };
+    let outcomes = outcomes.iter().map(|node| outcome(py, node));
+    (released.name(), outcomes.collect::<PyResult<Vec<_>>>()?).into_py_any(py)
 }

@@ -255,4 +255,4 @@ if __name__ == "__main__":
     done = subprocess.run(
         [sys.executable, script], capture_output=True, text=True, check=True, timeout=60
     )
-    assert done.stderr.count("embedded in each process by itself") == 1, done.stderr
+    assert done.stderr.count("a separate in-memory node in each process") == 1, done.stderr

@@ -27,6 +27,11 @@ def _level() -> Iterator[None]:
     logger.setLevel(before)
 
 
+def headlines(caplog: pytest.LogCaptureFixture) -> list[tuple[str, int, str]]:
+    """Returns the logged records without the explanation after the colon."""
+    return [(name, level, text.split(": ")[0]) for name, level, text in caplog.record_tuples]
+
+
 def test_levels_are_followed_though_set_late(client: Client, caplog: pytest.LogCaptureFixture) -> None:
     logger = logging.getLogger("quorlock")
     logger.setLevel(logging.WARNING)
@@ -37,11 +42,11 @@ def test_levels_are_followed_though_set_late(client: Client, caplog: pytest.LogC
     with client.mutex("loud"), pytest.raises(LockTimeoutError):
         client.mutex("loud").acquire(timeout=0.01)
     eventually(lambda: len(caplog.records) >= 3)
-    told = [(record.levelname, record.getMessage().split(",")[0]) for record in caplog.records]
+    told = [(record.levelname, record.getMessage().split(" after ")[0]) for record in caplog.records]
     assert told == [
-        ("DEBUG", "acquired 'loud'"),
-        ("INFO", "failed 'loud': QUORLOCK_TIMEOUT"),
-        ("DEBUG", "released 'loud': released"),
+        ("DEBUG", 'acquired "loud"'),
+        ("INFO", 'call for "loud" failed with QUORLOCK_TIMEOUT'),
+        ("DEBUG", 'released "loud"'),
     ]
     assert {record.__dict__["quorlock_resource"] for record in caplog.records} == {"loud"}
     # On this thread, unless an earlier test had the callback thread started.
@@ -55,15 +60,15 @@ def test_a_lead_that_was_resigned_is_no_warning(
     caplog.set_level(logging.INFO, "quorlock")
     with client.elect("crown") as election:
         election.won(10)
-    eventually(lambda: ("quorlock", logging.INFO, "lost 'crown': resigned") in caplog.record_tuples)
+    eventually(lambda: ("quorlock", logging.INFO, 'lost "crown" (resigned)') in headlines(caplog))
 
 
 def test_a_loss_is_a_warning(client: Client, caplog: pytest.LogCaptureFixture) -> None:
     guard = client.mutex("short").acquire(ttl=1, hold_max=1)
     guard.lost.wait(10)
     guard.release()
-    lost = ("quorlock", logging.WARNING, "lost 'short': hold_limit")
-    eventually(lambda: lost in caplog.record_tuples)
+    lost = ("quorlock", logging.WARNING, 'lost "short" (hold_limit)')
+    eventually(lambda: lost in headlines(caplog))
 
 
 def test_a_loop_logs_on_its_own_thread(
@@ -76,14 +81,14 @@ def test_a_loop_logs_on_its_own_thread(
 
     def told() -> list[tuple[int, str, str | None]]:
         return [
-            (record.levelno, record.getMessage(), record.threadName)
+            (record.levelno, record.getMessage().split(": ")[0], record.threadName)
             for record in caplog.records
             if getattr(record, "quorlock_resource", None) == "on a loop"
         ]
 
     asyncio.run(main())
     here = threading.current_thread().name
-    assert told() == [(logging.WARNING, "lost 'on a loop': hold_limit", here)]
+    assert told() == [(logging.WARNING, 'lost "on a loop" (hold_limit)', here)]
 
 
 def test_events_nobody_hears_are_bounded(memory: list[str]) -> None:

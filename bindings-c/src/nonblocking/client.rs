@@ -14,7 +14,7 @@ use crate::client::{ClientHandle, client_of};
 use crate::client_options::optional_span;
 use crate::election::{ElectionHandle, election_of};
 use crate::health::health_handle;
-use crate::inspection::show;
+use crate::inspection::inspection_handle;
 use crate::once::once;
 use crate::report::Report;
 use crate::semaphore::semaphore;
@@ -221,7 +221,7 @@ pub extern "C" fn quorlock_election_resign_async(
 
 fn inspected(inspection: Inspection) -> CallResult {
     Ok(Output::with(move |completion| {
-        completion.inspection = show(inspection)?;
+        completion.inspection = inspection_handle(inspection)?;
         Ok(())
     }))
 }

@@ -28,6 +28,10 @@ const SIZES: [(&str, usize); 15] = [
     ("event", 56),
 ];
 
+/// The structs that grow when a field is added to a report, each with its last 8-byte member at the size in `SIZES`.
+/// `make api` appends the new member and raises `QUORLOCK_ABI_VERSION`.
+const GROWING: [(&str, &str); 2] = [("stats", "nodes_back"), ("event", "cause")];
+
 /// What `name_out` lists: one word per symbol that others can link with.
 fn exported(library: &Path) -> BTreeSet<String> {
     let listed = succeed(
@@ -65,9 +69,11 @@ fn the_library_has_its_name_and_stays_in_memory() {
 fn structs_have_the_sizes_that_programs_were_built_with() {
     let mut source = String::from("#include <quorlock.h>\n#include <assert.h>\n");
     for (name, size) in SIZES {
-        source.push_str(&format!(
-            "static_assert(sizeof(quorlock_{name}) == {size}, \"{name}\");\n"
-        ));
+        let end = match GROWING.iter().find(|(growing, _)| *growing == name) {
+            Some((_, last)) => format!("offsetof(quorlock_{name}, {last}) + 8"),
+            None => format!("sizeof(quorlock_{name})"),
+        };
+        source.push_str(&format!("static_assert({end} == {size}, \"{name}\");\n"));
     }
     source.push_str("int main(void) { return quorlock_abi_version() != QUORLOCK_ABI_VERSION; }\n");
     let path = folder("sizes-source").join("sizes.c");

@@ -32,7 +32,8 @@ _DEBUG = logging.DEBUG
 _INFO = logging.INFO
 
 
-EventParts: TypeAlias = tuple[Any, str, str, float, int, str, int]
+# The fields of an event, its log level, and its log message.
+EventParts: TypeAlias = tuple[dict[str, Any], int, str]
 
 
 class Listener(Protocol):
@@ -121,33 +122,10 @@ class Reporter:
             if self._asker is not None:
                 self._asker.answer(told)
             return
-        kind, resource, detail, span, attempts, cause, level = told
-        event = Event(kind, resource, detail, span, attempts, cause)
-        if kind not in self.unlogged and logger.isEnabledFor(level):
+        fields, level, message = told
+        event = Event._from_native(fields)
+        if event.kind not in self.unlogged and logger.isEnabledFor(level):
             about = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
-            logger.log(level, "%s", _in_words(event), extra=about)
+            logger.log(level, "%s", message, extra=about)
         if self.on_event is not None:
             called_back(self.on_event, event)
-
-
-def _in_words(event: Event) -> str:
-    if event.kind in ("warned", "node_lost", "node_slow", "node_back"):
-        return event.cause
-    if event.kind == "unshared":
-        return (
-            f"{event.detail} is embedded in each process by itself: this one gets locks "
-            "that others have; use a server"
-        )
-    if event.kind == "left_behind":
-        left = "what is left there ends with its ttl"
-        return f"closed before {event.detail} had heard of every release: {left}"
-    words = f"{event.kind} {event.resource!r}"
-    if event.detail:
-        words += f": {event.detail}"
-    if event.cause:
-        words += f", {event.cause}"
-    if event.span:
-        words += f", {event.span * 1e3:.1f} ms"
-    if event.attempts > 1:
-        words += f", {event.attempts} rounds"
-    return words

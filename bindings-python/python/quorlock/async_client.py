@@ -197,15 +197,15 @@ class AsyncClient(_Closable):
 
     async def inspect(self, name: str) -> Inspection:
         """Shows, node by node, who holds ``name``, as `Client.inspect`."""
-        return Inspection._of(await self._ready().run(self._native.inspect(name)))
+        return Inspection._from_native(await self._ready().run(self._native.inspect(name)))
 
     async def health(self) -> Health:
         """Checks the nodes before they are relied on, as `Client.health`."""
-        return Health._of(await self._ready().run(self._native.health()))
+        return Health._from_native(await self._ready().run(self._native.health()))
 
     def stats(self) -> Stats:
         """Returns this client's counters and timings, like `Client.stats`. Works after `close`."""
-        return Stats._of(self._native.stats())
+        return Stats._from_native(self._native.stats())
 
     async def admit(self, node: str) -> None:
         """Lets a node vote that came back without its data, as `Client.admit`."""

@@ -99,7 +99,7 @@ class AsyncElection(Candidacy):
         Raises:
             ForkedProcessError: This is a forked child.
         """
-        return Released._of(await self._client._ready().run(self._native.resign()))
+        return Released._from_native(await self._client._ready().run(self._native.resign()))
 
     async def __aenter__(self) -> Self:
         return self

@@ -116,7 +116,7 @@ class AsyncGuard(Holding):
             NotHeldError: The lock was handed over.
             ForkedProcessError: This is a forked child.
         """
-        return Released._of(await self._end_by(self._native.release()))
+        return Released._from_native(await self._end_by(self._native.release()))
 
     async def complete(self) -> None:
         """Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.

@@ -114,7 +114,7 @@ class AsyncMutex(AsyncLock):
 
     async def locked(self) -> bool:
         """True where somebody has it, this client included, as `Mutex.locked`."""
-        return (await self._client.inspect(self.name))._is_held()
+        return bool(await self._client._ready().run(self._client._native.is_locked(self.name)))
 
 
 class AsyncMulti(AsyncLock):

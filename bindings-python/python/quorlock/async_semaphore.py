@@ -42,7 +42,7 @@ class AsyncSemaphore(AsyncLock):
         """Shows who holds which slot, as `Semaphore.inspect`."""
         client = self._client
         bridge = client._ready()
-        return Inspection._of(await bridge.run(client._native.inspect(self.name, self._limit)))
+        return Inspection._from_native(await bridge.run(client._native.inspect(self.name, self._limit)))
 
     async def acquire(
         self,

@@ -224,7 +224,7 @@ class Client(_Closable):
             InvalidArgumentError: The name is out of bounds.
             ClientClosedError: The client was closed.
         """
-        return Inspection._of(self._run(self._native.inspect, name))
+        return Inspection._from_native(self._run(self._native.inspect, name))
 
     def health(self) -> Health:
         """Checks the nodes before they are relied on.
@@ -235,14 +235,14 @@ class Client(_Closable):
         Raises:
             ClientClosedError: The client was closed.
         """
-        return Health._of(self._run(self._native.health))
+        return Health._from_native(self._run(self._native.health))
 
     def stats(self) -> Stats:
         """Returns this client's counters and timings for the current process.
 
         Does no I/O, and also works after `close`.
         """
-        return Stats._of(self._native.stats())
+        return Stats._from_native(self._native.stats())
 
     def admit(self, node: str) -> None:
         """Lets a node vote that is kept from voting because it came back without its data.

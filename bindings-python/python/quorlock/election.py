@@ -145,7 +145,7 @@ class Election(Candidacy):
         Raises:
             ForkedProcessError: This is a forked child.
         """
-        return Released._of(self._client._run(self._native.resign))
+        return Released._from_native(self._client._run(self._native.resign))
 
     def __enter__(self) -> Self:
         return self

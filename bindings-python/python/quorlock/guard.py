@@ -114,7 +114,7 @@ class Guard(Holding):
             NotHeldError: The lock was handed over.
             ForkedProcessError: This is a forked child.
         """
-        return Released._of(self._run(self._native.release))
+        return Released._from_native(self._run(self._native.release))
 
     def complete(self) -> None:
         """Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.

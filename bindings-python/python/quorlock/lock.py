@@ -157,7 +157,7 @@ class Mutex(Lock):
             InvalidArgumentError: The name is out of bounds.
             ClientClosedError: The client was closed.
         """
-        return self._client.inspect(self.name)._is_held()
+        return bool(self._client._run(self._client._native.is_locked, self.name))
 
 
 class Multi(Lock):

@@ -1,6 +1,6 @@
-"""What calls tell: results of a release, who holds what, how the nodes are, counts and events.
+"""Read-only results: the outcome of a release, inspections, health checks, statistics and events.
 
-All durations are seconds.
+All classes are frozen dataclasses and can be pickled. All durations are in seconds.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
-from quorlock.errors import Fault, NodeOutcome, QuorumUnavailableError, fault_of, outcomes_of
+from quorlock.errors import Fault, NodeOutcome, fault_of, outcomes_of
 
 __all__ = [
     "Event",
@@ -28,261 +28,363 @@ __all__ = [
 LossReason: TypeAlias = Literal[
     "majority", "expired", "hold_limit", "renewal_limit", "host_silent", "resigned", "closed"
 ]
-"""Why a lock was lost: a majority of the nodes no longer has the key; the validity ran out before a
-majority confirmed a renewal; the longest hold time or the largest number of renewals was reached;
-the event loop did not answer for ``host_silence_max``; the leader resigned; or the client was
-closed."""
+"""The reason why a lock was lost.
+
+- ``majority``: a majority of nodes no longer has the lock's key.
+- ``expired``: the lease expired, because renewal is off or no majority confirmed a renewal in time.
+- ``hold_limit``: the lock was held for ``hold_max``.
+- ``renewal_limit``: the lease was renewed ``renewals_max`` times.
+- ``host_silent``: the event loop was blocked for ``host_silence_max``.
+- ``resigned``: the leader resigned.
+- ``closed``: the client was closed.
+"""
 
 Mode: TypeAlias = Literal["read", "write", "upgradeable"]
-"""How a read/write lock is held: beside other readers; alone; or beside readers, by one at a time
-who may become the writer."""
+"""The mode in which a read/write lock is held.
+
+- ``read``: shared with other readers and with one upgradeable holder.
+- ``write``: exclusive.
+- ``upgradeable``: shared with readers only. The holder can upgrade to ``write``.
+"""
 
 
 @dataclass(frozen=True)
 class Released:
-    """What became of a release."""
+    """The result of releasing a lock."""
 
     result: Literal["released", "already_expired", "still_held", "unknown"]
-    """``released``: it was given back, or the next caller of the same client has it.
-    ``already_expired``: there was nothing to give back, or the client was closed before: a job that is
-    done once, or came by a ticket, does not count as done then.
-    ``still_held``: other guards of the lock are left, see `Guard.reenter`.
-    ``unknown``: too few nodes answered; the engine goes on until they do or the ttl has passed."""
+    """What happened to the lock:
+
+    - ``released``: the lock was released, or handed to the next waiter in the same client.
+    - ``already_expired``: the lease had expired or the client was closed. A run-once job or an adopted
+      ticket is not recorded as completed.
+    - ``still_held``: another guard from `Guard.reenter` still holds the lock.
+    - ``unknown``: too few nodes responded. The client retries in the background until they respond or
+      the TTL expires.
+    """
     outcomes: tuple[NodeOutcome, ...]
-    """The nodes that leave it unknown."""
+    """The nodes that did not confirm the release. Empty unless ``result`` is ``unknown``."""
 
     @classmethod
-    def _of(cls, parts: Any) -> Released:
+    def _from_native(cls, parts: Any) -> Released:
         result, outcomes = parts
         return cls(result, outcomes_of(outcomes))
 
 
+# `make api` generates the rest of this file from core/src/report. Do not edit it.
+
+
 @dataclass(frozen=True)
 class SharerView:
-    """One holder of a read/write lock, as one node shows it."""
+    """One holder of a read/write lock, as one node stores it."""
 
     mode: Mode
-    """How it is held."""
+    """The mode in which the lock is held."""
     owner: str
-    """The owner's label."""
+    """The owner, as ``host/pid/language/label``."""
     remaining: float
-    """How long its place still lives."""
+    """The time until this holder's lease expires on the node, in seconds."""
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> SharerView:
+        return cls(
+            mode=fields["mode"],
+            owner=fields["owner"],
+            remaining=fields["remaining"],
+        )
 
 
 @dataclass(frozen=True)
 class NodeView:
-    """What one node shows of a resource."""
+    """What one node stores for a lock."""
 
     node: str
-    """The node's address."""
+    """The node's address, without credentials."""
     owner: str | None
-    """The owner's label; ``foreign`` where another library wrote the key, ``newer`` where a newer
-    version of Quorlock did that this one cannot read, ``None`` without a key."""
+    """The owner of the mutex key on this node, as ``host/pid/language/label``. The value is
+    ``foreign`` if another library wrote the key, and ``newer`` if only a newer version of
+    Quorlock can read it. ``None`` if there is no key.
+    """
     remaining: float | None
-    """How long the key still lives."""
+    """The time until the key expires, in seconds. ``None`` if there is no key or its expiry is
+    unknown.
+    """
     fencing_counter: int | None
-    """The resource's fencing counter there."""
+    """The value of the lock's fencing counter on this node. ``None`` if unknown."""
     waiters: int | None
-    """Waiters in the queue there; ``None`` where the user may not ask."""
+    """The number of waiters in the mutex's queue on this node. ``None`` if unknown, for example
+    because the ACL denies reading the queue.
+    """
     sharers: tuple[SharerView, ...]
-    """Who holds the read/write lock of the name there: the strongest first, readers in the order in
-    which their time ends."""
+    """The holders of the read/write lock with the same name. A writer or upgradeable holder comes
+    first, followed by the readers in order of expiry.
+    """
     sharers_waiting: int | None
-    """Waiters for the read/write lock; ``None`` where the user may not ask."""
+    """The number of waiters for the read/write lock. ``None`` if unknown, for example because the
+    ACL denies reading the queue.
+    """
     guarded: float | None
-    """How long its answers do not count, where it came back without its data: what it shows is no
-    vote."""
+    """The original name of ``not_voting``, with the same value, in seconds."""
     fault: Fault | None
-    """Why the node did not answer, if it did not."""
+    """The error that prevented reading this node. ``None`` if no error occurred."""
 
     @property
     def not_voting(self) -> float | None:
-        """The better name of ``guarded``."""
+        """The time until a node that restarted without its data can vote again, in seconds.
+
+        Until then, its keys do not count towards a majority. ``None`` for any other node.
+        """
         return self.guarded
 
     @classmethod
-    def _of(cls, parts: Any) -> NodeView:
-        node, owner, remaining, counter, waiters, sharers, waiting, guarded, fault = parts
-        held = tuple(SharerView(*sharer) for sharer in sharers)
-        return cls(node, owner, remaining, counter, waiters, held, waiting, guarded, fault_of(fault))
+    def _from_native(cls, fields: dict[str, Any]) -> NodeView:
+        return cls(
+            node=fields["node"],
+            owner=fields["owner"],
+            remaining=fields["remaining"],
+            fencing_counter=fields["fencing_counter"],
+            waiters=fields["waiters"],
+            sharers=tuple(map(SharerView._from_native, fields["sharers"])),
+            sharers_waiting=fields["sharers_waiting"],
+            guarded=fields["guarded"],
+            fault=fault_of(fields["fault"]),
+        )
 
 
 @dataclass(frozen=True)
 class HeldSlot:
-    """A slot of a semaphore and who holds it."""
+    """A semaphore permit that is held.
+
+    Each permit is stored in a numbered slot.
+    """
 
     slot: int
-    """The slot's number."""
+    """The number of the slot, starting at 0."""
     holder: str
-    """The owner, as it labelled itself."""
+    """The owner of the permit, as ``host/pid/language/label``."""
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> HeldSlot:
+        return cls(
+            slot=fields["slot"],
+            holder=fields["holder"],
+        )
 
 
 @dataclass(frozen=True)
 class Inspection:
-    """Who holds a resource, node by node."""
+    """The result of inspecting a lock: who holds it, and what each node stores for it."""
 
     resource: str
-    """The resource."""
+    """The name of the lock."""
     holder: str | None
-    """The owner whose key a majority shows: ``host/pid/language/text``, or ``foreign`` or ``newer``."""
+    """The owner that holds the mutex on a majority of nodes, as ``host/pid/language/label``. The
+    value is ``foreign`` if another library wrote the key, and ``newer`` if only a newer version
+    of Quorlock can read it. ``None`` if no owner has a majority, which is also the case during an
+    outage: check ``state``.
+    """
     quorum: int
-    """Votes that make a majority."""
+    """The number of nodes that form a majority."""
     nodes: tuple[NodeView, ...]
-    """Each node, in the order of the configuration."""
+    """What each node stores for the lock, in the configured order."""
     slots: tuple[HeldSlot, ...]
-    """The slots of a semaphore that a majority shows as taken; empty for any other lock."""
+    """The semaphore permits that are held on a majority of nodes. Other locks have none."""
     state: Literal["free", "held", "unknown"] = "unknown"
-    """``free`` or ``held`` if a quorum of nodes confirms it, otherwise ``unknown``. ``holder`` alone is
-    ``None`` both for a free lock and during an outage. `Client.inspect` covers the mutex and the
-    read/write lock of the name. For `Semaphore.inspect`, ``held`` means that a permit is held."""
+    """``free`` or ``held`` if a majority of nodes confirms it, otherwise ``unknown``. Inspecting a
+    name covers both its mutex and its read/write lock. For a semaphore, ``held`` means that at
+    least one permit is held.
+    """
 
     @classmethod
-    def _of(cls, parts: Any) -> Inspection:
-        resource, holder, quorum, nodes, slots, state = parts
-        views = tuple(NodeView._of(node) for node in nodes)
-        return cls(resource, holder, quorum, views, tuple(HeldSlot(*slot) for slot in slots), state)
-
-    def _is_held(self) -> bool:
-        """Returns True if the mutex is held.
-
-        Raises:
-            QuorumUnavailableError: Too few nodes responded to decide.
-        """
-        if self.state == "unknown":
-            failed = sum(node.fault is not None for node in self.nodes)
-            guarded = sum(node.fault is None and node.guarded is not None for node in self.nodes)
-            message = (
-                f"no quorum to determine whether the lock is held: {self.quorum} of {len(self.nodes)} "
-                f"nodes must agree (failed: {failed}, held back by the restart guard: {guarded}). "
-                "Call health() to see the state of each node"
-            )
-            raise QuorumUnavailableError(
-                f'locked "{self.resource}": {message}',
-                message=message,
-                resource=self.resource,
-                operation="locked",
-            )
-        return self.holder is not None
+    def _from_native(cls, fields: dict[str, Any]) -> Inspection:
+        return cls(
+            resource=fields["resource"],
+            holder=fields["holder"],
+            quorum=fields["quorum"],
+            nodes=tuple(map(NodeView._from_native, fields["nodes"])),
+            slots=tuple(map(HeldSlot._from_native, fields["slots"])),
+            state=fields["state"],
+        )
 
 
 @dataclass(frozen=True)
 class NodeHealth:
-    """What one node says of itself, as far as its user may ask."""
+    """The state of one node in a health check.
+
+    A server detail is ``None`` if the node did not respond or its ACL hides that detail.
+    """
 
     node: str
-    """The node's address."""
+    """The node's address, without credentials."""
     fault: Fault | None
-    """Why it did not answer, if it did not."""
+    """The error that keeps the node from voting, for example because it is unreachable, responds too
+    slowly or rejects writes. ``None`` if no error occurred.
+    """
     round_trip: float
-    """How long the answer took."""
+    """The node's response time, in seconds. For a slow node, this is the best of up to three
+    attempts.
+    """
     server: str | None
-    """``redis``, ``valkey`` or ``memory``."""
+    """The server software: ``redis``, ``valkey`` or ``memory``. ``None`` if unknown."""
     version: str | None
-    """The server's version."""
+    """The server's version. ``None`` if unknown."""
     mode: str | None
-    """``standalone``, ``cluster`` or ``sentinel``."""
+    """The server's mode: ``standalone``, ``cluster`` or ``sentinel``. ``None`` if unknown."""
     role: str | None
-    """``master`` or ``slave``."""
+    """The server's replication role: ``master`` or ``slave``. ``None`` if unknown."""
     append_only: bool | None
-    """Whether an append-only file is on."""
+    """Whether AOF persistence is on. ``None`` if unknown."""
     eviction: str | None
-    """The eviction policy."""
+    """The server's ``maxmemory-policy``. ``None`` if unknown."""
     replicas: int | None
-    """Connected replicas."""
+    """The number of connected replicas. ``None`` if unknown."""
     guarded: float | None
-    """How long its answers do not count, where it came back without its data, in seconds."""
+    """The original name of ``not_voting``, with the same value, in seconds."""
 
     @property
     def not_voting(self) -> float | None:
-        """The better name of ``guarded``."""
+        """The time until a node that restarted without its data can vote again, in seconds.
+
+        ``None`` for any other node.
+        """
         return self.guarded
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> NodeHealth:
+        return cls(
+            node=fields["node"],
+            fault=fault_of(fields["fault"]),
+            round_trip=fields["round_trip"],
+            server=fields["server"],
+            version=fields["version"],
+            mode=fields["mode"],
+            role=fields["role"],
+            append_only=fields["append_only"],
+            eviction=fields["eviction"],
+            replicas=fields["replicas"],
+            guarded=fields["guarded"],
+        )
 
 
 @dataclass(frozen=True)
 class HealthWarning:
-    """One thing worth a look."""
+    """A problem that a health check found."""
 
     name: str
-    """``same_server``, ``not_primary``, ``mode``, ``evicts``, ``guarded``, ``unguarded``,
-    ``run_unknown``, ``active_replicas``, ``few_rights``, ``no_channels``, ``no_persistence``,
-    ``weak_vote``, ``few_replicas``, ``unreachable``, ``refuses_writes``, ``too_slow``,
-    ``even_nodes``, ``no_spare``, ``unreadable_ca`` or ``sentinel_acl``."""
+    """The stable name of the problem.
+
+    Possible values: ``same_server``, ``not_primary``, ``mode``, ``evicts``, ``guarded``,
+    ``few_rights``, ``no_channels``, ``unguarded``, ``run_unknown``, ``active_replicas``,
+    ``no_persistence``, ``weak_vote``, ``few_replicas``, ``unreachable``, ``refuses_writes``,
+    ``too_slow``, ``even_nodes``, ``no_spare``, ``unreadable_ca``, ``sentinel_acl``.
+    """
     message: str
-    """What is wrong, and what to do."""
+    """A description of the problem and its fix, for people to read. The wording can change between
+    versions.
+    """
 
     def __str__(self) -> str:
         return self.message
 
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> HealthWarning:
+        return cls(
+            name=fields["name"],
+            message=fields["message"],
+        )
+
 
 @dataclass(frozen=True)
 class Health:
-    """What is known of the nodes, and what is wrong with them. True where locks can be had."""
+    """The result of a health check: the state of each node, and the problems that were found."""
 
     has_quorum: bool
-    """True where a majority of the nodes can keep locks: locks can be had."""
+    """True if a majority of nodes can vote, so that locks can be acquired."""
     quorum: int
-    """Votes that make a majority."""
+    """The number of nodes that form a majority."""
     nodes: tuple[NodeHealth, ...]
-    """Each node, in the order of the configuration."""
+    """The state of each node, in the configured order."""
     warnings: tuple[HealthWarning, ...]
-    """Everything worth a look, most serious first."""
-
-    @classmethod
-    def _of(cls, parts: Any) -> Health:
-        has_quorum, quorum, nodes, warnings = parts
-        healths = (NodeHealth(node, fault_of(fault), *rest) for node, fault, *rest in nodes)
-        return cls(has_quorum, quorum, tuple(healths), tuple(HealthWarning(*one) for one in warnings))
+    """The problems that were found, most serious first."""
 
     def __bool__(self) -> bool:
+        """Returns ``has_quorum``."""
         return self.has_quorum
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> Health:
+        return cls(
+            has_quorum=fields["has_quorum"],
+            quorum=fields["quorum"],
+            nodes=tuple(map(NodeHealth._from_native, fields["nodes"])),
+            warnings=tuple(map(HealthWarning._from_native, fields["warnings"])),
+        )
 
 
 @dataclass(frozen=True)
 class Stats:
-    """What one client did since it was made, in this process. A snapshot; reading it is local."""
+    """A snapshot of one client's counters and timings, since the client was created in this process."""
 
     acquired: int
-    """Locks won."""
+    """The number of locks that were acquired. Adopted locks are counted in ``adopted``."""
     contended: int
-    """Tries that found somebody else holding the lock."""
+    """The number of calls that did not wait because the lock was already held."""
     failed: int
-    """Calls that ended with an error."""
+    """The number of acquire, adopt and run-once calls that failed with an error."""
     renewed: int
-    """Renewals confirmed by a majority."""
+    """The number of lease renewals that a majority of nodes confirmed."""
     lost: int
-    """Leases lost."""
+    """The number of locks that were lost while they were held."""
     released: int
-    """Locks given back."""
+    """The number of locks that were released."""
     detached: int
-    """Locks handed over as tickets."""
+    """The number of locks that were detached as tickets."""
     adopted: int
-    """Locks taken over by tickets."""
+    """The number of locks that were adopted from tickets."""
     node_faults: int
-    """Nodes that could not serve their part of a failed call."""
+    """The number of node errors in failed calls. One call can add one for each node."""
     rounds: int
-    """Rounds it took to win, in all."""
+    """The total number of attempts that the acquired and adopted locks needed."""
     waited: float
-    """Time from the call to the lock, over all locks won."""
+    """The total time that callers waited for the acquired locks, in seconds."""
     held: float
-    """Time locks were held, over all given back."""
+    """The total time for which the released locks were held, in seconds."""
     renewal_margin_min: float | None
-    """The least validity that was left when a renewal was confirmed; ``None`` before the first."""
+    """The shortest time that any lease had left when its renewal was confirmed, in seconds. A value
+    near zero means that a lock was almost lost. ``None`` before the first renewal.
+    """
     nodes_lost: int = 0
-    """How often a node was lost."""
+    """The number of times that a node became unavailable."""
     nodes_slow: int = 0
-    """How often a node became so slow that its votes did not count."""
+    """The number of times that a node became slow."""
     nodes_back: int = 0
-    """How often a node that was lost or slow came back."""
+    """The number of times that an unavailable or slow node recovered."""
 
     @classmethod
-    def _of(cls, parts: Any) -> Stats:
-        counts, times, nodes = parts
-        return cls(*counts, *times, *nodes)
+    def _from_native(cls, fields: dict[str, Any]) -> Stats:
+        return cls(
+            acquired=fields["acquired"],
+            contended=fields["contended"],
+            failed=fields["failed"],
+            renewed=fields["renewed"],
+            lost=fields["lost"],
+            released=fields["released"],
+            detached=fields["detached"],
+            adopted=fields["adopted"],
+            node_faults=fields["node_faults"],
+            rounds=fields["rounds"],
+            waited=fields["waited"],
+            held=fields["held"],
+            renewal_margin_min=fields["renewal_margin_min"],
+            nodes_lost=fields["nodes_lost"],
+            nodes_slow=fields["nodes_slow"],
+            nodes_back=fields["nodes_back"],
+        )
 
 
 @dataclass(frozen=True)
 class Event:
-    """One thing that happened to a lock of a client."""
+    """Something that happened to one of a client's locks or nodes."""
 
     kind: Literal[
         "acquired",
@@ -303,23 +405,63 @@ class Event:
         "node_slow",
         "node_back",
     ]
-    """What."""
+    """What happened. These kinds are about a node, and all others are about a lock:
+
+    - ``guarded``: the node restarted without its data, or is new, and temporarily cannot vote.
+    - ``admitted``: a guarded node can vote again.
+    - ``unverified``: the node's TLS certificate is not verified.
+    - ``unshared``: a ``memory://`` node is used by one of several processes, which do not share
+      it.
+    - ``left_behind``: the client closed before the node had confirmed every release.
+    - ``warned``: the first connection to the node found a problem that weakens its locks.
+    - ``node_lost``, ``node_slow``, ``node_back``: the node became unavailable, became slow, or
+      recovered.
+    """
     resource: str
-    """The resource, as it was named; empty where it is about a node."""
+    """The name of the lock. Empty for an event about a node."""
     detail: str
-    """``failed``: the error's code. ``lost``: the reason. ``released``: ``released``,
-    ``already_expired`` or ``unknown``. ``detached``: the ticket's id. ``guarded``, ``admitted``,
-    ``left_behind``, ``unshared``, ``unverified`` (its certificate is not checked), ``node_lost`` (it
-    cannot be reached or used), ``node_slow`` (its votes come too late), ``node_back``: the node.
-    ``warned``: the name of a ``HealthWarning`` that weakens the locks on a node, told once when the
-    client is first connected to it. Else empty."""
+    """A short value that depends on ``kind``:
+
+    - ``failed``: the error code.
+    - ``lost``: the reason, such as ``expired``.
+    - ``released``: the result, which is ``released``, ``already_expired`` or ``unknown``.
+    - ``detached``: the ticket's ID.
+    - ``warned``: the name of the health warning, such as ``evicts``.
+    - Other events about a node: the node's address.
+    - Other events about a lock: empty.
+    """
     span: float
-    """``acquired``, ``adopted``, ``failed``: time since the call. ``renewed``: validity that was
-    left. ``released``: how long the lock was held. ``guarded``: until the node votes.
-    ``node_slow``: how long its answers take. ``node_back``: how long it was away or slow. Else zero."""
+    """A duration that depends on ``kind``, in seconds:
+
+    - ``acquired``, ``adopted``, ``failed``: how long the call took.
+    - ``renewed``: the time that the lease had left before the renewal.
+    - ``released``: how long the lock was held.
+    - ``guarded``: the time until the node can vote.
+    - ``node_slow``: the node's response time.
+    - ``node_back``: how long the node was unavailable or slow.
+    - Other kinds: zero.
+    """
     attempts: int
-    """Rounds tried; 0 where there are none."""
+    """The number of attempts that an ``acquired``, ``adopted`` or ``failed`` call made. 0 for other
+    kinds.
+    """
     cause: str = ""
-    """``lost``: why nodes did not renew it, where that is the reason. ``warned``: what is wrong with
-    which node, and what helps. ``node_lost``, ``node_slow``, ``node_back``: what happened to which
-    node, how many can vote, and how many more may fail before no lock can be had. Else empty."""
+    """An explanation for people to read, which depends on ``kind``:
+
+    - ``lost``: the node errors that prevented the renewal, if there were any.
+    - ``warned``: the node, its problem, and the fix.
+    - ``node_lost``, ``node_slow``, ``node_back``: what happened, and how many nodes can still
+      vote.
+    - Other kinds: empty.
+    """
+
+    @classmethod
+    def _from_native(cls, fields: dict[str, Any]) -> Event:
+        return cls(
+            kind=fields["kind"],
+            resource=fields["resource"],
+            detail=fields["detail"],
+            span=fields["span"],
+            attempts=fields["attempts"],
+            cause=fields["cause"],
+        )

@@ -64,7 +64,7 @@ class Semaphore(Lock):
             ClientClosedError: The client was closed.
         """
         client = self._client
-        return Inspection._of(client._run(client._native.inspect, self.name, self._limit))
+        return Inspection._from_native(client._run(client._native.inspect, self.name, self._limit))
 
     def acquire(
         self,

@@ -3,6 +3,7 @@
 //! Without arguments, it fails if a generated file is stale (`make check`). With `--write`, it updates the files
 //! (`make api`). The generated files are committed, so that building a package does not need this program.
 
+mod reports;
 mod text;
 
 use std::path::Path;
@@ -26,8 +27,8 @@ fn main() -> ExitCode {
 }
 
 /// Returns all generated files.
-fn declarations(_root: &Path) -> Result<Vec<Generated>, String> {
-    Ok(Vec::new())
+fn declarations(root: &Path) -> Result<Vec<Generated>, String> {
+    reports::files(root)
 }
 
 fn run(should_write: bool) -> Result<(), String> {

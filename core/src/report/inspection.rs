@@ -212,11 +212,20 @@ pub(crate) async fn is_locked(nodes: &Arc<NodeSet>, keys: &Keys) -> Result<bool>
     if inspection.state() != LockState::Unknown {
         return Ok(inspection.holder.is_some());
     }
-    let voting = inspection.nodes.iter().filter(|node| node.votes()).count();
+    let (failed, responded): (Vec<_>, Vec<_>) = inspection
+        .nodes
+        .iter()
+        .partition(|node| node.fault.is_some());
     let message = format!(
-        "cannot determine whether the lock is held: {voting} of {} nodes can vote, and {} must agree",
+        "no quorum to determine whether the lock is held: {} of {} nodes must agree (failed: {}, held back by the \
+         restart guard: {}). Call health() to see the state of each node",
+        nodes.quorum(),
         nodes.size(),
-        nodes.quorum()
+        failed.len(),
+        responded
+            .iter()
+            .filter(|node| node.guarded.is_some())
+            .count()
     );
     let error = Error::new(ErrorKind::QuorumUnavailable, message);
     Err(error.with_operation("locked").with_resource(keys.name()))

@@ -1,0 +1,350 @@
+//! Generates the reports as `#[repr(C)]` structs for the C binding, with their conversions and `_INIT` macros.
+//!
+//! `cbindgen` then copies the structs and their comments into `quorlock.h`.
+
+use quorlock::report_schema::{Field, Kind, Report, Schema};
+use quorlock::{
+    Event, Health, HeldSlot, Inspection, NodeHealth, NodeView, SharerView, Stats, Warning,
+};
+
+use super::{Docs, prefixed};
+use crate::text::NOTICE;
+
+/// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`] does
+/// not list adds 1 automatically.
+const ABI_VERSION_BASE: usize = 9;
+
+const COMMENT_WIDTH: usize = 100;
+
+/// What earlier releases fixed about one struct.
+struct Struct {
+    schema: &'static Schema,
+    /// The name in the binding's Rust source.
+    rust_name: &'static str,
+    /// The name in C, without `quorlock_`.
+    c_name: &'static str,
+    /// The members after `size` in the struct's first version. The library rejects a struct that is smaller.
+    first: &'static str,
+    /// The members that later releases appended. Any other member follows them, in the order of its declaration.
+    later: &'static str,
+}
+
+const STRUCTS: [Struct; 9] = [
+    Struct {
+        schema: Stats::SCHEMA,
+        rust_name: "CStats",
+        c_name: "stats",
+        first: "acquired contended failed renewed lost released detached adopted node_faults rounds waited_us held_us \
+                renewal_margin_min_us",
+        later: "nodes_lost nodes_slow nodes_back",
+    },
+    Struct {
+        schema: Event::SCHEMA,
+        rust_name: "CEvent",
+        c_name: "event",
+        first: "kind resource detail span_us attempts",
+        later: "cause",
+    },
+    Struct {
+        schema: Health::SCHEMA,
+        rust_name: "CHealthInfo",
+        c_name: "health_info",
+        first: "quorum node_count warning_count has_quorum",
+        later: "",
+    },
+    Struct {
+        schema: NodeHealth::SCHEMA,
+        rust_name: "CNodeHealth",
+        c_name: "node_health",
+        first: "node fault detail server version mode role eviction round_trip_us replicas append_only",
+        later: "guarded_ms not_voting_ms",
+    },
+    Struct {
+        schema: Warning::SCHEMA,
+        rust_name: "CWarning",
+        c_name: "warning",
+        first: "name message",
+        later: "",
+    },
+    Struct {
+        schema: Inspection::SCHEMA,
+        rust_name: "CInspectionInfo",
+        c_name: "inspection_info",
+        first: "resource holder quorum node_count",
+        later: "slot_count state",
+    },
+    Struct {
+        schema: NodeView::SCHEMA,
+        rust_name: "CNodeView",
+        c_name: "node_view",
+        first: "node owner fault detail remaining_ms waiters fencing_counter",
+        later: "guarded_ms sharers_waiting sharer_count not_voting_ms",
+    },
+    Struct {
+        schema: HeldSlot::SCHEMA,
+        rust_name: "CSlotView",
+        c_name: "slot_view",
+        first: "holder slot",
+        later: "",
+    },
+    Struct {
+        schema: SharerView::SCHEMA,
+        rust_name: "CSharerView",
+        c_name: "sharer_view",
+        first: "owner remaining_ms mode",
+        later: "",
+    },
+];
+
+const STRING: &str = "*const c_char";
+
+/// One member of a struct.
+struct Member {
+    name: String,
+    rust_type: &'static str,
+    docs: Docs,
+    /// The call of a `FieldReader` method that returns the member's value.
+    reader: String,
+}
+
+/// Returns the source of `report_structs.rs`.
+pub(super) fn structs() -> String {
+    let mut source = format!(
+        "//! The structs in which C receives reports.\n\
+         //!\n\
+         //! {NOTICE} The source is in core/src/report.\n\
+         \n\
+         use std::ffi::c_char;\n\
+         use std::mem::offset_of;\n\
+         \n\
+         use crate::report_fields::{{FieldReader, ReportStruct}};\n\
+         use crate::rwlock::Mode;\n\
+         use crate::versioned::Versioned;\n\
+         \n\
+         /// The value of `QUORLOCK_ABI_VERSION`.\n\
+         pub(crate) const ABI_VERSION: u32 = {};\n",
+        abi_version()
+    );
+    source.extend(STRUCTS.iter().map(Struct::source));
+    source
+}
+
+/// Returns the part of `quorlock.h` that defines the ABI version and the `_INIT` macros of the reports.
+pub(super) fn macros() -> String {
+    let mut source = format!(
+        "/* The ABI version of this header. quorlock_abi_version() returns the ABI version of the library. */\n\
+         #define QUORLOCK_ABI_VERSION {}\n\
+         \n\
+         /* Initializers for the structs that receive reports. Each sets `size`. */\n",
+        abi_version()
+    );
+    for report in STRUCTS
+        .iter()
+        .filter(|report| report.is_allocated_by_caller())
+    {
+        let zeros = report
+            .members()
+            .into_iter()
+            .map(|member| match member.rust_type {
+                STRING => ", NULL",
+                "bool" => ", false",
+                "Mode" => ", QUORLOCK_MODE_NONE",
+                _ => ", 0",
+            });
+        let (name, zeros) = (report.c_name, zeros.collect::<String>());
+        source += &format!(
+            "#define {} \\\n    {{ sizeof(quorlock_{name}){zeros} }}\n",
+            report.init_macro()
+        );
+    }
+    source
+}
+
+fn abi_version() -> usize {
+    let appended = |report: &Struct| report.members().len() - report.released().count();
+    ABI_VERSION_BASE + STRUCTS.iter().map(appended).sum::<usize>()
+}
+
+impl Struct {
+    /// Returns false for the event, which the library allocates and passes to a callback.
+    fn is_allocated_by_caller(&self) -> bool {
+        self.schema.name != Event::SCHEMA.name
+    }
+
+    fn init_macro(&self) -> String {
+        format!("QUORLOCK_{}_INIT", self.c_name.to_uppercase())
+    }
+
+    /// Returns the names of the released members, in order.
+    fn released(&self) -> impl Iterator<Item = &'static str> {
+        self.first
+            .split_whitespace()
+            .chain(self.later.split_whitespace())
+    }
+
+    /// Returns the members after `size`, in order.
+    fn members(&self) -> Vec<Member> {
+        let mut members: Vec<Member> = self
+            .schema
+            .fields
+            .iter()
+            .flat_map(|field| self.members_for(field))
+            .collect();
+        members.sort_by_key(|member| {
+            self.released()
+                .position(|name| name == member.name)
+                .unwrap_or(usize::MAX)
+        });
+        for name in self.released() {
+            let exists = members.iter().any(|member| member.name == name);
+            assert!(
+                exists,
+                "quorlock_{}.{name} was released and must not be removed",
+                self.c_name
+            );
+        }
+        members
+    }
+
+    /// Returns true if the duration was released in milliseconds. All other durations are in microseconds.
+    fn is_in_ms(&self, field: &Field) -> bool {
+        self.released()
+            .any(|name| name.strip_suffix("_ms") == Some(field.name))
+    }
+
+    fn member_name(&self, field: &Field) -> String {
+        match field.kind {
+            Kind::Duration if self.is_in_ms(field) => format!("{}_ms", field.name),
+            Kind::Duration => format!("{}_us", field.name),
+            Kind::List(_) => format!("{}_count", singular(field)),
+            _ => field.name.to_owned(),
+        }
+    }
+
+    /// Returns the members that represent a field: two for a fault, and otherwise one.
+    fn members_for(&self, field: &Field) -> Vec<Member> {
+        let is_in_ms = self.is_in_ms(field);
+        // The member's type, the `FieldReader` method that returns it, and the value that represents `None`.
+        let (rust_type, method, none) = match (field.kind, field.is_optional) {
+            (Kind::Bool, false) => ("bool", "flag", ""),
+            (Kind::Bool, true) => ("i32", "optional_flag", "-1"),
+            (Kind::U32 | Kind::U64 | Kind::Size, true) => ("i64", "optional_integer", "-1"),
+            (Kind::U32, false) => ("u32", "integer", ""),
+            (Kind::U64, false) | (Kind::FencingToken, _) => ("u64", "integer", "0"),
+            (Kind::Size, false) => ("usize", "integer", ""),
+            (Kind::Duration, true) if is_in_ms => ("i64", "optional_millis", "-1"),
+            (Kind::Duration, false) if is_in_ms => ("u64", "millis", ""),
+            (Kind::Duration, _) => ("u64", "micros", "`QUORLOCK_UNSET`"),
+            (Kind::Text | Kind::Enum(_), _) => (STRING, "text", "NULL"),
+            (Kind::Message, _) => (STRING, "message", "NULL"),
+            (Kind::Mode, _) => ("Mode", "mode", "`QUORLOCK_MODE_NONE`"),
+            (Kind::Fault, _) => (STRING, "fault_class", "NULL"),
+            (Kind::List(_), _) => ("usize", "count", ""),
+        };
+        let docs = Docs::of_field(
+            field,
+            if is_in_ms {
+                "milliseconds"
+            } else {
+                "microseconds"
+            },
+        )
+        .rename_fields(self.schema, |field| self.member_name(field))
+        .replace("`None`", none);
+        let docs = match field.kind {
+            Kind::Bool if field.is_optional => {
+                docs.with_paragraph("1 means yes, and 0 means no.".to_owned())
+            }
+            Kind::Enum(values) => docs.with_values(values),
+            Kind::Fault => {
+                docs.with_paragraph("The value is the error's class, such as `timeout`.".to_owned())
+            }
+            Kind::List(_) => {
+                let handle = if self.schema.name == Health::SCHEMA.name {
+                    "health"
+                } else {
+                    "inspection"
+                };
+                let function = format!("quorlock_{handle}_{}", singular(field));
+                docs.with_paragraph(format!(
+                    "This member is the number of entries. Read each with `{function}`."
+                ))
+            }
+            _ => docs,
+        };
+        let reader = |method: &str| format!("{method}(\"{}\")", field.name);
+        let mut members = vec![Member {
+            name: self.member_name(field),
+            rust_type,
+            docs,
+            reader: reader(method),
+        }];
+        if matches!(field.kind, Kind::Fault) {
+            members.push(Member {
+                name: "detail".to_owned(),
+                rust_type: STRING,
+                docs: Docs::parse(&[
+                    "A description of `fault` for people to read. NULL if `fault` is NULL.",
+                ]),
+                reader: reader("fault_detail"),
+            });
+        }
+        members
+    }
+
+    /// Returns the struct's declaration and trait implementations, formatted as `rustfmt` expects.
+    fn source(&self) -> String {
+        let Struct {
+            rust_name, c_name, ..
+        } = self;
+        let members = self.members();
+        let (usage, size) = match self.is_allocated_by_caller() {
+            true => (
+                format!("Initialize it with `{}`.", self.init_macro()),
+                format!("`sizeof(quorlock_{c_name})`."),
+            ),
+            false => (
+                "Its strings are valid until the callback returns.".to_owned(),
+                "The size of this struct in the library.".to_owned(),
+            ),
+        };
+        let docs = Docs::of_report(self.schema)
+            .replace("`None`", "NULL or -1")
+            .with_paragraph(usage);
+        let mut source = format!("\n{}", prefixed("/// ", &docs.wrap(COMMENT_WIDTH)));
+        source += &format!("#[repr(C)]\n#[derive(Clone, Copy)]\npub struct {rust_name} {{\n");
+        source += &format!("    /// {size}\n    pub size: usize,\n");
+        for member in &members {
+            source += &prefixed("    /// ", &member.docs.wrap(COMMENT_WIDTH));
+            source += &format!("    pub {}: {},\n", member.name, member.rust_type);
+        }
+        source += "}\n";
+
+        if self.is_allocated_by_caller() {
+            let size_min = match members.get(self.first.split_whitespace().count()) {
+                Some(first_appended) => format!("offset_of!(Self, {})", first_appended.name),
+                None => "size_of::<Self>()".to_owned(),
+            };
+            source += "\n// SAFETY: the struct is `repr(C)`, starts with `size`, and zero is valid for every member.\n";
+            source += &format!(
+                "unsafe impl Versioned for {rust_name} {{\n    const SIZE_MIN: usize = {size_min};\n}}\n"
+            );
+        }
+
+        source += &format!(
+            "\nimpl ReportStruct for {rust_name} {{\n    type Source = engine::{};\n\n",
+            self.schema.name
+        );
+        source += "    fn read(fields: &mut FieldReader) -> Self {\n        Self {\n";
+        source += "            size: size_of::<Self>(),\n";
+        for member in &members {
+            source += &format!("            {}: fields.{},\n", member.name, member.reader);
+        }
+        source + "        }\n    }\n}\n"
+    }
+}
+
+/// Returns the name of one entry of a list, such as `node` for `nodes`.
+fn singular(list: &Field) -> &'static str {
+    list.name.strip_suffix('s').unwrap_or(list.name)
+}
