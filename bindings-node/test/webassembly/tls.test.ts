@@ -66,11 +66,11 @@ test('a server that asks for a certificate gets the right one, or the error says
 })
 
 test('a refusal is understood whichever OpenSSL tells of it', () => {
-  const { whyNoTls } = createRequire(require.resolve('quorlock'))('./wasm/failures.js') as {
-    whyNoTls: (error: { code: string }) => string
+  const { tlsFailureOf } = createRequire(require.resolve('quorlock'))('./wasm/socket-errors.js') as {
+    tlsFailureOf: (error: { code: string }) => string
   }
   for (const by of ['SSLV3', 'SSL/TLS']) {
     const code = `ERR_SSL_${by}_ALERT_BAD_CERTIFICATE`
-    assert.equal(whyNoTls({ code }), 'certificate not accepted')
+    assert.equal(tlsFailureOf({ code }), 'certificate not accepted')
   }
 })

@@ -1,6 +1,6 @@
 use super::*;
 
-/// An object with a method, as the attribute `napi` makes it.
+/// A class with one method, implemented by hand as `#[napi]` would generate it.
 struct Counter(u32);
 
 impl bindgen_prelude::ToNapiValue for Counter {
