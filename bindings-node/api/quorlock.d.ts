@@ -1,150 +1,142 @@
 // bridge.d.ts
+/**
+ * Turns the engine's asynchronous calls into promises, and routes its events to listeners.
+ *
+ * Each call and each listener has a numeric id. The engine runs on its own thread and passes results and events to
+ * `dispatch` in batches, so many results cost one wake-up of the event loop. The Rust side is `src/bridge.rs`, and the
+ * WebAssembly equivalent is `wasm/session.ts`.
+ */
 import { Bridge, type NativeGuard } from '../native/index.js';
 import type { LossReason } from './reports.js';
-/** Something that hears of what happens to it. */
+/** A receiver of engine events: a client, or a guard that waits for the loss of its lock. */
 export interface Listener {
-    hear(news: unknown): void;
+    handleEvent(event: unknown): void;
 }
-/** What may end a call early. */
+/** A call's `AbortSignal`, with the details for its `AbortError`. */
 export interface Abortable {
     readonly signal: AbortSignal | undefined;
     readonly operation: string;
     readonly resource?: string;
 }
-/** Whose call it is, where that is a held lock: an error of it tells why the lock was lost. */
+/** The guard that made a call. Its `loss` is added to the call's error. */
 export interface Holder {
     readonly loss: LossReason | null;
 }
-/** This environment's bridge to the engine; each worker has its own, and so has each copy of this module. */
+/** The bridge to the engine. Each worker thread and each copy of this module has a separate one. */
 export declare const bridge: Bridge;
-/** The answer to the native call that `start` begins under the number it is given. */
+/** Calls `start` with a new call id, and resolves with the result that the engine delivers for that id. */
 export declare function call<T>(start: (id: number) => void, abortable?: Abortable, holder?: Holder): Promise<T>;
-/** A number under which news reach `listener` as long as somebody else keeps it. */
+/** Registers `listener` and returns its id. The listener is held weakly. */
 export declare function listen(listener: Listener): number;
-/** Listeners that are there until the news have come, though nobody else keeps them, each with its lock. */
-export declare const kept: Map<Listener, NativeGuard>;
-export declare function keep(listener: Listener, guard: NativeGuard): void;
-export declare function letGo(listener: Listener): void;
-
-// bullmq/giving-back.d.ts
-import type { QueueEvents } from 'bullmq';
-import type { Client } from '../client.js';
-import type { Ticket } from '../ticket.js';
-/**
- * Gives back the lock of a published job that will not run, from any process: of each job that waits, before a queue
- * is emptied, or of one that was removed elsewhere. `false` where the job does not have it any more, because a worker
- * has taken it over, the work is done, or the ticket has run out; and for a job that never had one.
- *
- * A job that runs all the same locks afresh. One that `job.remove()`, `queue.remove()` or `queue.clean()` takes out of
- * the queue in the process that published it needs no call; for other processes see {@link giveBackRemoved}.
- *
- * ```ts
- * for (const job of await queue.getJobs(['wait', 'delayed', 'prioritized'])) await giveBack(client, job)
- * await queue.drain(true)
- * ```
- *
- * @throws {InvalidArgumentError} where the ticket in the job's data is none
- * @throws {QuorumUnavailableError | ClientClosedError}
- */
-export declare function giveBack(client: Client, job: {
-    readonly data: unknown;
-}): Promise<boolean>;
-/** Frees the lock of a ticket whose work is not done. */
-export declare function giveTicketBack(client: Client, ticket: Ticket | string): Promise<boolean>;
-/** Has the lock of a published job given back when `queue` says that it was removed. */
-export declare function remember(queue: object, id: string, client: Client, ticket: Ticket): void;
-/**
- * Has the jobs that this process publishes by `queue` give their lock back also where another process removes them, as
- * a dashboard does, or BullMQ with the flow that they belong to.
- *
- * ```ts
- * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))
- * ```
- */
-export declare function giveBackRemoved(queue: object, events: QueueEvents): void;
+/** Guards that must not be garbage-collected until their lock ends, because their signal is in use. */
+export declare const pinned: Map<Listener, NativeGuard>;
+export declare function pin(listener: Listener, guard: NativeGuard): void;
+export declare function unpin(listener: Listener): void;
 
 // bullmq/index.d.ts
 /**
- * Locks that go with BullMQ jobs: taken by the publisher, given back when the work is done.
+ * Locks for BullMQ jobs. The publisher acquires the lock, the job carries it, and the worker releases it after the
+ * work.
+ *
+ * Publish with {@link addLocked} and process with {@link lockedProcessor}.
  *
  * @packageDocumentation
  */
-export { giveBack, giveBackRemoved } from './giving-back.js';
+export { giveBack, giveBackRemoved } from './removed-jobs.js';
 export type { JobLock, Locked } from './locked-data.js';
 export { lockedProcessor, type LockedProcessor, type LockedProcessorOptions, type LockedWork, type UnlockedProcessorOptions, } from './processor.js';
 export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js';
 
 // bullmq/locked-data.d.ts
+/**
+ * Defines `job.data.quorlock`, the field in which a BullMQ job carries its lock.
+ *
+ * The field is stored in Redis and read by other versions of this package, so its property names must not change.
+ */
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
 import type { AcquireOptions, Lock } from '../lock.js';
 import type { Mode } from '../reports.js';
-/** How much later than it is due a job may come and still find its lock, where its publisher named no time. */
-export declare const LATE_MS = 10000;
-/** The longest a ticket can be good for. */
+/** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
+export declare const DEFAULT_QUEUE_WAIT_MS = 10000;
+/** The maximum TTL of a ticket: 24 h. */
 export declare const TICKET_MS_MAX = 86400000;
-/** What a locked job carries beside its own data. */
+/** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
-    /** The resource that the job locks. */
+    /** The name of the locked resource. */
     readonly resource: string;
     /**
-     * The ticket of the held lock, a secret. `null` once the lock was given back without the work
-     * being done: whoever takes the job then has to lock afresh.
+     * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
+     * the work completed, in which case the next worker acquires the lock by name.
      */
     readonly ticket: string | null;
-    /** Tells whether a job in the queue is this one: a worker may have changed its ticket already. */
+    /** A random id that identifies this publication. Unlike the ticket, it never changes. */
     readonly publication?: string;
-    /** The queue of the job that the lock is for; `null` where it is known to be for another job than this. */
+    /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
     readonly queue?: string | null;
-    /** The id of that job, once a worker has it. */
+    /** The id of the job that owns the lock. It is stored after a worker receives the job. */
     readonly id?: string;
-    /** How long the job may wait for a worker from when it is due, as its publisher said. */
+    /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
     readonly ttlMs?: number;
-    /** Set where the ticket is of a try that failed: its work is certainly not done. */
+    /** True if a failed attempt left the ticket, so the work is known to be incomplete. */
     readonly failed?: boolean;
     /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
     readonly keyed?: boolean;
     /** The names of a multi-resource lock. */
     readonly resources?: readonly string[];
-    /** How a read/write lock was held. */
+    /** The mode of a read/write lock. */
     readonly mode?: Mode;
-    /** How many permits of a semaphore it is. */
+    /** The number of semaphore permits. */
     readonly permits?: number;
 }
-/** What a lock is that is no mutex: enough to take it afresh. */
+/** The fields that describe a lock other than a mutex, so that a worker can acquire it without a ticket. */
 export type LockKind = Pick<JobLock, 'resources' | 'mode' | 'permits'>;
-/** A job's data with its lock. */
+/** Job data of type `T` with the lock that the publisher added. */
 export type Locked<T> = T & {
     readonly quorlock: JobLock;
 };
-/** True for the data of a job that was published with its lock. */
+/** Returns true if `data` has a `quorlock` field. */
 export declare function isLocked(data: unknown): data is Locked<object>;
-/** `data` with another ticket; `failed` where it is left for the next try. */
+/** Returns a copy of `data` with `ticket`. Set `failed` if a failed attempt leaves the ticket for the retry. */
 export declare function withTicket<T>(data: Locked<T>, ticket: string | null, failed?: boolean): Locked<T>;
-/** What kind of lock `guard` holds. */
+/** Returns the fields that describe the type of `guard`'s lock. */
 export declare function kindOf({ resources, mode, slots }: Guard): LockKind;
-/** The lock of a job, to be taken afresh. */
-export declare function freshLock(client: Client, { resource, resources, mode, permits }: JobLock): Lock<AcquireOptions>;
+/**
+ * Returns the lock that a job describes, to acquire without a ticket. Throws for a semaphore: its limit is not stored.
+ */
+export declare function lockFromData(client: Client, { resource, resources, mode, permits }: JobLock): Lock<AcquireOptions>;
 
 // bullmq/processor.d.ts
+/**
+ * Runs BullMQ jobs under their locks.
+ *
+ * The publisher acquires a lock and stores a ticket in `job.data.quorlock`. A ticket is a string with which another
+ * process can take over ("adopt") the lock. Releasing an adopted lock marks its ticket as spent on the Redis nodes, so
+ * a second delivery of the job can detect that the work is complete.
+ *
+ * Invariant: a job never holds a spent ticket unless its work succeeded. After a failure, the ticket is therefore
+ * removed from the job's data before the lock is released or detached.
+ */
 import { type Job } from 'bullmq';
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
 import { type AcquireOptions } from '../lock.js';
 import { type Locked } from './locked-data.js';
-/** A job's work. `signal` is aborted when the lock is lost, or BullMQ cancels the job. */
+/** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
 export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<T>, R>, guard: G, signal: AbortSignal) => Promise<R>;
-/** How a job's lock is taken over. */
+/** Options of {@link lockedProcessor}. */
 export interface LockedProcessorOptions {
     /**
-     * The terms of the lease, as for `client.adopt`. With a `waitMs` a job waits so long in its worker for a lock that
-     * somebody else has, in the order in which the jobs have begun, before it is put off.
+     * Lease options, as for `client.adopt`. If the lock is busy, the job waits in its worker for up to `waitMs` before it
+     * is requeued. Waiting jobs get the lock in the order in which they started. `waitMs` defaults to 0.
      */
     readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined;
     /**
-     * What to do where the ticket has run out, because the job waited longer than the `ttlMs` of its
-     * publication or its last worker died: lock afresh and do the work, or fail the job for good, with an
-     * UnrecoverableError whose `cause` is the NotHeldError; no retry helps then. `acquire` by default.
+     * What to do if the job's lock has expired, because the job waited longer than the publisher's `ttlMs` or its
+     * previous worker crashed.
+     *
+     * - `'acquire'` (default): acquire the lock again and run the job.
+     * - `'fail'`: fail the job without retries, with an `UnrecoverableError` whose `cause` is the `NotHeldError`.
      */
     readonly whenExpired?: 'acquire' | 'fail' | undefined;
     /**
@@ -153,14 +145,19 @@ export interface LockedProcessorOptions {
      */
     readonly busyMs?: number | undefined;
     /**
-     * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes when
+     * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes
+     * when
      * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
      */
     readonly inspectResult?: boolean | undefined;
     /**
-     * What to do with a job that was published without a lock, as those that were in the queue before locks were
-     * introduced, and those of a schedule: `lock` has it lock what `key` names, `fail` fails it. `lock` where there is a
-     * `key`, else `fail`. See {@link UnlockedProcessorOptions} for `run`.
+     * What to do with a job that was published without a lock, such as a scheduled job or one that predates your use of
+     * locks.
+     *
+     * - `'lock'`: acquire the lock that `key` returns. This is the default if `key` is set.
+     * - `'fail'`: fail the job. This is the default otherwise.
+     *
+     * To run such jobs without a lock, see {@link UnlockedProcessorOptions}.
      */
     readonly whenUnlocked?: 'lock' | 'fail' | undefined;
     /**
@@ -169,90 +166,169 @@ export interface LockedProcessorOptions {
      */
     readonly key?: ((job: Job) => string) | undefined;
 }
-/** How a job's lock is taken over, in a queue in which some jobs run without one. */
+/** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
 export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, 'whenUnlocked' | 'key'> {
-    /** A job that was published without a lock is done without one: its work gets `null` for the guard. */
+    /** Runs jobs that were published without a lock, and passes `null` as their guard. */
     readonly whenUnlocked: 'run';
 }
-/** A BullMQ processor; it needs all three arguments to be told of a cancelled job. */
+/** A BullMQ processor. BullMQ passes `signal` only to a function that declares all three parameters. */
 export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal) => Promise<R | undefined>;
 /**
- * A processor for `new Worker(queue, processor)` that takes a job's lock over, keeps it renewed while
- * `work` runs, and gives it back.
+ * Creates a processor for `new Worker(queue, processor)`. It takes over each job's lock, renews it while `work` runs,
+ * and then releases it.
  *
- * - Delivered again after the work was done: nothing is done, which the job's log says. The job completes with its
- *   earlier result where BullMQ still has that, else with `undefined`.
- * - Delivered again while another worker is at it: the job is put off and looked at later; where BullMQ counts how
- *   often a job is started (`maxStartedAttempts`), it waits in its worker instead.
- * - Too few nodes answer, or they refuse the login: the job is put off in the same way, and the process warned.
- * - A newer version has published it, with a ticket that this one cannot read: the job is put off in the same way, for a
- *   worker that is upgraded.
- * - The lock is lost while `work` runs: `signal` is aborted, the job's log says so, and the job fails
- *   with LeaseLostError where `work` returns all the same.
- * - The client is closed before or while `work` runs, as when its process shuts down: another worker does the job.
- * - The ticket ran out while the job waited: the lock is taken afresh, unless `whenExpired` is `fail`.
- * - `work` throws: that very error fails the job. Where BullMQ will try again the lock stays with the
- *   job until that try is due, and for the `ttlMs` of its publication after that; else it is given back.
- * - `work` returns a value that is not JSON-serializable: the job completes with `undefined`, and the process warns.
- * - Published without a lock, or with data that was copied from a job with one: what `whenUnlocked` says.
+ * ```ts
+ * const processor = lockedProcessor<Order, void>(client, async (job, guard, signal) => {
+ *   await store.write(job.data, guard.fencingToken, { signal })
+ * })
+ * const worker = new Worker('payments', processor, { connection })
+ * ```
  *
- * @throws {InvalidArgumentError} where an argument or an option is unknown or wrong
+ * Before `work` runs:
+ *
+ * - If an earlier delivery completed the job, `work` is skipped and the job's log records that. The job completes with
+ *   its earlier result if BullMQ still has it, and with `undefined` otherwise.
+ * - If another worker holds the lock, the job is requeued with a delay. If the worker sets `maxStartedAttempts`, the
+ *   job waits in the worker instead, because BullMQ would count each requeue as a start.
+ * - If too few nodes respond or they reject the credentials, the job is requeued and the process emits a warning.
+ * - If the ticket is from a newer version of Quorlock, the job is requeued for an upgraded worker.
+ * - If the lock expired while the job was queued, it is acquired again, unless `whenExpired` is `'fail'`.
+ * - If the job has no lock, or its data was copied from another job, `whenUnlocked` applies.
+ *
+ * While and after `work` runs:
+ *
+ * - If the lock is lost, `signal` is aborted and the job's log records the loss. The job fails with `LeaseLostError`
+ *   even if `work` returns normally.
+ * - If the client is closed, as during a shutdown, the job is requeued for another worker.
+ * - If `work` throws, the job fails with that error. If BullMQ will retry the job, the job keeps its lock until the
+ *   retry is due, plus the publisher's `ttlMs`. Otherwise the lock is released.
+ * - If the result is not JSON-serializable, the job completes with `undefined` and the process emits a warning.
+ *
+ * @throws {InvalidArgumentError} if an argument or option is unknown or invalid
  */
 export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R>, options?: LockedProcessorOptions): LockedProcessor<T, R>;
 export declare function lockedProcessor<T extends object, R>(client: Client, work: LockedWork<T, R, Guard | null>, options: UnlockedProcessorOptions): LockedProcessor<T, R>;
 
 // bullmq/publish.d.ts
+/**
+ * Publishes BullMQ jobs that carry a lock.
+ *
+ * The publisher detaches its lock into a ticket (a string with which a worker takes over the lock) and stores the
+ * ticket in `job.data.quorlock`. If the job is not added, the lock is released.
+ */
 import type { Job, JobsOptions } from 'bullmq';
 import type { Guard } from '../guard.js';
 import type { AcquireOptions } from '../lock.js';
 import type { Mutex } from '../mutex.js';
 import { type Locked } from './locked-data.js';
-/** How a locked job is published. */
+/** Options of {@link addLocked} and {@link addWithGuard}. */
 export interface PublishOptions {
     /**
-     * How long the job may wait for a worker, from when it is due: its `delay` is added, up to 24 h in all. After
-     * that the lock is free although the job still waits: the same work can be scheduled once more, and is then
-     * done by both jobs, one after the other. Make it longer than the longest wait in your queue. The
-     * lease's own ttl by default, 10 s for a job with a delay.
+     * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
+     * total of 24 h. Default: the lease's TTL, or 10 s for a delayed job.
+     *
+     * Set it higher than the longest wait in your queue. After the lock expires, the same work can be published again,
+     * and both jobs then run one after the other.
      */
     readonly ttlMs?: number | undefined;
-    /** BullMQ's own options of the job. */
+    /** The job options to pass to BullMQ's `queue.add`. */
     readonly job?: JobsOptions | undefined;
 }
-/** What is needed of a BullMQ queue whose jobs have `Locked<T>` as their data. */
+/** The part of a BullMQ `Queue` that publishing uses. Its jobs have data of type `Locked<T>`. */
 export interface LockedQueue<T> {
     add(name: string, data: Locked<T>, options?: JobsOptions): Promise<Job<Locked<T>>>;
-    /** Where the queue has a delay for all its jobs. */
+    /** The queue's default job options. Only `delay` is read. */
     readonly defaultJobOptions?: JobsOptions;
     getJob(id: string): Promise<{
         readonly data: Partial<Locked<object>>;
     } | undefined>;
 }
 /**
- * Locks the resource, and publishes a job that carries the lock to whoever processes it. `null`
- * where somebody else has the lock, which is to say that the work is scheduled or under way already:
- * then nothing is published.
+ * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
+ * until the job finishes, provided that a worker starts it within `ttlMs`.
  *
- * `null` also where BullMQ adds nothing, because it knows a job of this `jobId` or `deduplication` id:
- * the lock is given back. BullMQ keeps finished jobs by default, and knows those that failed as well.
+ * ```ts
+ * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
+ * if (job === null) console.log('already queued or running')
+ * ```
  *
- * From here to the end of the work there is no moment in which the resource is free. Where publishing
- * fails the lock is given back; where the publisher dies, it ends with its ttl. Where the job is removed from `queue`
- * before it runs, the lock is given back; for other ways see {@link giveBack}.
+ * The lock is released if publishing fails, or if the job is removed through `queue` before it runs. For other ways of
+ * removing jobs, see {@link giveBack}. If the publisher crashes, the lock expires after its TTL.
  *
- * One publication is one piece of work, so a job that BullMQ repeats cannot carry a lock: let its work lock
- * for itself.
+ * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
+ *
+ * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
+ *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, and those
+ *   count too.
+ * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
 export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: PublishOptions & {
     readonly acquire?: AcquireOptions | undefined;
 }): Promise<Job<Locked<T>> | null>;
 /**
- * Publishes a job that carries a lock that is held already; the guard ends here in any case. `null`
- * where BullMQ adds nothing, as for {@link addLocked}.
+ * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
+ * or is released if publishing fails.
+ *
+ * @returns the job, or `null` if BullMQ already has a job with the same `jobId` or `deduplication` id
+ * @throws {InvalidArgumentError | LeaseLostError | NotHeldError | QuorumUnavailableError}
  */
 export declare function addWithGuard<T extends object>(queue: LockedQueue<T>, guard: Guard, name: string, data: T, options?: PublishOptions): Promise<Job<Locked<T>> | null>;
 
+// bullmq/removed-jobs.d.ts
+/**
+ * Releases the locks of jobs that are removed from a queue before they run.
+ *
+ * A queued job holds its lock through a ticket (a string with which any process can take over the lock). Without this
+ * module, a removed job would block its resource until the ticket expires.
+ */
+import type { QueueEvents } from 'bullmq';
+import type { Client } from '../client.js';
+import type { Ticket } from '../ticket.js';
+/**
+ * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
+ * queue. If the job runs anyway, it acquires its lock again.
+ *
+ * You do not need it after `job.remove()`, `queue.remove()` or `queue.clean()` in the process that published the job.
+ * For jobs that other processes remove, see {@link giveBackRemoved}.
+ *
+ * ```ts
+ * for (const job of await queue.getJobs(['wait', 'delayed', 'prioritized'])) await giveBack(client, job)
+ * await queue.drain(true)
+ * ```
+ *
+ * @returns `true` if the lock was released. `false` if the job has no lock, a worker has taken it over, the job is
+ *   complete, or the lock has expired.
+ * @throws {InvalidArgumentError} if the ticket in the job's data is malformed
+ * @throws {QuorumUnavailableError | ClientClosedError}
+ */
+export declare function giveBack(client: Client, job: {
+    readonly data: unknown;
+}): Promise<boolean>;
+/**
+ * Releases a ticket's lock without marking its work as complete. Returns false if the ticket no longer holds the lock.
+ */
+export declare function releaseTicket(client: Client, ticket: Ticket | string): Promise<boolean>;
+/** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
+export declare function trackPublished(queue: object, id: string, client: Client, ticket: Ticket): void;
+/**
+ * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. Examples are
+ * a dashboard, or BullMQ removing a flow.
+ *
+ * ```ts
+ * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))
+ * ```
+ *
+ * @throws {InvalidArgumentError} if `queue` or `events` is not a BullMQ object of that type
+ */
+export declare function giveBackRemoved(queue: object, events: QueueEvents): void;
+
 // client.d.ts
+/**
+ * Defines `Client`, the entry point of the package.
+ *
+ * The locking logic is in the Rust engine. This class checks argument types, forwards calls through `bridge.ts`, and
+ * turns the engine's events into callbacks and process warnings.
+ */
 import { type CredentialsProvider } from './credentials.js';
 import { Election, type ElectOptions } from './election.js';
 import { type Guard } from './guard.js';
@@ -277,11 +353,11 @@ export interface AdoptOptions extends AcquireOptions {
      */
     readonly redeliveryMs?: number | undefined;
 }
-/** How {@link Client.changeNodes} goes about it. */
+/** Options of {@link Client.changeNodes}. */
 export interface ChangeNodesOptions {
-    /** How long to wait at most, in milliseconds; as long as the client waits by default. */
+    /** The maximum time to wait for the change, in milliseconds. Default: the client's `waitMs`. */
     readonly waitMs?: number | undefined;
-    /** Gives up when aborted. */
+    /** Cancels the call when aborted. */
     readonly signal?: AbortSignal | undefined;
 }
 /** Options of a {@link Client}; each is checked before any I/O. */
@@ -377,10 +453,11 @@ export interface ClientOptions {
     readonly owner?: string | undefined;
 }
 /**
- * A client of N independent Redis or Valkey servers, or of an embedded node (`memory://name`).
+ * A client for one or more independent Redis or Valkey servers ("nodes"), or for an in-process node (`memory://name`).
+ * A lock is held when a majority of the nodes grants it.
  *
- * Connections are made in the background; nothing here waits for them. A client does not keep the
- * process alive, nor does a held lock; a pending call does.
+ * The client connects in the background. A pending call keeps the process alive, but an idle client or a held lock does
+ * not.
  *
  * ```ts
  * const client = new Client(['redis://a:6379', 'redis://b:6379', 'redis://c:6379'])
@@ -393,108 +470,125 @@ export interface ClientOptions {
 export declare class Client {
     #private;
     /**
-     * @param nodes `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server
-     * @throws {InvalidArgumentError | ConfigError} naming the option or `nodes[i]`
+     * Creates a client and starts to connect in the background.
+     *
+     * @param nodes one `redis://`, `rediss://`, `unix://` or `memory://name` URL for each server
+     * @throws {InvalidArgumentError | ConfigError} if an option or URL is invalid. `argument` names it.
      */
     constructor(nodes: readonly string[], options?: ClientOptions);
-    /** The same as `new Client(nodes, options)`. */
+    /** Creates a client, exactly like `new Client(nodes, options)`. */
     static connect(nodes: readonly string[], options?: ClientOptions): Client;
     /**
-     * The mutex of this name. No I/O. A name that is empty or over 1 KiB is reported by the first call.
+     * Returns the mutex called `name`. Does no I/O. The first acquisition rejects a name that is empty or longer than 1
+     * KiB.
      *
-     * @throws {InvalidArgumentError} where `name` is not a well-formed string, or holds `[object Object]` and the like
+     * @throws {InvalidArgumentError} if `name` is not a well-formed string, or contains a mistake such as
+     *   `[object Object]`
      */
     mutex(name: string): Mutex;
     /**
-     * The lock of several resources at once: all of them or none. No I/O.
+     * Returns a lock that acquires all of `names` together, or none of them. Does no I/O.
      *
-     * @throws {InvalidArgumentError} where `names` are no well-formed strings
+     * @throws {InvalidArgumentError} if `names` is not an array of well-formed strings
      */
     multi(names: readonly string[]): Multi;
     /**
-     * The semaphore of this name, of which `limit` permits may be taken at a time. No I/O.
+     * Returns the semaphore called `name`, which has `limit` permits. Does no I/O.
      *
-     * @throws {InvalidArgumentError} where an argument has the wrong type
+     * @throws {InvalidArgumentError} if an argument has the wrong type
      */
     semaphore(name: string, limit: number): Semaphore;
     /**
-     * The read/write lock of this name: many readers or one writer. No I/O.
+     * Returns the read/write lock called `name`, which admits many readers or one writer. Does no I/O.
      *
-     * @throws {InvalidArgumentError} where `name` is not a well-formed string
+     * @throws {InvalidArgumentError} if `name` is not a well-formed string
      */
     rwlock(name: string): RwLock;
     /**
-     * A job of this name that is to be done once within `retentionMs`, 1 s to 366 days. No I/O.
-     * Servers that keep nothing on disk forget what was done when they restart: with those, let the
-     * retention pass between two restarts.
+     * Returns the job called `name`, which does not run again for `retentionMs` after it completes. Does no I/O.
      *
-     * @throws {InvalidArgumentError} where an argument has the wrong type
+     * Servers without persistence lose their records of completed jobs when they restart. Wait for `retentionMs` between
+     * restarts of such servers.
+     *
+     * @param retentionMs how long the job counts as done, in milliseconds, from 1 s to 366 days
+     * @throws {InvalidArgumentError} if an argument has the wrong type
      */
     once(name: string, retentionMs: number): Once;
     /**
-     * Campaigns for the leadership of `name` from now on, in the background.
+     * Joins the leader election called `name`. Returns immediately, and campaigns in the background.
      *
      * @throws {InvalidArgumentError | ClientClosedError}
      */
     elect(name: string, options?: ElectOptions): Election;
     /**
-     * Takes over the lock that `ticket` stands for. Exactly one of all who try wins; renewal and a new,
-     * larger fencing token begin with it. The ticket's ttl was how long the lock may wait for this call; from now
-     * on it is the client's, unless set.
+     * Takes over the lock of a ticket from {@link Guard.detach}. If several callers adopt the same ticket, only one
+     * succeeds.
      *
-     * @throws {NotHeldError} where the ticket is used up, in use, or has run out; the message tells
+     * The new guard has a larger fencing token and is renewed as usual. Its TTL comes from `options` or the client, not
+     * from the ticket. Releasing it marks the ticket's work as done. After a failure, call {@link Guard.abandon} instead.
+     *
+     * ```ts
+     * await using guard = await client.adopt(job.ticket)
+     * await work(guard)
+     * await guard.release()
+     * ```
+     *
+     * @throws {NotHeldError} if the ticket is spent, adopted by another caller, or expired. See `ticketState`.
      * @throws {QuorumUnavailableError | LockContendedError | AbortError | ClientClosedError}
      */
     adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard>;
     /**
-     * Shows, node by node, who holds the mutex and the read/write lock of this name: read-only. A node that
-     * does not answer is part of the result. For a semaphore: {@link Semaphore.inspect}.
+     * Returns the holders of the mutex and the read/write lock called `name`, as each node sees them. It changes nothing.
+     * An unreachable node is reported in the result, not as an error. For a semaphore, use {@link Semaphore.inspect}.
      *
      * @throws {InvalidArgumentError | ClientClosedError}
      */
     inspect(name: string): Promise<Inspection>;
-    /** Checks the nodes before they are relied on. Whatever is wrong with them is part of the report. */
+    /** Checks the connection and configuration of each node. Problems are reported in the result, not as errors. */
     health(): Promise<Health>;
     /**
-     * Lets a node vote that is kept from voting because it came back without its data, for every client.
+     * Ends the restart guard's waiting period for a node, for all clients. A node that restarts without its data does not
+     * count towards a majority until its earlier locks have expired.
      *
-     * Only where no lease from before the restart can be valid any more, or none matters: a lock that the
-     * node forgot may be given to a second holder.
+     * Call it only if no lock from before the restart is still valid, or none matters. Otherwise a lock that the node has
+     * lost can get a second holder.
      *
-     * @param node as `health` names it
-     * @throws {InvalidArgumentError} where it is none of the client's nodes, or none is kept from voting
-     * @throws {QuorumUnavailableError} where it does not answer
+     * @param node the node's name, as {@link Client.health} reports it
+     * @throws {InvalidArgumentError} if `node` is not one of the client's nodes, or the restart guard is off
+     * @throws {QuorumUnavailableError} if the node does not respond
      * @throws {ClientClosedError}
      */
     admit(node: string): Promise<void>;
     /**
-     * Goes on to another list of nodes, while locks are held and waited for.
+     * Adds or removes one node while locks are held and waited for. Resolves when a majority of the new list has
+     * confirmed every lock of this client.
      *
-     * The new list has one node more or one less than before, in any order. Resolves once every lock of this client
-     * stands on it. **Only when that is so in every process may any of them take the next step**: a lock could have
-     * two holders otherwise. A node that is added has no vote for the longest ttl in use, as after a restart; the client
-     * goes on with its old list until then. `docs/operations.md` shows the steps for a fleet.
+     * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
+     * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client
+     * uses the old list until then. `docs/operations.md` has the procedure for a fleet.
      *
      * ```ts
      * const client = new Client(['memory://change-a', 'memory://change-b'])
      * await client.mutex('invoice:42').using(() => client.changeNodes(['memory://change-b']))
      * ```
      *
-     * @param nodes the whole new list, as the constructor takes it. The list that the client has already is no error
-     * @throws {ConfigError} where the list is wrong, or differs by more than one node, or another change is under way;
-     *   nothing was sent
-     * @throws {QuorumUnavailableError} where the new list cannot serve in time; the client keeps the old one
-     * @throws {LockTimeoutError} where the new list is in use, and some locks do not stand on it yet: call this again
-     *   with the same list
-     * @throws {AbortError} where it was aborted; before the new list is in use, the client keeps the old one
+     * @param nodes the complete new list of URLs, in any order. Passing the current list is allowed.
+     * @throws {ConfigError} if the list is invalid or differs by more than one node, or another change is in progress.
+     *   Nothing was sent.
+     * @throws {QuorumUnavailableError} if the new list has no quorum in time. The client keeps the old list.
+     * @throws {LockTimeoutError} if the new list is in use but has not confirmed all locks yet. Call again with the same
+     *   list.
+     * @throws {AbortError} if `signal` is aborted. The client keeps the old list unless the new one is already in use.
      * @throws {ClientClosedError}
      */
     changeNodes(nodes: readonly string[], options?: ChangeNodesOptions): Promise<void>;
     /** Returns this client's counters and timings. Does no I/O, and also works after `close()`. */
     stats(): Stats;
     /**
-     * Closes: later calls fail with ClientClosedError, every lock of this client is released, and what
-     * is under way may finish within `limitMs`, 5 s by default. True where all of it did.
+     * Releases all locks of this client and closes its connections. Later calls fail with `ClientClosedError`.
+     *
+     * @param limitMs how long to wait for pending operations, in milliseconds. Default: 5,000.
+     * @returns `true` if all pending operations finished in time
      */
     close(limitMs?: number): Promise<boolean>;
     /** Closes the client at the end of an `await using` block. */
@@ -502,113 +596,138 @@ export declare class Client {
 }
 
 // credentials.d.ts
+/**
+ * Calls the application's `credentials` function when the engine needs to authenticate a connection.
+ *
+ * Errors from that function may contain secrets, so only their class name is ever reported.
+ */
 import type { NativeAsked } from '../native/index.js';
-/** Which connection credentials are asked for. */
+/** The argument of a {@link CredentialsProvider}. */
 export interface CredentialsRequest {
-    /** The node's address without user and password; in a cluster that of the server. */
+    /** The node's URL, without user and password. For a Redis Cluster, it is the address of the individual server. */
     readonly node: string;
-    /** True where the server refused the last ones: what is kept somewhere is not good any more. */
+    /** True if the server rejected the previous credentials. Bypass your cache in that case. */
     readonly wasRefused: boolean;
 }
-/** What a server is logged in to with. */
+/** The credentials for one connection. */
 export interface Credentials {
-    /** The user, where it is not the URL's. */
+    /** The ACL user. Default: the user in the node's URL. */
     readonly user?: string | undefined;
-    /** The password, or the token that stands for one. */
+    /** The password or authentication token. */
     readonly password?: string | undefined;
-    /** It is called `user`. */
+    /** Not supported: use `user`. */
     readonly username?: never;
     /**
-     * For how long they are good from now on: in time before, new ones are asked for, and the connection goes on
-     * with them.
+     * How long the credentials remain valid, in milliseconds. Before they expire, the provider is called again and the
+     * connection re-authenticates.
      */
     readonly validForMs?: number | undefined;
-    /** A certificate to show to the server, in PEM. Needs `keyPem`. */
+    /** A TLS client certificate in PEM format. Requires `keyPem`. */
     readonly certPem?: string | undefined;
-    /** The private key of `certPem`, in PEM. */
+    /** The private key of `certPem`, in PEM format. */
     readonly keyPem?: string | undefined;
 }
-/** Gives credentials for a connection. */
+/**
+ * A function that returns the credentials for a connection, for example a short-lived cloud token.
+ *
+ * ```ts
+ * const client = new Client(nodes, {
+ *   credentials: async () => ({ user: 'app', password: await fetchToken(), validForMs: 900_000 }),
+ * })
+ * ```
+ */
 export type CredentialsProvider = (request: CredentialsRequest) => Credentials | PromiseLike<Credentials>;
 /**
- * Gives `asked` what `provider` finds. Where it fails, the connection has none for now and is tried again; why is what
- * calls fail with, and given back.
+ * Calls `provider` and passes its result to the engine. Returns `null` on success, and the reason otherwise. After a
+ * failure, the engine retries the connection and includes the reason in the errors of calls.
  */
-export declare function answer(provider: CredentialsProvider, asked: NativeAsked): Promise<string | null>;
+export declare function provideCredentials(provider: CredentialsProvider, request: NativeAsked): Promise<string | null>;
 
 // election.d.ts
+/** Exposes the engine's leader election. */
 import { type QuorlockError } from './errors.js';
 import { type Guard } from './guard.js';
 import type { Released } from './reports.js';
 /** Options of {@link Client.elect}. */
 export interface ElectOptions {
-    /** How long a leader's lease lives without renewal, which is always done. */
+    /**
+     * How long the leader's lease lasts without renewal, in milliseconds. It is always renewed. Default: the client's
+     * `ttlMs`.
+     */
     readonly ttlMs?: number | undefined;
-    /** How long a tenure may last, where leaders are to take turns. */
+    /** The maximum length of a leadership term, in milliseconds. Set it to rotate leaders. Default: no limit. */
     readonly holdMaxMs?: number | undefined;
-    /** The older name of `holdMaxMs`. */
+    /** An older alias of `holdMaxMs`. */
     readonly holdMsMax?: number | undefined;
 }
 /** Options of {@link Election.waitUntilLeader}. */
 export interface WonOptions {
-    /** How long to wait at most; for as long as it takes unless given. */
+    /** The maximum time to wait, in milliseconds. Default: no limit. */
     readonly waitMs?: number | undefined;
-    /** Gives up waiting when aborted; the candidate goes on. */
+    /** Stops waiting when aborted. The candidate stays in the election. */
     readonly signal?: AbortSignal | undefined;
-    /** The older name of `waitMs`. */
+    /** An older alias of `waitMs`. */
     readonly limitMs?: number | undefined;
 }
 /**
- * A candidate for the leadership of one name, from {@link Client.elect}.
+ * A candidate in a leader election. Create one with {@link Client.elect}.
  *
- * It campaigns in the background, holds the mutex of that name for as long as this object lives, and
- * campaigns again where it was lost. {@link Election.resign}, the end of an `await using` block and closing
- * the client hand over at once; so does being collected as garbage together with its guards, but do not rely on when. No limit of
- * ordinary locks ends a tenure; `holdMaxMs` does, where leaders are to take turns. It does not keep the
- * process alive.
+ * The leader is the candidate that holds the mutex with the election's name. The candidate waits for that mutex in the
+ * background, renews it, and waits again if it loses it. It does not keep the process alive.
+ *
+ * The candidate resigns when you call {@link Election.resign}, leave an `await using` block, or close the client. It
+ * also resigns if it and its guards are garbage-collected, so keep a reference. The client's limits on hold time and
+ * renewals do not apply: only the election's `holdMaxMs` limits a term.
  *
  * ```ts
  * const election = client.elect('scheduler')
- * const tenure = await election.waitUntilLeader()
- * while (tenure.isHeld) await schedule(tenure.fencingToken)
+ * const term = await election.waitUntilLeader()
+ * while (term.isHeld) await schedule(term.fencingToken)
  * await election.resign()
  * ```
  */
 export declare class Election {
     #private;
-    /** The name that is led. */
+    /** The name of the election. */
     readonly name: string;
-    /** True where this candidate leads at this moment. Local; true also right after a pause. */
+    /**
+     * Whether this candidate is the leader. It reads the local clock, so it is accurate even after the process was
+     * paused.
+     */
     get isLeader(): boolean;
     /**
-     * The present tenure's fencing token, larger than every earlier one's; `null` where this candidate
-     * does not lead, or tokens are not to be had. Local.
+     * The fencing token of the current term, which is larger than that of every earlier term. `null` if this candidate is
+     * not the leader, or fencing is unavailable. Does no I/O.
      */
     get fencingToken(): number | null;
-    /** Why it could not be elected lately, if so: servers out of reach, say. It goes on. Local. */
+    /**
+     * The error that recently prevented this candidate from being elected, such as unreachable nodes, or `null`. The
+     * candidate keeps retrying. Does no I/O.
+     */
     get trouble(): QuorlockError | null;
     /**
-     * Waits until this candidate leads, and gives a guard of the tenure. The guard hears of the tenure's
-     * end and has its fencing token; releasing it does not end the tenure, and it cannot be handed over.
-     * Ask once in a tenure, or release what is asked for more often: where its signal was used, a guard stays in
-     * memory until then.
+     * Waits until this candidate is the leader, and returns a guard for the term.
      *
-     * @throws {LockTimeoutError} where it was not elected within `waitMs`
-     * @throws {NotHeldError} where it was resigned
+     * The guard has the term's fencing token, and its signal is aborted when the term ends. Releasing it does not end the
+     * term, and it cannot be detached. If you call this method repeatedly, release each guard: one whose signal was read
+     * stays in memory until the term ends.
+     *
+     * @throws {LockTimeoutError} if the candidate was not elected within `waitMs`
+     * @throws {NotHeldError} if the candidate has resigned
      * @throws {AbortError | InvalidArgumentError | ClientClosedError}
      */
     waitUntilLeader(options?: WonOptions): Promise<Guard>;
-    /** The older name of {@link Election.waitUntilLeader}. */
+    /** Waits until this candidate is the leader. An older alias of {@link Election.waitUntilLeader}. */
     won(options?: WonOptions): Promise<Guard>;
     /**
-     * Who leads, as `host/pid/language/text`; `null` where nobody does.
+     * Returns the current leader as `host/pid/language/label`, or `null` if there is none.
      *
      * @throws {QuorumUnavailableError | ClientClosedError}
      */
     leader(): Promise<string | null>;
     /**
-     * Stops being a candidate, and hands over at once where this one leads; the tenure's guards are lost
-     * as `resigned`. Where there was nothing to give back the result is `already_expired`.
+     * Leaves the election. If this candidate is the leader, it releases the lock immediately, and the term's guards are
+     * lost with the reason `resigned`. Otherwise the result is `already_expired`.
      */
     resign(): Promise<Released>;
     /** Resigns at the end of an `await using` block. */
@@ -616,10 +735,13 @@ export declare class Election {
 }
 
 // errors.d.ts
+/** Defines the error classes, and converts the engine's failures into them. */
 import { type Failure } from '../native/index.js';
 import type { Abortable } from './bridge.js';
 import type { LossReason, NodeOutcome } from './reports.js';
-/** The stable code of an error; `ABORT_ERR` is Node's own code for what an AbortSignal ended. */
+/**
+ * The stable code of an error. `ABORT_ERR` is the code that Node.js uses for operations cancelled by an `AbortSignal`.
+ */
 export type ErrorCode = 'QUORLOCK_CONTENDED' | 'QUORLOCK_TIMEOUT' | 'QUORLOCK_QUORUM_UNAVAILABLE' | 'QUORLOCK_LEASE_LOST' | 'QUORLOCK_NOT_HELD' | 'ABORT_ERR' | 'QUORLOCK_INVALID_ARGUMENT' | 'QUORLOCK_INVALID_CONFIG' | 'QUORLOCK_CLOSED' | 'QUORLOCK_FORKED' | 'QUORLOCK_PROTOCOL' | 'QUORLOCK_INTERNAL';
 /** The fields of an error other than its message. */
 export interface ErrorDetails {
@@ -647,90 +769,97 @@ export interface ErrorDetails {
 export declare class QuorlockError extends Error {
     /** The stable code of this kind of error. */
     readonly code: ErrorCode;
-    /** True where the same call, made again later, can succeed with nothing else changed. */
+    /** Whether the same call can succeed later without any change. */
     readonly isRetryable: boolean;
-    /** The path of the argument or option that is wrong, such as `acquire.ttl_ms`: the same in all languages. */
+    /** The path of the invalid argument or option, such as `acquire.ttl_ms`. It is the same in all languages. */
     readonly field: string | null;
-    /** The same as it was typed here, such as `ttlMs` or `nodes[2]`. */
+    /** The JavaScript name of the invalid argument or option, such as `ttlMs` or `nodes[2]`. */
     readonly argument: string | null;
-    /** The resource the operation was about. */
+    /** The name of the lock that the operation used. */
     readonly resource: string | null;
-    /** The operation, such as `acquire`. */
+    /** The operation that failed, such as `acquire`. */
     readonly operation: string | null;
-    /** How many rounds were tried. */
+    /** The number of attempts that were made. */
     readonly attempts: number;
     /** How long the operation ran, in milliseconds. */
     readonly elapsedMs: number;
-    /** What each node said in the last round; empty where no node was asked. */
+    /** Each node's reply in the last attempt. Empty if no node was contacted. */
     readonly outcomes: readonly NodeOutcome[];
     constructor(message?: string, details?: ErrorDetails);
 }
-/** Somebody else holds the lock and the call did not wait. */
+/** The lock is held by another caller, and this call did not wait. */
 export declare class LockContendedError extends QuorlockError {
 }
-/** The wait ended before the lock became free. */
+/** The lock did not become available within `waitMs`. */
 export declare class LockTimeoutError extends QuorlockError {
 }
-/** Too few nodes answered, so nobody can tell who holds the lock. */
+/** Too few nodes responded to form a majority. `outcomes` has the reason for each node. */
 export declare class QuorumUnavailableError extends QuorlockError {
 }
-/** The lock was lost while it was in use: stop, somebody else may have it. */
+/** The lock was lost while in use. Stop the work, because another caller may now hold the lock. */
 export declare class LeaseLostError extends QuorlockError {
-    /** Why it was lost. */
+    /** Why the lock was lost. */
     readonly loss: LossReason | null;
     constructor(message?: string, details?: ErrorDetails & {
         readonly loss?: LossReason | null;
     });
 }
-/** The caller does not hold what it wants to change: released, handed over, or a used ticket. */
+/** The caller does not hold the lock: the guard was released or detached, or the ticket is no longer valid. */
 export declare class NotHeldError extends QuorlockError {
     constructor(message?: string, details?: ErrorDetails);
     /**
-     * Why a ticket was refused. `spent`: it was used and its work is done, so a duplicate can stop.
-     * `adopted`: another worker has this ticket now. `expired`: its lease expired or was released, so the
-     * lock must be acquired again. `null` where no ticket was refused.
+     * Why a ticket was rejected, or `null` if the error is not about a ticket.
+     *
+     * - `spent`: the ticket's work is complete, so a duplicate delivery can be dropped.
+     * - `adopted`: another worker holds the lock with this ticket.
+     * - `expired`: the lock expired or was released, so it must be acquired again.
      */
     get ticketState(): 'spent' | 'adopted' | 'expired' | null;
 }
-/** The call was given up through its AbortSignal; `cause` is the signal's reason. */
+/** The call was cancelled through its `AbortSignal`. `cause` is the signal's reason. */
 export declare class AbortError extends QuorlockError {
 }
-/** An argument is outside its bounds or of the wrong type; nothing was sent. */
+/** An argument is out of range or has the wrong type. Nothing was sent to the nodes. */
 export declare class InvalidArgumentError extends QuorlockError {
     /**
-     * `newer` for a ticket that only a newer version of Quorlock can read: put its job off, and a worker that has been
-     * upgraded does it.
+     * `newer` if the ticket needs a newer version of Quorlock. Requeue its job, so that an upgraded worker can run it.
      */
     readonly ticketState: 'newer' | null;
     constructor(message?: string, details?: ErrorDetails & {
         readonly ticketState?: string | null;
     });
 }
-/** The client's configuration is wrong, or the servers contradict it. */
+/** The client's configuration is invalid, or the servers reject it, for example because of a wrong password. */
 export declare class ConfigError extends QuorlockError {
 }
 /** The client was closed. */
 export declare class ClientClosedError extends QuorlockError {
 }
-/** A server broke the protocol. */
+/** A server sent an invalid reply. */
 export declare class ProtocolError extends QuorlockError {
 }
 /** A bug in Quorlock. */
 export declare class InternalError extends QuorlockError {
 }
-/** The class of each code of the engine's table. */
+/** The error class for each of the engine's error codes. */
 export declare const CLASSES: Readonly<Record<string, typeof QuorlockError>>;
-/** The error of a failed call. */
+/** Converts a failure from the engine into an error of the matching class. */
 export declare function errorOf(failure: Failure, more?: {
     readonly cause?: unknown;
     readonly loss?: string | null;
 }): QuorlockError;
-/** A wrong argument, refused before the engine is asked; `typed` is its name where it was given by an older one. */
+/** Returns the error for an argument that JavaScript rejects. `typed` is the alias that the caller used, if any. */
 export declare function invalid(field: string, message: string, typed?: string): QuorlockError;
-/** A call that its AbortSignal ended. */
+/** Returns the error for a call that its `AbortSignal` cancelled. */
 export declare function aborted({ operation, resource, signal }: Abortable): AbortError;
 
 // guard.d.ts
+/**
+ * Defines `Guard`, the handle of a held lock.
+ *
+ * The engine owns the lock's state and renews it. This class adds what only JavaScript can provide: the `AbortSignal`,
+ * `await using`, `keepUntil`, and the release of guards that are garbage-collected.
+ */
 import { inspect } from 'node:util';
 import type { NativeGuard } from '../native/index.js';
 import type { Client } from './client.js';
@@ -739,92 +868,95 @@ import { Ticket } from './ticket.js';
 /** Options of {@link Guard.detach}. */
 export interface DetachOptions {
     /**
-     * How long the job may stay in its queue: the ticket is good for so long from now. 10 ms to 24 h, and never less
-     * than the lease's own ttl, which is the default.
+     * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. The lease's TTL is both the
+     * default and the effective minimum.
      */
     readonly ttlMs?: number | undefined;
 }
 /** Options of {@link Guard.extend}. */
 export interface ExtendOptions {
-    /**
-     * How long the lock lives without renewal from now on, be that longer or shorter than before: 10 ms to 24 h. As long
-     * as it did by default.
-     */
+    /** The new TTL in milliseconds, from 10 ms to 24 h. It may be shorter than before. Default: the current TTL. */
     readonly ttlMs?: number | undefined;
 }
 /** Options of {@link Guard.upgrade}. */
 export interface UpgradeOptions {
-    /** How long to wait for the readers to leave, in milliseconds; as long as the client waits by default. */
+    /** The maximum time to wait for the readers to release the lock, in milliseconds. Default: the client's `waitMs`. */
     readonly waitMs?: number | undefined;
-    /** Gives up waiting when aborted: the guard holds the lock as before. */
+    /** Stops waiting when aborted. The guard then keeps its previous mode. */
     readonly signal?: AbortSignal | undefined;
 }
 /**
- * A held lock, the only thing here that has state.
+ * A held lock.
  *
- * The engine renews it in the background, also while the event loop is blocked, until it is
- * released, handed over, lost, or the cap on its hold time is reached.
+ * The engine renews the lock in the background, even while the event loop is blocked. Renewal stops when the lock is
+ * released, detached or lost, or reaches `holdMaxMs`.
  *
- * Keep it as long as you need the lock. Where a guard is collected as garbage the lock is given back, in the
- * middle of the work, and the process warns with the code `QUORLOCK_GUARD_NOT_KEPT`. Where its
- * {@link Guard.signal} was used it is not collected before the lock ends.
+ * ```ts
+ * await using guard = await client.mutex('invoice:42').acquire()
+ * await store.write(invoice, guard.fencingToken)
+ * ```
+ *
+ * Keep a reference for as long as you need the lock. If the guard is garbage-collected, the lock is released and the
+ * process emits the warning `QUORLOCK_GUARD_NOT_KEPT`. Once {@link Guard.signal} has been read, the guard is not
+ * collected until the lock ends.
  */
 export declare class Guard {
     #private;
-    /** The resource this lock is for. */
+    /** The name of the locked resource. */
     readonly resource: string;
     private constructor();
-    /** The client this lock was acquired with. */
+    /** The client that acquired this lock. */
     get client(): Client;
     /**
-     * True where the lock may be used at this moment. Local and synchronous; it tells the truth also
-     * right after the event loop was blocked, whether or not the loss was signalled yet.
+     * Whether the lock is held. It reads the local clock, with no I/O. If the lease expired while the event loop was
+     * blocked, it is `false` immediately, even before {@link Guard.signal} is aborted.
      */
     get isHeld(): boolean;
-    /** How long the lock may still be used unless it is renewed, in milliseconds; 0 once it may not. */
+    /** The time until the lease expires unless it is renewed, in milliseconds. It is 0 if the lock is not held. */
     get remainingMs(): number;
     /**
-     * The fencing token: hand it to every store you write to. It grows with each holder and stays
-     * below 2^53. `null` where fencing is off or a majority of the nodes cannot count.
+     * The fencing token, a number below 2^53 that increases with each holder. Pass it with every write, so that the store
+     * can reject a holder that has lost the lock.
+     *
+     * `null` if fencing is off, or if the ACL on a majority of nodes denies the commands that fencing needs.
      */
     get fencingToken(): number | null;
-    /** True where this lock came by a ticket, without a gap since the publisher acquired it. */
+    /** Whether the lock was adopted from a ticket, and has been held continuously since the publisher acquired it. */
     get isAdopted(): boolean;
-    /** True where this lock is of a job that is done once: releasing it says that it is done. */
+    /** Whether this is the lock of a {@link Once} job. Releasing it records the job as done. */
     get isOnce(): boolean;
-    /** The resources this lock is for: one, or those of a multi-resource lock. */
+    /** The names of the locked resources. Only a multi-resource lock has more than one. */
     get resources(): readonly string[];
-    /** The slots of a semaphore that are held, each below its limit; empty for any other lock. */
+    /** The numbers of the held semaphore slots, from 0 to `limit - 1`. Empty for other lock types. */
     get slots(): readonly number[];
-    /** How a read/write lock is held now; `null` for any other lock. */
+    /** The current mode of a read/write lock. `null` for other lock types. */
     get mode(): Mode | null;
-    /** Why the lock was lost; `null` where it was not. */
+    /** Why the lock was lost, or `null` if it was not lost. */
     get loss(): LossReason | null;
     /**
-     * Aborted once when the lock is lost, with a {@link LeaseLostError} as its reason; never where it
-     * is released or handed over first. Hand it to whatever does the work. Its listeners run in the
-     * AsyncLocalStorage context in which it was first read.
+     * A signal that is aborted when the lock is lost, with a {@link LeaseLostError} as its reason. Releasing or detaching
+     * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
+     * `AsyncLocalStorage` context in which it was first read.
      *
      * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
      * longer, use {@link Guard.waitForLoss}.
      */
     get signal(): AbortSignal;
     /**
-     * Throws where the lock may not be used now. Put it before each step that needs the lock.
+     * Throws unless the lock is held. Call it before each step that needs the lock. Does no I/O.
      *
-     * @throws {LeaseLostError} where it was lost
-     * @throws {NotHeldError} where it was released or handed over
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if the lock was released or detached
      */
     check(): void;
     /**
-     * One more guard of the same lock, for the same owner: a part of the work that locks for itself gets
-     * it from whoever has the lock already. Local.
+     * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
      *
-     * Each guard is released by itself; the lock is given back with the last one, whose release says
-     * whether the work is done. An inner release is `still_held`. A loss reaches all.
+     * The lock is held until its last guard is released. Earlier releases return `still_held`, and only the last one
+     * decides whether the work counts as done. If the lock is lost, all of its guards are lost.
      *
-     * @throws {LeaseLostError} where it was lost
-     * @throws {NotHeldError} where this guard was released or the lock handed over
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if this guard was released or the lock was detached
      */
     reenter(): Guard;
     /**
@@ -852,92 +984,96 @@ export declare class Guard {
      */
     waitForLoss(): Promise<boolean>;
     /**
-     * Renews the lock now, beside the background renewal; to another time, where one is given.
+     * Renews the lock immediately, and optionally changes its TTL. Background renewal continues.
      *
-     * @throws {LeaseLostError} where it is lost
-     * @throws {NotHeldError} where it was released or handed over
-     * @throws {QuorumUnavailableError} where too few nodes confirmed in time; the old validity stands
-     * @throws {InvalidArgumentError} where `ttlMs` is out of bounds
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if the lock was released or detached
+     * @throws {QuorumUnavailableError} if too few nodes confirmed in time. The previous expiry still applies.
+     * @throws {InvalidArgumentError} if `ttlMs` is out of range
      */
     extend(options?: ExtendOptions): Promise<void>;
     /**
-     * Makes this guard of a read/write lock a writer's, with a new, larger fencing token.
+     * Upgrades a read/write lock to write mode, with a new and larger fencing token.
      *
-     * An upgradeable guard waits until the readers have left; no new reader comes in meanwhile. A reader is
-     * tried once, whatever the wait: two that waited would wait for each other. Where it fails or is aborted,
-     * the guard holds the lock as it did before.
+     * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A read guard
+     * makes one attempt and never waits, because two waiting readers would deadlock. If the call fails or is aborted, the
+     * guard keeps its previous mode.
      *
      * ```ts
      * const guard = await client.rwlock('catalogue').upgradeable().acquire()
      * if (await isStale()) {
      *   await guard.upgrade()
      *   await refresh(guard.fencingToken)
-     *   await guard.downgrade() // the others may read again, this one goes on reading
+     *   await guard.downgrade() // Admits other readers again.
      * }
+     * await guard.release()
      * ```
      *
-     * @throws {LockTimeoutError} where others read for all the wait
-     * @throws {LockContendedError} where others read and it does not wait
-     * @throws {InvalidArgumentError} where it is no read/write lock, or was re-entered
+     * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
+     * @throws {LockContendedError} if other readers hold the lock and the call does not wait
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
      * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
      */
     upgrade(options?: UpgradeOptions): Promise<void>;
     /**
-     * Makes this guard of a read/write lock a reader's, at once, and lets other readers in. It keeps its
-     * validity and its fencing token.
+     * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
+     * token do not change.
      *
-     * @throws {InvalidArgumentError} where it is no read/write lock, or was re-entered
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
      * @throws {LeaseLostError | NotHeldError}
      */
     downgrade(): Promise<void>;
     /**
-     * Gives the lock back on every node, in one round, within one node timeout. It may be called
-     * again, and tells the same each time.
+     * Releases the lock on every node. It takes one round trip, and at most one node timeout. Repeated calls return the
+     * same result.
      *
-     * @throws {NotHeldError} where the lock was handed over. That the lease had expired, or that too
-     * few nodes answered, is a result and not an error.
+     * An expired lease and unreachable nodes are reported in the result, not as errors. For a {@link Once} job or an
+     * adopted ticket, releasing records the work as done.
+     *
+     * @throws {NotHeldError} if the lock was detached
      */
     release(): Promise<Released>;
     /**
-     * Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.
+     * Releases the lock like {@link Guard.release}, but throws unless a majority of the nodes confirms it. Use it to be
+     * sure that a {@link Once} job is recorded as done.
      *
-     * @throws {LeaseLostError} where the lease was gone before: the work does not count as done
-     * @throws {QuorumUnavailableError} where too few nodes confirmed in time; they are told further
-     * @throws {NotHeldError} where the lock was handed over
+     * @throws {LeaseLostError} if the lock was already lost, so the work does not count as done
+     * @throws {QuorumUnavailableError} if too few nodes confirmed in time. The release is retried in the background.
+     * @throws {NotHeldError} if the lock was detached
      */
     complete(): Promise<void>;
     /**
-     * Gives the lock back in the background, without saying that the work is done: a ticket that the
-     * lock came by is not used up, so that a redelivery of the job may go on. For work that failed.
-     * Does nothing once the lock is released or handed over.
+     * Releases the lock in the background, without recording the work as done. Call it after a failure, so that a
+     * {@link Once} job or a redelivered job runs again. Does nothing if the lock was already released or detached.
      */
     abandon(): void;
     /**
-     * Hands the lock over: the guard ends here, and whoever adopts the ticket goes on with it. Nothing
-     * renews the lock until it is adopted.
+     * Returns a ticket with which another process can take over the lock through {@link Client.adopt}. This guard is no
+     * longer valid afterwards. The lock is not renewed until the ticket is adopted.
      *
-     * @throws {LeaseLostError} where it is lost
-     * @throws {NotHeldError} where it was released or handed over
-     * @throws {QuorumUnavailableError} where too few nodes confirmed; the guard still holds the lock
-     * @throws {InvalidArgumentError} where `ttlMs` is out of bounds
+     * @throws {LeaseLostError} if the lock was lost
+     * @throws {NotHeldError} if the lock was released or detached
+     * @throws {QuorumUnavailableError} if too few nodes confirmed. The guard still holds the lock.
+     * @throws {InvalidArgumentError} if `ttlMs` is out of range
      */
     detach(options?: DetachOptions): Promise<Ticket>;
     /**
-     * Gives the lock back at the end of an `await using` block, unless it was handed over. A block may end by
-     * an exception: a job that is done once, or whose lock came by a ticket, counts as done only where the
-     * guard was released before.
+     * Releases the lock at the end of an `await using` block, unless it was detached.
+     *
+     * It does not record a {@link Once} job or a ticket's work as done, because the block may have thrown. To record
+     * that, call {@link Guard.release} before the block ends.
      */
     [Symbol.asyncDispose](): Promise<void>;
     [inspect.custom](): string;
 }
-/** The guard of a lock that the engine won; it keeps `owner` from being collected. */
+/** Wraps a guard from the engine. `owner` is kept alive for as long as the guard. */
 export declare function guardOf(native: NativeGuard, client: Client, resource: string, owner?: object): Guard;
-/** The locks of `client` have ended with it. */
-export declare function forget(client: Client): void;
+/** Allows the guards of a closing client to be garbage-collected. */
+export declare function unpinGuardsOf(client: Client): void;
 
 // index.d.ts
 /**
- * Distributed locks over independent Redis or Valkey servers.
+ * Distributed locks over independent Redis or Valkey servers. Start with {@link Client}.
  *
  * @packageDocumentation
  */
@@ -956,6 +1092,7 @@ export { Semaphore, type PermitOptions } from './semaphore.js';
 export { Ticket } from './ticket.js';
 
 // lock.d.ts
+/** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
 import type { NativeTerms } from '../native/index.js';
 import { type Guard } from './guard.js';
 /** What one call may set apart from the client's own options. */
@@ -991,49 +1128,61 @@ export interface InspectOptions {
 }
 /** Separates `inspectResult` from the options for acquiring the lock. */
 export declare function splitInspectOption<O extends object>(field: string, given: (O & InspectOptions) | undefined): [options: O | undefined, inspectResult: boolean | undefined];
-/** Work done under a lock. */
+/** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>;
-/** The arguments `([options], work)`. Options behind `work` would not be seen, so they are refused. */
+/** Splits the arguments `([options], work)`. Rejects options after `work`, which would otherwise be ignored. */
 export declare function workOf<O extends AcquireOptions, T>(field: string, first: O | Work<T> | undefined, second: Work<T> | undefined): [O | undefined, Work<T>];
 /**
- * A lock that is to be taken: a {@link Mutex}, a {@link Multi}, a {@link Semaphore}, or a read/write lock in one
- * mode. Making one does no I/O and keeps nothing: make it where you need it, or keep it.
+ * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
+ *
+ * A `Lock` only describes a lock, and a {@link Guard} represents a held one. Creating a `Lock` does no I/O, so you can
+ * reuse it or create one for each call.
  */
 export declare abstract class Lock<Options extends AcquireOptions> {
     #private;
     /**
-     * Takes the lock, waiting for it: first in, first out over all processes.
+     * Acquires the lock, waiting for up to `waitMs`. Waiters in all processes are served in the order of their arrival.
      *
-     * @throws {LockTimeoutError} where it cannot be had for all the wait
-     * @throws {LockContendedError} where it cannot be had and `waitMs` is 0
-     * @throws {QuorumUnavailableError} where too few nodes answered
-     * @throws {AbortError} where `signal` is aborted first
+     * ```ts
+     * const guard = await client.mutex('invoice:42').acquire({ waitMs: 5_000 })
+     * try {
+     *   await store.write(invoice, guard.fencingToken)
+     * } finally {
+     *   await guard.release()
+     * }
+     * ```
+     *
+     * @throws {LockTimeoutError} if the lock is still held after `waitMs`
+     * @throws {LockContendedError} if the lock is held and `waitMs` is 0
+     * @throws {QuorumUnavailableError} if too few nodes responded
+     * @throws {AbortError} if `signal` is aborted first
      * @throws {InvalidArgumentError | ConfigError | ClientClosedError}
      */
     acquire(options?: Options): Promise<Guard>;
     /**
-     * Takes the lock if it can be had at once; `null` where it cannot.
+     * Acquires the lock without waiting. Returns `null` if it is not available.
      *
-     * @throws as {@link Lock.acquire}, without LockTimeoutError and LockContendedError
+     * @throws {QuorumUnavailableError} if too few nodes responded
+     * @throws {AbortError | InvalidArgumentError | ConfigError | ClientClosedError}
      */
     tryAcquire(options?: Options): Promise<Guard | null>;
     /**
-     * Runs `work` under the lock and releases it whatever comes of it. What `work` returns or throws
-     * is passed on as it is. `work` gets the guard and a signal that is aborted if the lock is lost.
+     * Acquires the lock, runs `work`, and releases the lock when `work` returns or throws. The result or error of `work`
+     * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
      *
      * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
      * that work finishes. Start reading such a result within 10 s. See docs/return-values.md.
      *
      * ```ts
-     * const sum = await client.mutex('sum').using(async (guard, signal) => {
+     * const status = await client.mutex('sync').using(async (guard, signal) => {
      *   const response = await fetch(url, { signal })
      *   guard.check()
      *   return response.status
      * })
      * ```
      *
-     * @throws {LeaseLostError} where the lock was lost before `work` returned
-     * @throws as {@link Lock.acquire}
+     * @throws {LeaseLostError} if the lock was lost before `work` returned
+     * @throws the same errors as {@link Lock.acquire}
      */
     using<T>(work: Work<T>): Promise<T>;
     using<T>(options: (Options & InspectOptions) | undefined, work: Work<T>): Promise<T>;
@@ -1056,14 +1205,15 @@ export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { 
 export {};
 
 // multi.d.ts
+/** Defines the lock on several resources. Its methods are inherited from `Lock`. */
 import { Lock, type AcquireOptions } from './lock.js';
 /**
- * A lock on several resources that are taken and given back together.
+ * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.
  *
- * Each is the very lock that the mutex of its name is, and excludes it. All are asked for in one round
- * and have one guard, one renewal and one fencing token. A caller that waits holds nothing meanwhile, so
- * the order of the names does not matter. No name, more than 64, or one twice is reported by the first
- * call. Making one does no I/O.
+ * Each resource is the same lock as the mutex with its name, so the two exclude each other. All resources share one
+ * guard and one fencing token. A waiting caller holds none of them, so the order of the names cannot cause a deadlock.
+ *
+ * It takes 1 to 64 distinct names. The first acquisition rejects any other list.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {
@@ -1072,27 +1222,32 @@ import { Lock, type AcquireOptions } from './lock.js';
  * ```
  */
 export declare class Multi extends Lock<AcquireOptions> {
-    /** The resources' names as they were given. */
+    /** The names of the resources, in the order in which they were passed. */
     readonly names: readonly string[];
 }
 
 // mutex.d.ts
+/** Defines the exclusive lock. Its methods are inherited from `Lock`. */
 import { Lock, type AcquireOptions } from './lock.js';
 /**
- * A lock that one holder has at a time, over all processes that use the same nodes and key.
+ * A lock with one holder at a time, across all processes that use the same nodes, key prefix and name.
  *
- * Making one does no I/O and keeps nothing: make it where you need it, or keep it.
+ * Create one with {@link Client.mutex}. The object has no state, so you can reuse it or create one for each call.
+ *
+ * ```ts
+ * await client.mutex('invoice:42').using((guard) => store.write(invoice, guard.fencingToken))
+ * ```
  */
 export declare class Mutex extends Lock<AcquireOptions> {
-    /** The resource's name. */
+    /** The name of the resource. */
     readonly name: string;
-    /** No other lock will do where a mutex is asked for. */
+    /** Prevents TypeScript from accepting another lock type as a `Mutex`. It does not exist at run time. */
     protected readonly kind: 'mutex';
 }
 
 // nestjs-bullmq/index.d.ts
 /**
- * Locks that go with BullMQ jobs, for NestJS.
+ * Runs `@nestjs/bullmq` processors under the locks that their jobs carry. See {@link LockedWorkerHost}.
  *
  * @packageDocumentation
  */
@@ -1105,8 +1260,9 @@ import type { Locked } from '../bullmq/locked-data.js';
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
 /**
- * A `@Processor()` whose jobs come with their lock: it is taken over, renewed, and given back around
- * {@link work}, as {@link lockedProcessor} describes. `currentGuard()` works in all that it calls.
+ * The base class of a `@Processor()` whose jobs carry locks. It takes over each job's lock, renews it while
+ * {@link work} runs, and then releases it. See {@link lockedProcessor} for the details. `currentGuard()` works in any
+ * function that `work` calls.
  *
  * ```ts
  * @Processor('payments')
@@ -1116,7 +1272,7 @@ import type { Guard } from '../guard.js';
  *   }
  *
  *   async work(job: Job<Locked<Order>>, guard: Guard, signal: AbortSignal): Promise<Receipt> {
- *     // The job may come again after a worker died here: the key keeps the bank from being paid twice.
+ *     // If the worker crashes here, the job is redelivered. The idempotency key prevents a second charge.
  *     const receipt = await this.bank.charge(job.data, { idempotencyKey: job.data.id, signal })
  *     await this.store.write(job.data, receipt, guard.fencingToken)
  *     return receipt
@@ -1124,79 +1280,92 @@ import type { Guard } from '../guard.js';
  * }
  * ```
  *
- * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the lock.
- * If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the
+ * lock. If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
  *
- * When the application shuts down, jobs that run are waited for before the client closes.
+ * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
  */
 export declare abstract class LockedWorkerHost<T extends object, R> extends WorkerHost implements OnModuleDestroy {
     #private;
     /**
-     * @param client the one without a name by default, which Nest injects
-     * @param options with `whenUnlocked: 'run'`, {@link work} gets `null` as the guard of a job without a lock
+     * Creates the processor.
+     *
+     * @param client the client to use. Default: the unnamed client, which Nest injects.
+     * @param options the options of {@link lockedProcessor}. With `whenUnlocked: 'run'`, {@link work} receives `null` as
+     *   the guard of a job without a lock.
      */
     constructor(client?: Client, options?: LockedProcessorOptions | UnlockedProcessorOptions);
-    /** Does the work of one job while its lock is held. */
+    /** Processes one job while its lock is held. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
     protected abstract work(job: Job<Locked<T>, R>, guard: Guard, signal: AbortSignal): Promise<R>;
-    /** Called by BullMQ. */
+    /** Acquires the job's lock and calls {@link work}. BullMQ calls this method for each delivery. */
     process(job: Job<Locked<T>, R>, token?: string, signal?: AbortSignal): Promise<R | undefined>;
-    /** Takes no more jobs, and waits for those that run: for `shutdownMs` at most, then they lose their locks. */
+    /** Stops taking jobs, and waits for running jobs. Jobs that outlast `shutdownMs` lose their locks. */
     onModuleDestroy(): Promise<void>;
 }
 
 // nestjs/current-guard.d.ts
+/**
+ * Tracks which locks the current async call chain holds.
+ *
+ * This provides `currentGuard()`, and lets a nested `@Locked()` call detect that it would wait for its own caller.
+ */
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
 /** A call of a `@Locked()` method. */
-export interface Doer {
+export interface MethodCall {
     readonly self: unknown;
     readonly property: string | symbol;
     /** The undecorated method. */
     readonly method: unknown;
 }
-/** Work under a lock. */
+/** A running call or job that holds a lock. */
 export declare class Holder {
     #private;
     readonly guard: Guard;
     /** The method that holds the lock, used to detect recursion and `super` calls. `undefined` for a job. */
-    readonly doer: Doer | undefined;
-    /** The name of the work's function in stacks, which no other has. */
-    readonly mark: string;
-    constructor(guard: Guard, doer?: Doer);
-    /** Runs a part of the work, with its guard as the current one. */
+    readonly methodCall: MethodCall | undefined;
+    /** A unique function name that identifies this call in async stack traces. */
+    readonly frameName: string;
+    constructor(guard: Guard, methodCall?: MethodCall);
+    /** Runs `part` with this holder's guard as `currentGuard()`. */
     readonly within: <R>(part: () => R) => R;
-    /** `work`, to be seen in the stacks of whatever it waits for. */
-    marked<T>(work: () => T | PromiseLike<T>): () => Promise<T>;
+    /** Wraps `work` in a function whose unique name appears in the async stack trace of everything that it awaits. */
+    withFrameName<T>(work: () => T | PromiseLike<T>): () => Promise<T>;
 }
 /**
- * The guard of the innermost `@Locked()` method or locked job that led here, also in what it calls:
- * its fencing token for every write, its signal for whatever can be aborted.
+ * Returns the guard of the innermost `@Locked()` method or locked job. It also works in any function that they call.
  *
- * @throws {NotHeldError} outside of one
+ * ```ts
+ * const { fencingToken, signal } = currentGuard()
+ * await store.write(order, fencingToken, { signal })
+ * ```
+ *
+ * @throws {NotHeldError} if called outside a `@Locked()` method or locked job
  */
 export declare function currentGuard(): Guard;
-/** Locks of one name are apart where their kinds are. */
+/** The type of a lock. Locks of different types are independent, even if they have the same name. */
 export type Kind = 'mutex' | 'semaphore' | 'rwlock';
-/** The work that led here and holds one of `names` already. */
+/** Returns the enclosing calls that already hold any of `names`. */
 export declare function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[];
 /**
- * True where one of `holders` waits for the caller, who must have been suspended before. V8 tells in the stack who
- * waits for an async function, over any number of them. Where it cannot tell, as with code compiled for targets
- * without async functions, nobody seems to wait.
+ * Returns true if one of `holders` is awaiting the caller, directly or indirectly. It searches V8's async stack trace,
+ * which exists only after the caller has awaited something. Returns false for code compiled without native async
+ * functions.
  */
 export declare function isAwaitedBy(holders: readonly Holder[]): boolean;
 
 // nestjs/election.d.ts
+/** Provides leader elections through Nest's dependency injection. */
 import { type FactoryProvider } from '@nestjs/common';
 import type { Election, ElectOptions } from '../election.js';
 /** Options of {@link provideElection}. */
 export interface ElectionOptions extends ElectOptions {
-    /** Which client: the one without a name by default. */
+    /** The name of the client to use. Default: the unnamed client. */
     readonly client?: string | undefined;
 }
 /**
- * A provider that campaigns for the leadership of `name` as long as the application runs; its shutdown
- * hands over to the next instance. {@link InjectElection} gives the `Election`.
+ * Creates a provider that takes part in the leader election `name` while the application runs. On shutdown it resigns,
+ * so that another instance can lead. Inject the `Election` with {@link InjectElection}.
  *
  * ```ts
  * @Injectable()
@@ -1218,6 +1387,7 @@ export declare function provideElection(name: string, options?: ElectionOptions)
 export declare function InjectElection(name: string): PropertyDecorator & ParameterDecorator;
 
 // nestjs/exception-filter.d.ts
+/** Converts lock errors to HTTP responses, so that a busy lock or an outage is not reported as a 500. */
 import { type ArgumentsHost, type ExceptionFilter, type HttpException } from '@nestjs/common';
 import { ApplicationConfig, HttpAdapterHost } from '@nestjs/core';
 /**
@@ -1246,34 +1416,37 @@ export declare class DefaultFilter {
 }
 
 // nestjs/health.d.ts
+/** Reports a client's health to `@nestjs/terminus`, without depending on that package. */
 import { Client } from '../client.js';
-/** One entry of a health check's result, in the shape `@nestjs/terminus` takes. */
+/** A health indicator result in the format that `@nestjs/terminus` expects. */
 export type QuorlockHealthResult = Record<string, {
     readonly status: 'up' | 'down';
-    /** Votes that make a majority. */
+    /** The number of nodes that form a majority. */
     readonly quorum: number;
+    /** The number of configured nodes. */
     readonly nodes: number;
+    /** The number of nodes that responded without an error. */
     readonly reachable: number;
-    /** What is worth a look, such as a server that may evict locks. */
+    /** Configuration problems, such as an eviction policy that can delete locks. */
     readonly warnings: readonly string[];
 }>;
 /**
- * Tells whether locks can be had: up while a majority of the nodes can be reached.
+ * A health indicator that is up while a majority of the nodes is reachable.
  *
  * ```ts
  * health.check([() => this.quorlock.isHealthy('locks')])
  * ```
  *
- * For a client with a name: `new QuorlockHealthIndicator(client)`.
+ * For a named client, use `new QuorlockHealthIndicator(client)`.
  */
 export declare class QuorlockHealthIndicator {
     private readonly client;
     constructor(client: Client);
     /**
-     * The client's health under `key`.
+     * Checks the nodes and returns the result under `key`.
      *
-     * @throws Where locks cannot be had, an error that every version of Terminus reports as `down`, with the
-     * health as its `causes`.
+     * @throws if there is no quorum. Every version of Terminus reports the error as `down`, and its `causes` property
+     *   holds the result.
      */
     isHealthy(key?: string): Promise<QuorlockHealthResult>;
 }
@@ -1295,57 +1468,69 @@ export { QuorlockTestingModule } from './testing.js';
 export { InjectQuorlock, quorlockToken } from './tokens.js';
 
 // nestjs/locked.d.ts
+/**
+ * Implements the `@Locked()` method decorator.
+ *
+ * The decorator asks Nest to inject the client as a hidden property of the object, and wraps the method. Each call
+ * builds the lock name from its arguments, acquires the lock, and registers with the shutdown tracker so that the
+ * client stays open until the call ends.
+ */
 import 'reflect-metadata';
 import { type AcquireOptions } from '../lock.js';
 import type { Mode } from '../reports.js';
-/** A resource's name, or the names of several, made of a method's arguments. */
+/** A lock name, a list of names, or a function that computes either from the method's arguments. */
 export type LockKey<Args extends readonly unknown[]> = string | readonly string[] | ((...args: Args) => string | readonly string[]);
 /** Options of {@link Locked}. */
 export interface LockedOptions<Args extends readonly unknown[]> extends Omit<AcquireOptions, 'signal'> {
     /**
-     * The resource: text in which `{0}` is the first argument and `{1.order.id}` a property of the second; no
-     * other braces, and what they name must be there. Or a function of the arguments; text in which an id is missing, as in
-     * `payment:undefined`, is refused, as it would be one lock for everybody. An array of them is held as one lock, as
-     * `client.multi` does.
+     * The name of the lock. An array of names is acquired as one lock, like `client.multi`.
+     *
+     * In a string, `{0}` is replaced with the first argument and `{1.order.id}` with a property of the second. Each value
+     * must be a number or a non-empty string. Other braces are not allowed.
+     *
+     * A function receives the method's arguments. A result such as `payment:undefined` is rejected, because all calls
+     * with a missing id would share one lock.
      */
     readonly key: LockKey<Args>;
-    /** So many calls at a time, over all processes: the limit of a semaphore instead of a mutex. */
+    /** Uses a semaphore instead of a mutex, and allows this many concurrent calls across all processes. */
     readonly limit?: number | undefined;
-    /** The older name of `limit`. */
+    /** An older alias of `limit`. */
     readonly permits?: number | undefined;
-    /** Readers beside each other, a writer alone: how to hold a read/write lock instead of a mutex. */
+    /** Uses a read/write lock in this mode instead of a mutex. Readers run concurrently, and a writer runs alone. */
     readonly mode?: Mode | undefined;
-    /** Which client: the one without a name by default. */
+    /** The name of the client to use. Default: the unnamed client. */
     readonly client?: string | undefined;
     /**
-     * What to do where somebody else has the lock: wait for it, or do not run the method at all and
-     * resolve with `undefined`. `wait` by default. `skip` keeps runs apart and does not make them one: who comes
-     * right after the other has ended runs again. What is to be done once is for {@link Client.once}.
+     * What to do if the lock is held: `'wait'` for it (default), or `'skip'` the method and resolve with `undefined`.
      *
-     * A method that calls itself is skipped inside of itself. Where another method has the lock and waits for this one,
-     * it would be skipped each time, so the call is refused.
+     * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
+     * something once per period, use {@link Client.once}.
      *
-     * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the
-     * job's crashed worker.
+     * With `'skip'`, a recursive call is skipped. A call that is awaited by a different method holding the same lock
+     * throws `InvalidArgumentError`, because it could never run.
+     *
+     * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the job's
+     * crashed worker.
      */
     readonly whenHeld?: 'wait' | 'skip' | undefined;
     /**
-     * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released when
-     * the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default: `true`.
+     * Whether the method's result is inspected for unfinished work, such as a stream. If `false`, the lock is released
+     * when the method returns, unless it called `currentGuard().keepUntil`. Invalid for a generator method. Default:
+     * `true`.
      */
     readonly inspectResult?: boolean | undefined;
 }
-/** A method that can be locked: one that returns a promise. It may have more arguments than its key needs. */
+/** A method that returns a promise or an async generator. It may take more arguments than its key uses. */
 type Method<Args extends readonly any[]> = (...args: [...Args, ...any[]]) => Promise<any> | AsyncGenerator<any>;
-/** What decorates a {@link Method}. */
+/** A decorator that accepts only a {@link Method}. */
 type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(target: object, property: string | symbol, descriptor: TypedPropertyDescriptor<M>) => void;
 /**
- * Runs the method under a lock of a client that Nest injects, and gives the lock back whatever comes
- * of it. What the method returns or throws is passed on as it is; where the lock was lost before the
- * method ended, the call rejects with LeaseLostError. {@link currentGuard} gives the guard.
+ * Runs the decorated method under a lock, and releases the lock when the method returns or throws. The method's result
+ * or error is passed through. If the lock was lost before the method returned, the call rejects with `LeaseLostError`.
+ * Use {@link currentGuard} to get the guard.
  *
- * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such as
- * an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
+ * An `async *method()` holds the lock from its first read until it finishes. If a method returns unfinished work, such
+ * as an Observable, a new stream or a `StreamableFile`, the lock is held until that work finishes.
  *
  * An override does not inherit the decorator. An override with its own `@Locked()` can await `super.method()`.
  *
@@ -1353,78 +1538,93 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(target: 
  * @Locked({ key: 'payment:{0.id}', ttlMs: 20_000 })
  * async charge(order: Order): Promise<Receipt> {
  *   const { fencingToken, signal } = currentGuard()
- *   …
+ *   return this.bank.charge(order, { fencingToken, signal })
  * }
  * ```
+ *
+ * @param options the options, or only the `key`
+ * @throws {InvalidArgumentError} when the class is defined, if an option is invalid
  */
 export declare function Locked<Args extends readonly any[]>(options: LockedOptions<Args> | string): MethodOnly<Args>;
 export {};
 
 // nestjs/module.d.ts
+/** Defines `QuorlockModule`, which turns module options into an injectable client. */
 import { type DynamicModule } from '@nestjs/common';
 import type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions } from './options.js';
 /**
- * Makes a client and closes it when the application has shut down: behind requests, jobs and the hooks of all other
- * modules. Once `shutdownMs` have passed, every lock is given back, and the signal of its work aborted.
- *
- * Modules that ask for the same options have one client together. For one with other options give it a `name`.
+ * The Nest module that provides a `Client`.
  *
  * ```ts
  * @Module({ imports: [QuorlockModule.forRoot({ nodes: ['redis://a', 'redis://b', 'redis://c'] })] })
  * export class AppModule {}
  * ```
  *
- * Signals end an application in this order only after `app.enableShutdownHooks()`.
+ * Modules that pass equal options share one client. To create a client with different options, give it a `name`.
+ *
+ * On shutdown, the client closes after running requests, jobs and the hooks of all other modules. After `shutdownMs`,
+ * it releases all remaining locks and aborts their signals. Call `app.enableShutdownHooks()` so that SIGTERM shuts down
+ * in this order.
  */
 export declare class QuorlockModule {
-    /** A client with these options. */
+    /** Registers a client with the given options. */
     static forRoot(options: QuorlockOptions & QuorlockNaming): DynamicModule;
-    /** A client with options that something injected makes. */
+    /** Registers a client whose options come from a factory, such as one that reads a config service. */
     static forRootAsync(options: QuorlockAsyncOptions): DynamicModule;
 }
 
 // nestjs/options.d.ts
+/** Declares the options of `QuorlockModule`. */
 import type { ModuleMetadata, Type } from '@nestjs/common';
 import type { ClientOptions } from '../client.js';
-/** What makes a client: its nodes, its options, and how long a shutdown waits for its locks. */
+/** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
     /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
     readonly nodes: readonly string[];
     /**
-     * How long `@Locked()` methods and locked jobs may still run once the application shuts down: 5 s by default. Then
-     * their locks are given back and their signals aborted; a second later their callers go on with LeaseLostError.
+     * How long `@Locked()` methods and locked jobs may keep running after shutdown starts, in milliseconds. Default:
+     * 5,000.
+     *
+     * After that, their locks are released and their signals are aborted. Calls that are still running one second later
+     * reject with `LeaseLostError`.
      */
     readonly shutdownMs?: number | undefined;
 }
-/** Which client a module makes, and who sees it. */
+/** The name and visibility of a module's client. */
 export interface QuorlockNaming {
-    /** The client's name for `@InjectQuorlock(name)`; the client without a name by default. */
+    /** The name to pass to `@InjectQuorlock(name)`. Omit it for the default, unnamed client. */
     readonly name?: string | undefined;
-    /** Whether every module can inject the client: yes by default. */
+    /** Whether every module can inject the client without importing this module. Default: `true`. */
     readonly isGlobal?: boolean | undefined;
 }
-/** Makes the options of a client, for `useClass` and `useExisting`. */
+/** A provider that creates the module's options, for `useClass` and `useExisting`. */
 export interface QuorlockOptionsFactory {
+    /** Returns the options. Nest calls it once, at startup. */
     createQuorlockOptions(): QuorlockOptions | Promise<QuorlockOptions>;
 }
-/** Options that are made by something injected, such as a config service. */
+/** Options of `QuorlockModule.forRootAsync`. Set one of `useFactory`, `useClass` and `useExisting`. */
 export interface QuorlockAsyncOptions extends QuorlockNaming, Pick<ModuleMetadata, 'imports'> {
+    /** Returns the options. It receives the providers listed in `inject`. */
     readonly useFactory?: (...injected: any[]) => QuorlockOptions | Promise<QuorlockOptions>;
+    /** The providers to pass to `useFactory`. */
     readonly inject?: Extract<NonNullable<ModuleMetadata['providers']>[number], {
         inject?: unknown;
     }>['inject'];
+    /** A factory class that this module instantiates. */
     readonly useClass?: Type<QuorlockOptionsFactory>;
+    /** A factory that an imported module already provides. */
     readonly useExisting?: Type<QuorlockOptionsFactory>;
 }
 
 // nestjs/testing.d.ts
+/** Provides an in-memory client for tests of Nest applications. */
 import { type DynamicModule } from '@nestjs/common';
 import type { ClientOptions } from '../client.js';
 import type { QuorlockNaming } from './options.js';
 /**
- * For tests: a client on an embedded node of its own, so that no server is needed and no test sees
- * another's locks. The whole application locks there, also modules that import {@link QuorlockModule} with the nodes of
- * your servers. Everything else is as with that.
+ * A replacement for {@link QuorlockModule} in tests. Its client uses a new in-memory node, so tests need no server and
+ * do not see each other's locks. It also overrides the nodes of every `QuorlockModule` with the same `name` in the
+ * application.
  *
  * ```ts
  * const app = await Test.createTestingModule({
@@ -1432,74 +1632,73 @@ import type { QuorlockNaming } from './options.js';
  * }).compile()
  * ```
  *
- * A client with a name has a module of its own: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
+ * Import it once more for each named client: `QuorlockTestingModule.forRoot({ name: 'reports' })`.
  */
 export declare class QuorlockTestingModule {
+    /** Registers an in-memory client with the given options. */
     static forRoot(options?: ClientOptions & QuorlockNaming): DynamicModule;
 }
 
 // nestjs/tokens.d.ts
+/** Defines the injection tokens of clients. */
 import { Client } from '../client.js';
-/** What a client is provided under: its class where it has no name. */
+/** Returns the injection token of the client `name`. The token of the unnamed client is the `Client` class. */
 export declare function quorlockToken(name?: string): typeof Client | string;
-/**
- * Injects the client of this name, or the one without a name; that one can also be injected by its
- * type, `Client`.
- */
+/** Injects the client `name`, or the unnamed client. The unnamed client can also be injected by its type, `Client`. */
 export declare function InjectQuorlock(name?: string): PropertyDecorator & ParameterDecorator;
 
 // once.d.ts
+/** Exposes jobs that run once: a mutex, plus a completion record on the nodes. */
 import { type Guard } from './guard.js';
 import { type AcquireOptions, type InspectOptions, type Work } from './lock.js';
 /**
- * A job that is to be done once, whoever comes to do it: within the retention no other process that
- * uses the same nodes and name begins it again.
+ * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
+ * with {@link Client.once}.
  *
- * It is done under the mutex of its name. Releasing the guard says that it is done; abandoning it,
- * losing it and dying do not, and the next one who comes begins it anew. The nodes remember for the
- * retention, counted from the release; a majority decides. Making one does no I/O.
+ * The job runs under the mutex with its name. Releasing the guard records the job as done, and a majority of the nodes
+ * keeps that record for `retentionMs`. If the guard is abandoned or lost, or the process crashes, the next caller runs
+ * the job again.
  *
  * ```ts
  * const report = client.once('report:2026-11-24', 24 * 60 * 60 * 1000)
- * const guard = await report.begin()
- * if (guard !== null) {
- *   await write(guard.fencingToken)
- *   await guard.release() // done; guard.abandon() where it failed
- * }
+ * const didRun = await report.run((guard) => write(guard.fencingToken))
  * ```
  */
 export declare class Once {
     #private;
-    /** The job's name. */
+    /** The name of the job. */
     readonly name: string;
-    /** How long the nodes remember that it is done, in milliseconds. */
+    /** How long the job counts as done after it completes, in milliseconds. */
     readonly retentionMs: number;
     /**
-     * A guard where the job is to be done here, `null` where it is done already. Somebody else who is at
-     * it is waited for.
+     * Acquires the job's lock, and returns its guard. Returns `null` if the job is already done. If another caller is
+     * running the job, waits for the outcome.
      *
-     * @throws {LockTimeoutError} where somebody else is at it for all the wait
-     * @throws {LockContendedError} where somebody else is at it and `waitMs` is 0
-     * @throws {QuorumUnavailableError} where too few nodes answered
-     * @throws {AbortError} where `signal` is aborted first
+     * Call `guard.complete()` or `guard.release()` after success, and `guard.abandon()` after a failure.
+     *
+     * @throws {LockTimeoutError} if another caller is still running the job after `waitMs`
+     * @throws {LockContendedError} if another caller is running the job and `waitMs` is 0
+     * @throws {QuorumUnavailableError} if too few nodes responded
+     * @throws {AbortError} if `signal` is aborted first
      * @throws {InvalidArgumentError | ConfigError | ClientClosedError}
      */
     begin(options?: AcquireOptions): Promise<Guard | null>;
     /**
-     * Runs `work` unless the job is done already. What `work` returns says that it is done; where it
-     * throws, the job is left to somebody else. True where it ran here, false where it was done.
+     * Runs `work` unless the job is already done. The job is recorded as done if `work` returns. If `work` throws, the
+     * error is passed through and the next caller runs the job.
      *
      * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
      * The result itself is discarded. See docs/return-values.md.
      *
-     * @throws {LeaseLostError} where the lock was lost before the nodes were told
-     * @throws {QuorumUnavailableError} also where too few nodes could be told: it may be done again
-     * @throws as {@link Once.begin}
+     * @returns `true` if this call ran the job, and `false` if it was already done
+     * @throws {LeaseLostError} if the lock was lost before the job was recorded as done
+     * @throws {QuorumUnavailableError} if too few nodes recorded the completion, so the job may run again
+     * @throws the same errors as {@link Once.begin}
      */
     run(work: Work<unknown>): Promise<boolean>;
     run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>;
     /**
-     * True where the job is done. It may be begun by somebody right after the answer.
+     * Returns whether the job is done. After `false`, another caller may start the job at any time.
      *
      * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
      */
@@ -1544,6 +1743,7 @@ export declare function disposerOf<T>(acquired: Promise<T>, dispose: (resource: 
 export type RedisClient = string | object;
 
 // redlock/errors.d.ts
+/** Reproduces the error and result types of redlock 4 and 5, which report each server's reply as a vote. */
 import type { RedisClient } from './clients.js';
 /** The vote of each client's server in one attempt. */
 export interface ExecutionStats {
@@ -1589,10 +1789,14 @@ export type { Settings } from './arguments.js';
 export type { Callback, Disposer } from './callbacks.js';
 export type { RedisClient } from './clients.js';
 export type { ExecutionResult, ExecutionStats } from './errors.js';
-/** Aborted if the lock is lost. `error` has the reason. */
+/**
+ * The signal that {@link Redlock.using} passes to its routine. It is aborted if the lock is lost, and `error` is the
+ * reason.
+ */
 export type RedlockAbortSignal = AbortSignal & {
     readonly error?: Error;
 };
+/** The function that {@link Redlock.using} runs under the lock. */
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>;
 /**
  * Implements redlock's interface on the same keys, so that both libraries exclude each other.
@@ -1609,15 +1813,19 @@ export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>;
  */
 export declare class Redlock extends EventEmitter {
     #private;
-    /** The location of {@link Lock} in redlock 4. */
+    /** The {@link Lock} class, which redlock 4 exposes as a static property. */
     static readonly Lock: typeof Lock;
     /** The name of {@link ExecutionError} in redlock 4. */
     static readonly LockError: typeof ExecutionError;
+    /** The Redis clients that were passed to the constructor. */
     readonly clients: Set<RedisClient>;
+    /** The default settings of this object's calls. */
     readonly settings: Settings;
     /**
+     * Creates a `Redlock` and starts to connect in the background.
+     *
      * @param clients one ioredis client, node-redis client or URL for each server. Quorlock reads their settings and
-     * opens its own connections, which all `Redlock` objects with the same servers and options share.
+     *   opens its own connections, which all `Redlock` objects with the same servers and options share.
      * @param settings redlock's settings, and `quorlock` with options for Quorlock's client
      * @throws {InvalidArgumentError} if a client has a setting that Quorlock cannot apply
      */
@@ -1632,11 +1840,11 @@ export declare class Redlock extends EventEmitter {
      * @throws {ExecutionError} if a resource is locked, or too few servers responded
      */
     acquire(resources: string | readonly string[], duration: number, settings?: Partial<Settings> | Callback<Lock>, callback?: Callback<Lock>): Promise<Lock>;
-    /** The name of {@link Redlock.acquire} in redlock 4. */
+    /** Acquires a lock like {@link Redlock.acquire}, with the interface of redlock 4. */
     lock(resources: string | readonly string[], duration: number, callback?: Partial<Settings> | Callback<Lock>): Promise<Lock>;
-    /** An alias of {@link Redlock.lockWithOptions}. */
+    /** Acquires a lock with settings for this call only. An alias of {@link Redlock.lockWithOptions}. */
     acquireWithOptions(resources: string | readonly string[], duration: number, settings: Partial<Settings>, callback?: Callback<Lock>): Promise<Lock>;
-    /** {@link Redlock.lock} with settings for this call. */
+    /** Acquires a lock like {@link Redlock.lock}, with settings for this call only. */
     lockWithOptions(resources: string | readonly string[], duration: number, settings: Partial<Settings>, callback?: Callback<Lock>): Promise<Lock>;
     /**
      * Acquires the lock for Bluebird's `using`, as in redlock 4. {@link Redlock.using} does not need Bluebird.
@@ -1646,7 +1854,7 @@ export declare class Redlock extends EventEmitter {
     disposer(resources: string | readonly string[], duration: number, onError?: (error: unknown) => unknown): Promise<Disposer<Lock>>;
     /** Releases `lock`. See {@link Lock.release}. */
     release(lock: Lock, settings?: Partial<Settings> | Callback): Promise<ExecutionResult>;
-    /** The name of {@link Redlock.release} in redlock 4. */
+    /** Releases `lock` like {@link Redlock.release}, with the interface of redlock 4. */
     unlock(lock: Lock, callback?: Callback): Promise<ExecutionResult>;
     /** Extends `lock`. See {@link Lock.extend}. */
     extend(lock: Lock, duration: number, settings?: Partial<Settings> | Callback<Lock>): Promise<Lock>;
@@ -1663,6 +1871,13 @@ export declare class Redlock extends EventEmitter {
 export { Redlock as default };
 
 // redlock/lock.d.ts
+/**
+ * Implements redlock's `Lock` class.
+ *
+ * A lock that this process acquired is released and extended through Quorlock's engine (see `lease.ts`). redlock also
+ * lets another process rebuild a lock from its resources and value. Such a restored lock has no engine, so it is
+ * updated with scripts through the application's Redis clients (see `stored.ts`).
+ */
 import type { Guard } from '../guard.js';
 import { type Callback } from './callbacks.js';
 import { type ExecutionResult } from './errors.js';
@@ -1670,10 +1885,11 @@ import type { Redlock } from './index.js';
 /** A lock that was acquired. It expires at `expiration` unless it is extended. */
 export declare class Lock {
     #private;
+    /** The names of the locked resources. */
     readonly resources: string[];
-    /** A number if the lock was acquired through the interface of redlock 4. */
+    /** The attempts that the acquisition took. With the interface of redlock 4, this is a number. */
     readonly attempts: ExecutionResult['attempts'];
-    /** Set only if the lock was acquired through the interface of redlock 4. */
+    /** The number of unused retries. It is set only if the lock was acquired through the interface of redlock 4. */
     readonly attemptsRemaining: number | undefined;
     /** When the lock expires, comparable to `Date.now()`. 0 after a release. */
     expiration: number;
@@ -1684,6 +1900,7 @@ export declare class Lock {
      * `(redlock, resources, value, attempts, expiration)` as in redlock 5.
      */
     constructor(redlock?: Redlock, resources?: string | readonly string[], value?: string, ...rest: (number | string | ExecutionResult['attempts'] | null | undefined)[]);
+    /** The `Redlock` that this lock belongs to. */
     get redlock(): Redlock;
     /** The name of {@link Lock.resources} in redlock 4. */
     get resource(): string[];
@@ -1701,7 +1918,7 @@ export declare class Lock {
      * @throws {ExecutionError} if the lock had expired, or too few servers responded
      */
     release(callback?: Callback): Promise<ExecutionResult>;
-    /** The name of {@link Lock.release} in redlock 4. */
+    /** Releases the lock like {@link Lock.release}, with the interface of redlock 4. */
     unlock(callback?: Callback): Promise<ExecutionResult>;
     /**
      * Makes the lock expire `duration` milliseconds from now. Returns the same lock.
@@ -1898,14 +2115,17 @@ export interface LockEvent {
 }
 
 // rwlock.d.ts
+/**
+ * Defines the read/write lock. `RwLock` selects a mode, and the resulting `ModeLock` inherits its methods from `Lock`.
+ */
 import { Lock, type AcquireOptions } from './lock.js';
 import type { Mode } from './reports.js';
 /**
- * A lock that many readers or one writer have at a time, over all processes that use the same nodes.
+ * A lock that many readers or one writer can hold at a time, across all processes that use the same nodes. Create one
+ * with {@link Client.rwlock}.
  *
- * It is phase-fair: while a writer waits no new reader comes in, and the readers that it kept out go
- * before the next writer. A read/write lock and a mutex of the same name are two locks, which do not
- * exclude each other. Making one does no I/O.
+ * Neither readers nor writers starve. A waiting writer blocks new readers, and those readers go before the next writer.
+ * A mutex with the same name is a separate lock, and does not exclude this one.
  *
  * ```ts
  * const catalogue = client.rwlock('catalogue')
@@ -1915,42 +2135,44 @@ import type { Mode } from './reports.js';
  */
 export declare class RwLock {
     #private;
-    /** The lock's name. */
+    /** The name of the lock. */
     readonly name: string;
-    /** To read, beside other readers. No I/O. */
+    /** Returns the lock in read mode, which is shared with other readers. Does no I/O. */
     read(): ModeLock;
-    /** To write, alone. No I/O. */
+    /** Returns the lock in write mode, which excludes all other holders. Does no I/O. */
     write(): ModeLock;
     /**
-     * To read beside readers, with the right to become a writer by {@link Guard.upgrade}: one holder at a
-     * time. No I/O.
+     * Returns the lock in upgradeable mode. It is shared with readers, and {@link Guard.upgrade} turns it into a write
+     * lock. Only one caller at a time can hold this mode. Does no I/O.
      */
     upgradeable(): ModeLock;
 }
-/** A read/write lock to be held in one mode, from {@link RwLock}. */
+/** One mode of a {@link RwLock}, ready to be acquired. */
 export declare class ModeLock extends Lock<AcquireOptions> {
-    /** The lock's name. */
+    /** The name of the lock. */
     readonly name: string;
-    /** How it will be held. */
+    /** The mode in which the lock is acquired. */
     readonly mode: Mode;
 }
 
 // semaphore.d.ts
+/** Defines the counting semaphore. Most of its methods are inherited from `Lock`. */
 import { Lock, type AcquireOptions } from './lock.js';
 import type { Inspection } from './reports.js';
-/** What one call may set apart from the client's own options. */
+/** Options for acquiring a {@link Semaphore}. */
 export interface PermitOptions extends AcquireOptions {
-    /** How many permits to take, all or none: 1 to the semaphore's limit, 1 by default. */
+    /** The number of permits to acquire together, from 1 to the semaphore's limit. Default: 1. */
     readonly permits?: number | undefined;
 }
 /**
- * A lock that so many permits may be taken of at a time, over all processes.
+ * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
  *
- * It consists of numbered slots, each a lock of its own on a majority of the nodes, so that there are
- * never more holders than slots; a permit is a slot. First in, first out; one that wants more than is
- * free may be passed by smaller ones sixteen times. Clients with different limits together have at most
- * the largest, and each at most its own. A limit out of bounds (1 to 1000) is reported by the first call.
- * Making one does no I/O.
+ * Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more holders than slots.
+ * Waiters are served in order, except that smaller requests may overtake a request for more permits than are free, up
+ * to 16 times.
+ *
+ * If clients use different limits, the largest one bounds the total, and each client's limit bounds that client. The
+ * limit must be from 1 to 1,000. The first acquisition rejects any other value.
  *
  * ```ts
  * await client.semaphore('printers', 3).using({ permits: 2 }, async (guard) => {
@@ -1960,15 +2182,15 @@ export interface PermitOptions extends AcquireOptions {
  */
 export declare class Semaphore extends Lock<PermitOptions> {
     #private;
-    /** The semaphore's name. */
+    /** The name of the semaphore. */
     readonly name: string;
-    /** How many permits there are in all. */
+    /** The total number of permits. */
     readonly limit: number;
-    /** The older name of `limit`. */
+    /** An older alias of `limit`. */
     readonly permits: number;
     /**
-     * Shows who holds which slot, and each node's part of it: read-only. A node that does not answer is part
-     * of the result.
+     * Returns the holder of each slot, and the state on each node. It changes nothing. An unreachable node is reported in
+     * the result, not as an error.
      *
      * @throws {InvalidArgumentError | ClientClosedError}
      */
@@ -1976,37 +2198,43 @@ export declare class Semaphore extends Lock<PermitOptions> {
 }
 
 // ticket.d.ts
+/** Wraps a ticket so that its secret cannot reach a log by accident. The engine encodes and decodes tickets. */
 import { inspect } from 'node:util';
 import { type TicketReport } from '../native/index.js';
 /**
- * The right to take over one held lock, made by `guard.detach()` and used up by
- * `client.adopt(ticket)`.
+ * A token with which another process can take over a held lock. `guard.detach()` creates it, and `client.adopt()` takes
+ * over the lock.
  *
- * `encode()` gives printable text for a job's data. Whoever has that text can take the lock: treat
- * it like a password. `console.log` and `JSON.stringify` show the resource and the id only, as loggers do both.
+ * Send the string from {@link Ticket.encode} to the other process. Anyone who has that string can take the lock, so
+ * treat it like a password. `console.log` and `JSON.stringify` show only the resource and the id.
+ *
+ * ```ts
+ * const ticket = await guard.detach({ ttlMs: 60_000 })
+ * await queue.send({ ticket: ticket.encode() })
+ * ```
  */
 export declare class Ticket {
     #private;
     private constructor();
     /**
-     * Reads a ticket's text; no I/O.
+     * Parses a string from {@link Ticket.encode}. Does no I/O.
      *
-     * @throws {InvalidArgumentError} where the text is no ticket, cut short or changed
+     * @throws {InvalidArgumentError} if the string is not a ticket, or was truncated or modified
      */
     static decode(text: string): Ticket;
-    /** The hand-over's id: safe to log, the same for every delivery of the ticket. */
+    /** The id of the ticket. It is safe to log, and is the same for every delivery. */
     get id(): string;
-    /** The resource this ticket is for. */
+    /** The name of the locked resource. */
     get resource(): string;
-    /** How long it is good for, from when it was made, until somebody adopts it. */
+    /** How long after its creation the ticket can be adopted, in milliseconds. */
     get ttlMs(): number;
-    /** The fencing token of the lease that was handed over; the adopter gets a larger one. */
+    /** The fencing token of the detached lease, or `null` if it had none. The adopter gets a larger token. */
     get fencingToken(): number | null;
-    /** The ticket as printable ASCII without spaces or quotes. A secret. */
+    /** Returns the ticket as printable ASCII without spaces or quotes. The string is a secret. */
     encode(): string;
     /**
-     * What a log may show. Nobody can adopt it: a job's data needs {@link Ticket.encode}, and the process warns once
-     * with the code `QUORLOCK_TICKET_NOT_ENCODED`.
+     * Returns only the resource and the id, which are safe to log. The result cannot be adopted: use
+     * {@link Ticket.encode} for job data. The first call in a process emits the warning `QUORLOCK_TICKET_NOT_ENCODED`.
      */
     toJSON(): {
         readonly resource: string;
@@ -2014,5 +2242,5 @@ export declare class Ticket {
     };
     [inspect.custom](): string;
 }
-/** The ticket that the engine made. */
+/** Wraps a ticket from the engine. */
 export declare function ticketOf(report: TicketReport): Ticket;

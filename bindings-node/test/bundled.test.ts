@@ -46,7 +46,7 @@ test('a bundle finds the native package where only quorlock may see it', () => {
 
 test('a bundle takes no native package of another version', () => {
   install('old/node_modules', '0.9.0')
-  const refused = 'its version is 0.9.0, and that of quorlock in the bundle is 1.0.0'
+  const refused = 'its version is 0.9.0, but the bundle contains quorlock 1.0.0'
   assert.equal(loaded('old/program.mjs'), refused)
 })
 

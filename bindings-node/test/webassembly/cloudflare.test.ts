@@ -10,7 +10,7 @@ import { startWorkerd, type Workerd } from './workerd.js'
 
 /** Short enough to wait for, and long enough to be renewed on a busy machine. */
 const TTL_MS = 2_000
-const ELSEWHERE = 'belong to another request .* make the client inside the handler'
+const ELSEWHERE = 'belong to another request .* Create the client inside the handler'
 
 let servers: Server[]
 let nodes: string[]

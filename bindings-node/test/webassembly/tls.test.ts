@@ -66,7 +66,9 @@ test('a server that asks for a certificate gets the right one, or the error says
 })
 
 test('a refusal is understood whichever OpenSSL tells of it', () => {
-  const { tlsFailureOf } = createRequire(require.resolve('quorlock'))('./wasm/socket-errors.js') as {
+  const { tlsFailureOf } = createRequire(require.resolve('quorlock'))(
+    './wasm/socket-errors.js',
+  ) as {
     tlsFailureOf: (error: { code: string }) => string
   }
   for (const by of ['SSLV3', 'SSL/TLS']) {
