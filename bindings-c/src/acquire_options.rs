@@ -7,12 +7,12 @@ use std::sync::Arc;
 use engine::{AcquireOptions, span_from_ms};
 
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client_options::{HOLD, UNSET, UNSET_FLAG, by_one_name, count, flag_given};
 use crate::handle::Live;
-use crate::report::Report;
 use crate::status::Status;
-use crate::versioned::{Versioned, initialize, options_given};
+use crate::versioned::{Versioned, initialize, read_options};
 use crate::zeroed::reject_zeroed;
 
 /// What one call that takes a lock sets apart from the client's options. Start from
@@ -65,7 +65,7 @@ impl AcquireOptionsGiven {
         hold_max_ms: UNSET,
     };
 
-    fn check_initialized(&self) -> Result<(), Box<Report>> {
+    fn check_initialized(&self) -> Result<(), Box<CallError>> {
         let positive = [
             (offset_of!(Self, ttl_ms), self.ttl_ms),
             (offset_of!(Self, hold_ms_max), self.hold_ms_max),
@@ -80,9 +80,9 @@ impl AcquireOptionsGiven {
     ///
     /// # Safety
     /// `place` is NULL, or its first field holds the number of bytes that can be read there.
-    pub(crate) unsafe fn read(place: *const Self) -> Result<Given, Box<Report>> {
+    pub(crate) unsafe fn read(place: *const Self) -> Result<Given, Box<CallError>> {
         // SAFETY: the caller's promise, handed on.
-        let mut given = unsafe { options_given(place, Self::UNSET) }?;
+        let mut given = unsafe { read_options(place, Self::UNSET) }?;
         given.check_initialized()?;
         let mut options = AcquireOptions::new();
         let (older, field) = (given.hold_ms_max, "acquire.hold_ms_max");

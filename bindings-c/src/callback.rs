@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use engine::{Error, Process};
 
-use crate::report::Report;
+use crate::call_error::CallError;
 
 thread_local! {
     static DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
 /// An error where the calling thread is inside a callback: a call that waits would wait for itself.
-pub(crate) fn may_block() -> Result<(), Box<Report>> {
-    if is_inside() {
+pub(crate) fn ensure_may_block() -> Result<(), Box<CallError>> {
+    if is_in_callback() {
         return Err(
             Error::invalid("callback", "a callback must not make a call that waits").into(),
         );
@@ -22,63 +22,63 @@ pub(crate) fn may_block() -> Result<(), Box<Report>> {
     Ok(())
 }
 
-fn is_inside() -> bool {
+fn is_in_callback() -> bool {
     DEPTH.get() > 0
 }
 
 /// Runs a callback of the user.
-pub(crate) fn call(callback: impl FnOnce()) {
-    struct Leave;
-    impl Drop for Leave {
+pub(crate) fn run_callback(callback: impl FnOnce()) {
+    struct DepthGuard;
+    impl Drop for DepthGuard {
         fn drop(&mut self) {
             DEPTH.set(DEPTH.get() - 1);
         }
     }
     DEPTH.set(DEPTH.get() + 1);
-    let _leave = Leave;
+    let _depth = DepthGuard;
     callback();
 }
 
 /// Lets callbacks through until it is shut. Atomics only, since a forked child inherits it.
-pub(crate) struct Door {
+pub(crate) struct CallbackGate {
     open: AtomicBool,
-    inside: AtomicUsize,
+    running: AtomicUsize,
     process: Process,
 }
 
-impl Door {
+impl CallbackGate {
     pub(crate) fn new() -> Self {
-        Door {
+        CallbackGate {
             open: AtomicBool::new(true),
-            inside: AtomicUsize::new(0),
+            running: AtomicUsize::new(0),
             process: Process::current(),
         }
     }
 
     /// Runs a callback unless the door is shut.
-    pub(crate) fn pass(&self, callback: impl FnOnce()) {
-        struct Inside<'a>(&'a AtomicUsize);
-        impl Drop for Inside<'_> {
+    pub(crate) fn run(&self, callback: impl FnOnce()) {
+        struct RunningGuard<'a>(&'a AtomicUsize);
+        impl Drop for RunningGuard<'_> {
             fn drop(&mut self) {
                 self.0.fetch_sub(1, Ordering::SeqCst);
             }
         }
-        self.inside.fetch_add(1, Ordering::SeqCst);
-        let _inside = Inside(&self.inside);
+        self.running.fetch_add(1, Ordering::SeqCst);
+        let _running = RunningGuard(&self.running);
         if self.open.load(Ordering::SeqCst) {
-            call(callback);
+            run_callback(callback);
         }
     }
 
     /// Lets no further callback through and waits for those under way, so that what they use can be
     /// freed. Inside a callback it does not wait, which would be for itself; nor in a forked child,
     /// where the threads of the parent do not exist.
-    pub(crate) fn shut(&self) {
+    pub(crate) fn close(&self) {
         self.open.store(false, Ordering::SeqCst);
-        if is_inside() || self.process != Process::current() {
+        if is_in_callback() || self.process != Process::current() {
             return;
         }
-        while self.inside.load(Ordering::SeqCst) > 0 {
+        while self.running.load(Ordering::SeqCst) > 0 {
             std::thread::sleep(Duration::from_millis(1));
         }
     }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use engine::{ErrorKind, Pending, Process};
 
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::handle::{Live, Table};
-use crate::outs::Out;
-use crate::report::Report;
+use crate::out_params::Out;
 use crate::status::Status;
 
 /// How often a waiting thread checks whether the engine was lost.
-pub(crate) const STRANDED_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const ENGINE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Gives up calls that wait: put it into `quorlock_acquire_options` and cancel it from any thread.
 pub struct CancellerHandle {
@@ -33,7 +33,7 @@ pub(crate) struct Canceller {
 #[derive(Default)]
 struct State {
     cancelled: bool,
-    last: u64,
+    last_id: u64,
     calls: BTreeMap<u64, Box<dyn FnOnce() + Send>>,
 }
 
@@ -41,7 +41,7 @@ impl Canceller {
     /// The canceller of this handle; `None` for NULL.
     pub(crate) fn of(
         handle: *const CancellerHandle,
-    ) -> Result<Option<Arc<Live<Canceller>>>, Box<Report>> {
+    ) -> Result<Option<Arc<Live<Canceller>>>, Box<CallError>> {
         if handle.is_null() {
             return Ok(None);
         }
@@ -50,7 +50,7 @@ impl Canceller {
         Ok(Some(canceller))
     }
 
-    fn cancel(&self) -> Result<(), Box<Report>> {
+    fn cancel(&self) -> Result<(), Box<CallError>> {
         let mut state = self.state()?;
         state.cancelled = true;
         let calls = std::mem::take(&mut state.calls);
@@ -62,9 +62,9 @@ impl Canceller {
         Ok(())
     }
 
-    fn state(&self) -> Result<MutexGuard<'_, State>, Box<Report>> {
+    fn state(&self) -> Result<MutexGuard<'_, State>, Box<CallError>> {
         if self.process != Process::current() {
-            return Err(Report::forked());
+            return Err(CallError::forked());
         }
         Ok(self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -73,7 +73,7 @@ impl Canceller {
 /// Registers one call with a canceller until it is dropped.
 pub(crate) struct Subscription {
     canceller: Arc<Live<Canceller>>,
-    number: u64,
+    id: u64,
 }
 
 impl Subscription {
@@ -81,18 +81,18 @@ impl Subscription {
     pub(crate) fn new(
         canceller: Arc<Live<Canceller>>,
         cancel: impl FnOnce() + Send + 'static,
-    ) -> Result<Self, Box<Report>> {
+    ) -> Result<Self, Box<CallError>> {
         let mut state = canceller.state()?;
-        state.last += 1;
-        let number = state.last;
+        state.last_id += 1;
+        let id = state.last_id;
         if state.cancelled {
             drop(state);
             cancel();
         } else {
-            state.calls.insert(number, Box::new(cancel));
+            state.calls.insert(id, Box::new(cancel));
             drop(state);
         }
-        Ok(Subscription { canceller, number })
+        Ok(Subscription { canceller, id })
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {
@@ -103,7 +103,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let state = self.canceller.state();
-        drop(state.map(|mut state| state.calls.remove(&self.number)));
+        drop(state.map(|mut state| state.calls.remove(&self.id)));
     }
 }
 
@@ -111,22 +111,22 @@ impl Drop for Subscription {
 pub(crate) fn wait_cancellable<T: Send + 'static>(
     canceller: Arc<Live<Canceller>>,
     begin: impl FnOnce() -> Pending<T>,
-) -> Result<T, Box<Report>> {
+) -> Result<T, Box<CallError>> {
     if canceller.state()?.cancelled {
-        return Err(Report::cancelled());
+        return Err(CallError::cancelled());
     }
     let (sender, receiver) = sync_channel(1);
     // Sending fails only if this thread has stopped waiting. The result is dropped then.
-    let call = begin().deliver(move |done| drop(sender.send(done)));
+    let call = begin().deliver(move |result| drop(sender.send(result)));
     let to_cancel = call.clone();
     let _subscription = Subscription::new(canceller, move || to_cancel.cancel())?;
     loop {
-        match receiver.recv_timeout(STRANDED_CHECK_INTERVAL) {
-            Ok(done) => return Ok(done?),
+        match receiver.recv_timeout(ENGINE_CHECK_INTERVAL) {
+            Ok(result) => return Ok(result?),
             Err(RecvTimeoutError::Timeout) if !call.is_stranded() => {}
             Err(_) => {
                 let message = "the engine was lost during this call";
-                return Err(Report::new(ErrorKind::Internal, message));
+                return Err(CallError::new(ErrorKind::Internal, message));
             }
         }
     }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use engine::{Event, span_from_ms};
 
 use crate::boundary::boundary;
-use crate::callback::Door;
-use crate::calm::keep_calm;
+use crate::call_error::CallError;
+use crate::callback::CallbackGate;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client_options::{ClientOptions, optional_span};
-use crate::credentials::Asker;
+use crate::convert::read_str_array;
+use crate::credentials::CredentialsProvider;
 use crate::handle::{Live, Table};
-use crate::outs::Out;
-use crate::pulse::Host;
-use crate::report::Report;
+use crate::out_params::Out;
+use crate::panic_hook::install_panic_hook;
+use crate::pulse::Watchdog;
 use crate::report_fields::OwnedReport;
 use crate::report_structs::CEvent;
 use crate::status::Status;
-use crate::text::given_all;
 use crate::wait::{wait, wait_or_cancel};
 
 /// A client of N independent servers.
@@ -29,10 +29,10 @@ pub struct ClientHandle {
     _opaque: [u8; 0],
 }
 
-static CLIENTS: Table<HeldClient> = Table::new(1);
+static CLIENTS: Table<ClientEntry> = Table::new(1);
 
 /// What a client handle stands for.
-pub(crate) struct HeldClient {
+pub(crate) struct ClientEntry {
     pub(crate) client: engine::Client,
     pub(crate) callbacks: Callbacks,
 }
@@ -41,12 +41,14 @@ pub(crate) struct HeldClient {
 #[derive(Default)]
 pub(crate) struct Callbacks {
     pub(crate) events: Option<Arc<EventSink>>,
-    pub(crate) host: Option<Host>,
-    pub(crate) credentials: Option<Arc<Asker>>,
+    pub(crate) watchdog: Option<Watchdog>,
+    pub(crate) credentials: Option<Arc<CredentialsProvider>>,
 }
 
 /// The client of this handle.
-pub(crate) fn client_of(handle: *const ClientHandle) -> Result<Arc<Live<HeldClient>>, Box<Report>> {
+pub(crate) fn client_of(
+    handle: *const ClientHandle,
+) -> Result<Arc<Live<ClientEntry>>, Box<CallError>> {
     CLIENTS.get("client", handle)
 }
 
@@ -61,7 +63,7 @@ pub type EventCallback = Option<unsafe extern "C" fn(event: *const CEvent, user_
 pub(crate) struct EventSink {
     function: unsafe extern "C" fn(*const CEvent, *mut c_void),
     user_data: *mut c_void,
-    door: Door,
+    gate: CallbackGate,
 }
 
 // SAFETY: the header says that the callback and its user data are used on other threads, also at
@@ -78,14 +80,14 @@ impl EventSink {
         EventSink {
             function,
             user_data,
-            door: Door::new(),
+            gate: CallbackGate::new(),
         }
     }
 
-    pub(crate) fn tell(&self, event: &Event) {
+    pub(crate) fn emit(&self, event: &Event) {
         let owner = OwnedReport::<CEvent>::new(event);
         let event = owner.get();
-        self.door.pass(|| {
+        self.gate.run(|| {
             // SAFETY: the function and its data are good until the client is freed, which shuts the
             // door and waits for this to end.
             unsafe { (self.function)(&raw const event, self.user_data) };
@@ -109,17 +111,17 @@ pub unsafe extern "C" fn quorlock_client_connect(
     let out = unsafe { Out::new("client_out", client_out) };
     boundary(out, |out| {
         // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
-        let urls = unsafe { given_all("nodes", nodes, node_count) }?;
+        let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
         // SAFETY: the caller's promise: a struct of the size it says, with texts in it.
-        let given = unsafe { ClientOptions::read(options) }?;
+        let options = unsafe { ClientOptions::read(options) }?;
         // SAFETY: the same.
-        let (builder, callbacks) = unsafe { given.builder() }?;
-        keep_calm();
+        let (builder, callbacks) = unsafe { options.builder() }?;
+        install_panic_hook();
         // C programs may close the library's descriptors. See "Closed descriptors" in the README.
         engine::enable_fd_guard();
         let connected = builder.connect(urls);
-        let client = connected.map_err(|error| given.as_typed(error))?;
-        out.set(CLIENTS.insert(HeldClient { client, callbacks })?);
+        let client = connected.map_err(|error| options.as_typed(error))?;
+        out.set(CLIENTS.insert(ClientEntry { client, callbacks })?);
         Ok(())
     })
 }
@@ -168,7 +170,7 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
 ) -> Status {
     boundary((), |()| {
         // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
-        let urls = unsafe { given_all("nodes", nodes, node_count) }?;
+        let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
         let wait_max = optional_span("wait_ms", wait_ms)?;
         let client = client_of(client)?.client.clone();
         let canceller = Canceller::of(canceller)?;
@@ -186,17 +188,17 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_free(client: *mut ClientHandle) -> Status {
     boundary((), |()| {
-        let Some(held) = CLIENTS.remove("client", client)? else {
+        let Some(entry) = CLIENTS.remove("client", client)? else {
             return Ok(());
         };
-        if let Some(sink) = &held.callbacks.events {
-            sink.door.shut();
+        if let Some(sink) = &entry.callbacks.events {
+            sink.gate.close();
         }
-        if let Some(host) = &held.callbacks.host {
-            host.leave();
+        if let Some(watchdog) = &entry.callbacks.watchdog {
+            watchdog.close();
         }
-        if let Some(asker) = &held.callbacks.credentials {
-            asker.door.shut();
+        if let Some(provider) = &entry.callbacks.credentials {
+            provider.gate.close();
         }
         Ok(())
     })

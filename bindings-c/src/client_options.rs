@@ -10,13 +10,13 @@ use std::time::Duration;
 use engine::{ClientBuilder, Error, Fencing, RestartGuard, span_from_ms};
 
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{Callbacks, EventCallback, EventSink};
-use crate::credentials::{Asker, CredentialsCallback};
-use crate::pulse::{Host, PulseCallback};
-use crate::report::Report;
+use crate::convert::read_optional_str;
+use crate::credentials::{CredentialsCallback, CredentialsProvider};
+use crate::pulse::{PulseCallback, Watchdog};
 use crate::status::Status;
-use crate::text::optional;
-use crate::versioned::{Versioned, initialize, options_given};
+use crate::versioned::{Versioned, initialize, read_options};
 pub(crate) use crate::zeroed::UNSET;
 use crate::zeroed::reject_zeroed;
 
@@ -165,9 +165,9 @@ impl ClientOptions {
     /// # Safety
     /// `place` is NULL, or its first field holds the number of bytes that can be read there; texts
     /// in it are NUL-terminated.
-    pub(crate) unsafe fn read(place: *const Self) -> Result<Self, Box<Report>> {
+    pub(crate) unsafe fn read(place: *const Self) -> Result<Self, Box<CallError>> {
         // SAFETY: the caller's promise, handed on.
-        let mut given = unsafe { options_given(place, Self::UNSET) }?;
+        let mut given = unsafe { read_options(place, Self::UNSET) }?;
         given.check_initialized()?;
         let (hold, silence) = (given.hold_ms_max, given.silence_ms_max);
         let (owner, cohort) = (given.owner, given.cohort);
@@ -197,7 +197,7 @@ impl ClientOptions {
         Ok(given)
     }
 
-    fn check_initialized(&self) -> Result<(), Box<Report>> {
+    fn check_initialized(&self) -> Result<(), Box<CallError>> {
         let positive = [
             (offset_of!(Self, ttl_ms), self.ttl_ms),
             (offset_of!(Self, hold_ms_max), self.hold_ms_max),
@@ -237,7 +237,7 @@ impl ClientOptions {
     ///
     /// # Safety
     /// The texts are NULL or NUL-terminated.
-    pub(crate) unsafe fn builder(&self) -> Result<(ClientBuilder, Callbacks), Box<Report>> {
+    pub(crate) unsafe fn builder(&self) -> Result<(ClientBuilder, Callbacks), Box<CallError>> {
         let mut builder = engine::Client::builder().language("c");
         type Setter = fn(ClientBuilder, Duration) -> ClientBuilder;
         let spans: [(&'static str, u64, Setter); 6] = [
@@ -290,7 +290,7 @@ impl ClientOptions {
             2 => RestartGuard::Off,
             _ => {
                 let message = "must be QUORLOCK_RESTART_GUARD_AUTO, _ON or _OFF";
-                return Err(Report::misuse("restart_guard", message));
+                return Err(CallError::invalid_argument("restart_guard", message));
             }
         });
         match self.fencing {
@@ -300,17 +300,17 @@ impl ClientOptions {
             2 => builder = builder.fencing(Fencing::Off),
             _ => {
                 let message = "must be QUORLOCK_FENCING_AUTO, _REQUIRED or _OFF";
-                return Err(Report::misuse("fencing", message));
+                return Err(CallError::invalid_argument("fencing", message));
             }
         }
         // SAFETY: the caller's promise, handed on.
         let texts = unsafe {
             (
-                optional("key_prefix", self.key_prefix)?,
-                optional("owner", self.label)?,
-                optional("tls_ca_pem", self.tls_ca_pem)?,
-                optional("tls_cert_pem", self.tls_cert_pem)?,
-                optional("tls_key_pem", self.tls_key_pem)?,
+                read_optional_str("key_prefix", self.key_prefix)?,
+                read_optional_str("owner", self.label)?,
+                read_optional_str("tls_ca_pem", self.tls_ca_pem)?,
+                read_optional_str("tls_cert_pem", self.tls_cert_pem)?,
+                read_optional_str("tls_key_pem", self.tls_key_pem)?,
             )
         };
         if let Some(prefix) = texts.0 {
@@ -350,27 +350,27 @@ impl ClientOptions {
         ];
         for (field, path, set) in files {
             // SAFETY: the caller's promise, handed on.
-            if let Some(path) = unsafe { optional(field, path)? } {
+            if let Some(path) = unsafe { read_optional_str(field, path)? } {
                 builder = set(builder, path.into());
             }
         }
         let mut callbacks = Callbacks::default();
         if let Some(function) = self.credentials {
-            let asker = Arc::new(Asker::new(function, self.credentials_data));
-            callbacks.credentials = Some(Arc::clone(&asker));
-            builder = builder.credentials_blocking(move |request| asker.ask(&request));
+            let provider = Arc::new(CredentialsProvider::new(function, self.credentials_data));
+            callbacks.credentials = Some(Arc::clone(&provider));
+            builder = builder.credentials_blocking(move |request| provider.fetch(&request));
         }
         if self.silence_max_ms != UNSET {
             let silence_max = span_from_ms("silence_ms_max", self.silence_max_ms as f64)?;
-            let host = callbacks
-                .host
-                .insert(Host::new(self.on_pulse, self.pulse_data));
-            builder = builder.pulse(host.pulse(), silence_max);
+            let watchdog = callbacks
+                .watchdog
+                .insert(Watchdog::new(self.on_pulse, self.pulse_data));
+            builder = builder.pulse(watchdog.pulse(), silence_max);
         }
         if let Some(on_event) = self.on_event {
             let sink = Arc::new(EventSink::new(on_event, self.event_data));
             callbacks.events = Some(Arc::clone(&sink));
-            builder = builder.on_event(move |event| sink.tell(event));
+            builder = builder.on_event(move |event| sink.emit(event));
         }
         Ok((builder, callbacks))
     }
@@ -403,7 +403,7 @@ pub(crate) fn by_one_name<T: Copy + PartialEq>(
     unset: T,
     (older, name): (&'static str, &'static str),
     field: &'static str,
-) -> Result<(), Box<Report>> {
+) -> Result<(), Box<CallError>> {
     if given == unset {
         return Ok(());
     }
@@ -415,20 +415,23 @@ pub(crate) fn by_one_name<T: Copy + PartialEq>(
 }
 
 /// A yes or no of the caller: `None` where it is unset.
-pub(crate) fn flag_given(field: &'static str, flag: i32) -> Result<Option<bool>, Box<Report>> {
+pub(crate) fn flag_given(field: &'static str, flag: i32) -> Result<Option<bool>, Box<CallError>> {
     match flag {
         UNSET_FLAG => Ok(None),
         0 => Ok(Some(false)),
         1 => Ok(Some(true)),
         _ => {
             let message = "must be 0, 1 or QUORLOCK_UNSET_FLAG";
-            Err(Report::misuse(field, message))
+            Err(CallError::invalid_argument(field, message))
         }
     }
 }
 
 /// Converts a duration argument in milliseconds. Returns `None` for `QUORLOCK_UNSET`.
-pub(crate) fn optional_span(field: &'static str, ms: u64) -> Result<Option<Duration>, Box<Report>> {
+pub(crate) fn optional_span(
+    field: &'static str,
+    ms: u64,
+) -> Result<Option<Duration>, Box<CallError>> {
     match ms {
         UNSET => Ok(None),
         ms => Ok(Some(span_from_ms(field, ms as f64)?)),
@@ -436,6 +439,9 @@ pub(crate) fn optional_span(field: &'static str, ms: u64) -> Result<Option<Durat
 }
 
 /// A number that the engine keeps in fewer bits.
-pub(crate) fn count<T: TryFrom<u64>>(field: &'static str, number: u64) -> Result<T, Box<Report>> {
+pub(crate) fn count<T: TryFrom<u64>>(
+    field: &'static str,
+    number: u64,
+) -> Result<T, Box<CallError>> {
     T::try_from(number).map_err(|_| Error::invalid(field, "is too large").into())
 }

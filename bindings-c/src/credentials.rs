@@ -5,14 +5,14 @@ use std::ffi::{c_char, c_void};
 use engine::{Credentials, CredentialsRequest, span_from_ms};
 
 use crate::boundary::boundary;
-use crate::callback::Door;
+use crate::call_error::CallError;
+use crate::callback::CallbackGate;
 use crate::client_options::UNSET;
-use crate::report::Report;
+use crate::convert::{read_optional_str, to_c_string};
 use crate::status::Status;
-use crate::text::{optional, owned};
 
 /// A connection that is to get its credentials. It is there until the callback returns.
-pub struct CredentialsAsked {
+pub struct CredentialsRequestHandle {
     _opaque: [u8; 0],
 }
 
@@ -26,41 +26,46 @@ pub type CredentialsCallback = Option<
     unsafe extern "C" fn(
         node: *const c_char,
         was_refused: i32,
-        asked: *mut CredentialsAsked,
+        asked: *mut CredentialsRequestHandle,
         user_data: *mut c_void,
     ),
 >;
 
 /// Who asks the program.
-pub(crate) struct Asker {
-    function: unsafe extern "C" fn(*const c_char, i32, *mut CredentialsAsked, *mut c_void),
+pub(crate) struct CredentialsProvider {
+    function: unsafe extern "C" fn(*const c_char, i32, *mut CredentialsRequestHandle, *mut c_void),
     user_data: *mut c_void,
-    pub(crate) door: Door,
+    pub(crate) gate: CallbackGate,
 }
 
 // SAFETY: the header says that the callback and its user data are used on other threads, also at the same time.
-unsafe impl Send for Asker {}
+unsafe impl Send for CredentialsProvider {}
 // SAFETY: as above.
-unsafe impl Sync for Asker {}
+unsafe impl Sync for CredentialsProvider {}
 
-impl Asker {
+impl CredentialsProvider {
     pub(crate) fn new(
-        function: unsafe extern "C" fn(*const c_char, i32, *mut CredentialsAsked, *mut c_void),
+        function: unsafe extern "C" fn(
+            *const c_char,
+            i32,
+            *mut CredentialsRequestHandle,
+            *mut c_void,
+        ),
         user_data: *mut c_void,
     ) -> Self {
-        let door = Door::new();
-        Asker {
+        let gate = CallbackGate::new();
+        CredentialsProvider {
             function,
             user_data,
-            door,
+            gate,
         }
     }
 
-    pub(crate) fn ask(&self, request: &CredentialsRequest) -> Option<Credentials> {
-        let node = owned(request.node());
-        let mut given: Option<Credentials> = None;
-        let asked = (&raw mut given).cast::<CredentialsAsked>();
-        self.door.pass(|| {
+    pub(crate) fn fetch(&self, request: &CredentialsRequest) -> Option<Credentials> {
+        let node = to_c_string(request.node());
+        let mut credentials: Option<Credentials> = None;
+        let asked = (&raw mut credentials).cast::<CredentialsRequestHandle>();
+        self.gate.run(|| {
             // SAFETY: the function and its data are good until the client is freed, which shuts the door and waits
             // for this to end; `given` outlives the call.
             unsafe {
@@ -72,7 +77,7 @@ impl Asker {
                 );
             }
         });
-        given
+        credentials
     }
 }
 
@@ -83,7 +88,7 @@ impl Asker {
 /// texts are copied and stay the program's, which may wipe them at once.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_credentials_give(
-    asked: *mut CredentialsAsked,
+    asked: *mut CredentialsRequestHandle,
     user: *const c_char,
     password: *const c_char,
     valid_for_ms: u64,
@@ -92,15 +97,15 @@ pub unsafe extern "C" fn quorlock_credentials_give(
 ) -> Status {
     boundary((), |()| {
         if asked.is_null() {
-            return Err(Report::misuse("asked", "must not be NULL"));
+            return Err(CallError::invalid_argument("asked", "must not be NULL"));
         }
         // SAFETY: the caller's promise: NULL or NUL-terminated.
         let (user, password, cert, key) = unsafe {
             (
-                optional("user", user)?,
-                optional("password", password)?,
-                optional("cert_pem", cert_pem)?,
-                optional("key_pem", key_pem)?,
+                read_optional_str("user", user)?,
+                read_optional_str("password", password)?,
+                read_optional_str("cert_pem", cert_pem)?,
+                read_optional_str("key_pem", key_pem)?,
             )
         };
         let mut credentials = Credentials::new();

@@ -9,17 +9,17 @@ use engine::{FencingToken, Process};
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::{boundary, boundary_or};
+use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::optional_span;
-use crate::error::OutcomeGiven;
-use crate::guard::{GuardHandle, hold};
+use crate::convert::{read_str, to_c_string};
+use crate::guard::{GuardHandle, guard_handle};
 use crate::handle::{Live, Table};
-use crate::outs::{Out, OutStruct};
-use crate::release::{ReleaseResult, Unheard};
-use crate::report::Report;
+use crate::last_error::COutcome;
+use crate::out_params::{Out, OutStruct};
+use crate::release::{ReleaseResult, UnconfirmedNodes};
 use crate::status::Status;
-use crate::text::{given, owned};
 use crate::wait::{wait, wait_or_cancel};
 
 /// A candidate for the leadership of one name. It campaigns in the background from when it is made
@@ -31,24 +31,24 @@ pub struct ElectionHandle {
     _opaque: [u8; 0],
 }
 
-static ELECTIONS: Table<HeldElection> = Table::new(7);
+static ELECTIONS: Table<ElectionEntry> = Table::new(7);
 
-pub(crate) struct HeldElection {
+pub(crate) struct ElectionEntry {
     pub(crate) election: engine::Election,
     process: Process,
     /// Every leader that was told of: C may still read it.
     leaders: Mutex<HashSet<CString>>,
-    pub(crate) unheard: Unheard,
+    pub(crate) unconfirmed: UnconfirmedNodes,
 }
 
 pub(crate) fn election_of(
     handle: *const ElectionHandle,
-) -> Result<Arc<Live<HeldElection>>, Box<Report>> {
-    let held = ELECTIONS.get("election", handle)?;
-    if held.process != Process::current() {
-        return Err(Report::forked());
+) -> Result<Arc<Live<ElectionEntry>>, Box<CallError>> {
+    let entry = ELECTIONS.get("election", handle)?;
+    if entry.process != Process::current() {
+        return Err(CallError::forked());
     }
-    Ok(held)
+    Ok(entry)
 }
 
 /// Campaigns for the leadership of `name` from now on, in the background: the candidate waits in the
@@ -70,15 +70,19 @@ pub unsafe extern "C" fn quorlock_client_elect(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("election_out", election_out) };
     boundary(out, |out| {
-        let held = client_of(client)?;
+        let entry = client_of(client)?;
         // SAFETY: the caller's promises: NULL or a string, NULL or a struct of the size it says.
-        let (name, options) =
-            unsafe { (given("name", name)?, AcquireOptionsGiven::read(options)?.0) };
-        out.set(ELECTIONS.insert(HeldElection {
-            election: held.client.elect(name, options)?,
+        let (name, options) = unsafe {
+            (
+                read_str("name", name)?,
+                AcquireOptionsGiven::read(options)?.0,
+            )
+        };
+        out.set(ELECTIONS.insert(ElectionEntry {
+            election: entry.client.elect(name, options)?,
             process: Process::current(),
             leaders: Mutex::default(),
-            unheard: Unheard::default(),
+            unconfirmed: UnconfirmedNodes::default(),
         })?);
         Ok(())
     })
@@ -105,14 +109,14 @@ pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
-        let held = election_of(election)?;
+        let entry = election_of(election)?;
         let within = optional_span("won.limit_ms", within_ms)?;
         let canceller = Canceller::of(canceller)?;
         // Moved in: an election that is freed meanwhile must not live on because of this.
         let guard = wait_or_cancel(canceller, move || {
-            held.election.start_wait_until_leader(within)
+            entry.election.start_wait_until_leader(within)
         })?;
-        out.set(hold(guard, None)?);
+        out.set(guard_handle(guard, None)?);
         Ok(())
     })
 }
@@ -141,7 +145,7 @@ pub extern "C" fn quorlock_election_is_leader(election: *const ElectionHandle) -
     boundary_or(false, || {
         ELECTIONS
             .get("election", election)
-            .is_ok_and(|held| held.election.is_leader())
+            .is_ok_and(|entry| entry.election.is_leader())
     })
 }
 
@@ -177,18 +181,18 @@ pub unsafe extern "C" fn quorlock_election_leader(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("leader_out", leader_out) };
     boundary(out, |out| {
-        let held = election_of(election)?;
-        if let Some(leader) = wait(|| held.election.start_leader())? {
-            out.set(held.keep(&leader));
+        let entry = election_of(election)?;
+        if let Some(leader) = wait(|| entry.election.start_leader())? {
+            out.set(entry.intern_leader(&leader));
         }
         Ok(())
     })
 }
 
-impl HeldElection {
+impl ElectionEntry {
     /// The text, which lives as long as this does.
-    pub(crate) fn keep(&self, leader: &str) -> *const c_char {
-        let leader = owned(leader);
+    pub(crate) fn intern_leader(&self, leader: &str) -> *const c_char {
+        let leader = to_c_string(leader);
         let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         if !leaders.contains(&leader) {
             leaders.insert(leader.clone());
@@ -226,9 +230,9 @@ pub unsafe extern "C" fn quorlock_election_resign(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::optional("result_out", result_out) };
     boundary(out, |out| {
-        let held = election_of(election)?;
-        let released = wait(|| held.election.start_resign())?;
-        out.set(held.unheard.of(&released));
+        let entry = election_of(election)?;
+        let released = wait(|| entry.election.start_resign())?;
+        out.set(entry.unconfirmed.record(&released));
         Ok(())
     })
 }
@@ -241,12 +245,12 @@ pub unsafe extern "C" fn quorlock_election_resign(
 pub unsafe extern "C" fn quorlock_election_resign_outcome(
     election: *const ElectionHandle,
     index: usize,
-    outcome_out: *mut OutcomeGiven,
+    outcome_out: *mut COutcome,
 ) -> Status {
     // SAFETY: the caller's promise: NULL or a struct of the size it says.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
     boundary(out, |out| {
-        out.set(election_of(election)?.unheard.get(index)?);
+        out.set(election_of(election)?.unconfirmed.get(index)?);
         Ok(())
     })
 }

@@ -6,15 +6,15 @@ use std::sync::{Arc, OnceLock};
 use engine::{ErrorKind, FencingToken, Process, span_from_ms};
 
 use crate::boundary::{boundary, boundary_or};
-use crate::callback::may_block;
-use crate::error::OutcomeGiven;
+use crate::call_error::CallError;
+use crate::callback::ensure_may_block;
+use crate::convert::{CStringArray, millis, to_c_string};
 use crate::handle::{Live, Table};
+use crate::last_error::COutcome;
 use crate::loss::{End, Loss, LossCallback, LossWatch};
-use crate::outs::{Blank, Out, OutStruct};
-use crate::release::{ReleaseResult, Unheard};
-use crate::report::Report;
+use crate::out_params::{EmptyValue, Out, OutStruct};
+use crate::release::{ReleaseResult, UnconfirmedNodes};
 use crate::status::Status;
-use crate::text::{Texts, millis, owned};
 use crate::wait::wait;
 
 /// A held lock. The engine renews it in the background until it is released, handed over or lost,
@@ -26,59 +26,61 @@ pub struct GuardHandle {
     _opaque: [u8; 0],
 }
 
-impl Blank for Loss {
-    const BLANK: Self = Loss::None;
+impl EmptyValue for Loss {
+    const EMPTY: Self = Loss::None;
 }
 
-static GUARDS: Table<HeldGuard> = Table::new(2);
+static GUARDS: Table<GuardEntry> = Table::new(2);
 
 /// What a guard handle stands for.
-pub(crate) struct HeldGuard {
+pub(crate) struct GuardEntry {
     pub(crate) guard: engine::Guard,
     /// The client that acquired the lock. `None` for a leader's guard, which cannot be handed over.
     pub(crate) client: Option<engine::Client>,
     process: Process,
     resource: OnceLock<CString>,
-    resources: OnceLock<Texts>,
+    resources: OnceLock<CStringArray>,
     watch: OnceLock<Arc<LossWatch>>,
-    pub(crate) unheard: Unheard,
+    pub(crate) unconfirmed: UnconfirmedNodes,
 }
 
-impl HeldGuard {
+impl GuardEntry {
     /// An error in a forked child: the locks below may be held by threads that do not exist there.
-    fn here(&self) -> Result<(), Box<Report>> {
+    fn check_not_forked(&self) -> Result<(), Box<CallError>> {
         if self.process != Process::current() {
-            return Err(Report::forked());
+            return Err(CallError::forked());
         }
         Ok(())
     }
 
     fn watch(&self) -> &Arc<LossWatch> {
-        self.watch.get_or_init(|| LossWatch::over(&self.guard))
+        self.watch.get_or_init(|| LossWatch::new(&self.guard))
     }
 }
 
 /// A handle for a lock just won.
-pub(crate) fn hold(
+pub(crate) fn guard_handle(
     guard: engine::Guard,
     client: Option<engine::Client>,
-) -> Result<*mut GuardHandle, Box<Report>> {
-    GUARDS.insert(HeldGuard {
+) -> Result<*mut GuardHandle, Box<CallError>> {
+    GUARDS.insert(GuardEntry {
         guard,
         client,
         process: Process::current(),
         resource: OnceLock::new(),
         resources: OnceLock::new(),
         watch: OnceLock::new(),
-        unheard: Unheard::default(),
+        unconfirmed: UnconfirmedNodes::default(),
     })
 }
 
 /// The guard of this handle.
-pub(crate) fn guard_of(handle: *const GuardHandle) -> Result<Arc<Live<HeldGuard>>, Box<Report>> {
-    let held = GUARDS.get("guard", handle)?;
-    held.here()?;
-    Ok(held)
+pub(crate) fn guard_of(
+    handle: *const GuardHandle,
+) -> Result<Arc<Live<GuardEntry>>, Box<CallError>> {
+    let entry = GUARDS.get("guard", handle)?;
+    entry.check_not_forked()?;
+    Ok(entry)
 }
 
 /// True where the lock may be used at this moment: ask before each step that needs it. Local, no
@@ -91,7 +93,7 @@ pub extern "C" fn quorlock_guard_is_held(guard: *const GuardHandle) -> bool {
     boundary_or(false, || {
         GUARDS
             .get("guard", guard)
-            .is_ok_and(|held| held.guard.is_held())
+            .is_ok_and(|entry| entry.guard.is_held())
     })
 }
 
@@ -157,8 +159,10 @@ pub unsafe extern "C" fn quorlock_guard_resource(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("resource_out", resource_out) };
     boundary(out, |out| {
-        let held = guard_of(guard)?;
-        let resource = held.resource.get_or_init(|| owned(held.guard.resource()));
+        let entry = guard_of(guard)?;
+        let resource = entry
+            .resource
+            .get_or_init(|| to_c_string(entry.guard.resource()));
         out.set(resource.as_ptr());
         Ok(())
     })
@@ -182,9 +186,9 @@ pub unsafe extern "C" fn quorlock_guard_resources(
         )
     };
     boundary(outs, |(resources_out, count_out)| {
-        let held = guard_of(guard)?;
-        let names = || Texts::of(&held.guard.resources());
-        let resources = held.resources.get_or_init(names).as_slice();
+        let entry = guard_of(guard)?;
+        let names = || CStringArray::of(&entry.guard.resources());
+        let resources = entry.resources.get_or_init(names).as_slice();
         resources_out.set(resources.as_ptr());
         count_out.set(resources.len());
         Ok(())
@@ -210,8 +214,8 @@ pub unsafe extern "C" fn quorlock_guard_slots(
         )
     };
     boundary(outs, |(slots_out, count_out)| {
-        let held = guard_of(guard)?;
-        if let slots @ [_, ..] = held.guard.slots() {
+        let entry = guard_of(guard)?;
+        if let slots @ [_, ..] = entry.guard.slots() {
             slots_out.set(slots.as_ptr());
             count_out.set(slots.len());
         }
@@ -233,8 +237,8 @@ pub unsafe extern "C" fn quorlock_guard_reenter(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
-        let held = guard_of(guard)?;
-        out.set(hold(held.guard.reenter()?, held.client.clone())?);
+        let entry = guard_of(guard)?;
+        out.set(guard_handle(entry.guard.reenter()?, entry.client.clone())?);
         Ok(())
     })
 }
@@ -255,8 +259,8 @@ pub extern "C" fn quorlock_guard_check(guard: *const GuardHandle) -> Status {
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
-        let held = guard_of(guard)?;
-        wait(|| held.guard.start_extend())
+        let entry = guard_of(guard)?;
+        wait(|| entry.guard.start_extend())
     })
 }
 
@@ -276,9 +280,9 @@ pub unsafe extern "C" fn quorlock_guard_release(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::optional("result_out", result_out) };
     boundary(out, |out| {
-        let held = guard_of(guard)?;
-        let released = wait(|| held.guard.start_release())?;
-        out.set(held.unheard.of(&released));
+        let entry = guard_of(guard)?;
+        let released = wait(|| entry.guard.start_release())?;
+        out.set(entry.unconfirmed.record(&released));
         Ok(())
     })
 }
@@ -291,12 +295,12 @@ pub unsafe extern "C" fn quorlock_guard_release(
 pub unsafe extern "C" fn quorlock_guard_release_outcome(
     guard: *const GuardHandle,
     index: usize,
-    outcome_out: *mut OutcomeGiven,
+    outcome_out: *mut COutcome,
 ) -> Status {
     // SAFETY: the caller's promise: NULL or a struct of the size it says.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
     boundary(out, |out| {
-        out.set(guard_of(guard)?.unheard.get(index)?);
+        out.set(guard_of(guard)?.unconfirmed.get(index)?);
         Ok(())
     })
 }
@@ -330,7 +334,7 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("loss_out", loss_out) };
     boundary(out, |out| {
-        may_block()?;
+        ensure_may_block()?;
         let within = span_from_ms("within_ms", within_ms as f64)?;
         // Only the watch: a guard that is freed meanwhile must not live on because of this.
         let watch = Arc::clone(guard_of(guard)?.watch());
@@ -342,7 +346,7 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
             }
             Some(End::ByHolder) => {
                 let message = "it was released or handed over";
-                Err(Report::new(ErrorKind::NotHeld, message))
+                Err(CallError::new(ErrorKind::NotHeld, message))
             }
         }
     })
@@ -362,10 +366,10 @@ pub unsafe extern "C" fn quorlock_guard_on_lost(
     user_data: *mut c_void,
 ) -> Status {
     boundary((), |()| {
-        let held = guard_of(guard)?;
-        let missing = || Report::misuse("callback", "must not be NULL");
-        let watch = Arc::clone(held.watch());
-        drop(held);
+        let entry = guard_of(guard)?;
+        let missing = || CallError::invalid_argument("callback", "must not be NULL");
+        let watch = Arc::clone(entry.watch());
+        drop(entry);
         watch.add(callback.ok_or_else(missing)?, user_data);
         Ok(())
     })
@@ -381,12 +385,16 @@ pub unsafe extern "C" fn quorlock_guard_on_lost(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_free(guard: *mut GuardHandle) -> Status {
     boundary((), |()| {
-        let Some(held) = GUARDS.remove("guard", guard)? else {
+        let Some(entry) = GUARDS.remove("guard", guard)? else {
             return Ok(());
         };
         // A watch of the parent's has callbacks that a child never runs.
-        if let Some(watch) = held.watch.get().filter(|_| held.here().is_ok()) {
-            watch.door.shut();
+        if let Some(watch) = entry
+            .watch
+            .get()
+            .filter(|_| entry.check_not_forked().is_ok())
+        {
+            watch.gate.close();
         }
         Ok(())
     })

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 
-use crate::report::Report;
+use crate::call_error::CallError;
 
 #[cfg(not(target_pointer_width = "64"))]
 compile_error!("handles keep 60 bits in a pointer: a 64-bit target is needed");
@@ -71,12 +71,12 @@ impl<T: Send + Sync> Table<T> {
     }
 
     /// A handle for `object`.
-    pub(crate) fn insert<H>(&self, object: T) -> Result<*mut H, Box<Report>> {
-        let number = match self.take_free() {
+    pub(crate) fn insert<H>(&self, object: T) -> Result<*mut H, Box<CallError>> {
+        let number = match self.pop_free() {
             Some(number) => number,
             None => self.grow()?,
         };
-        let slot = self.slot(number).ok_or_else(full)?;
+        let slot = self.slot(number).ok_or_else(table_full)?;
         let generation = slot.generation.fetch_add(1, Ordering::Relaxed) + 1;
         let handle = (self.kind << (SLOT_BITS + GENERATION_BITS))
             | (generation << SLOT_BITS)
@@ -90,9 +90,9 @@ impl<T: Send + Sync> Table<T> {
         &self,
         argument: &'static str,
         handle: *const H,
-    ) -> Result<Arc<Live<T>>, Box<Report>> {
+    ) -> Result<Arc<Live<T>>, Box<CallError>> {
         self.find(handle.addr() as u64)
-            .ok_or_else(|| stale(argument, handle.is_null()))
+            .ok_or_else(|| invalid_handle(argument, handle.is_null()))
     }
 
     /// Takes the object out: its handle is stale from here on. NULL is nothing to take out.
@@ -100,14 +100,14 @@ impl<T: Send + Sync> Table<T> {
         &self,
         argument: &'static str,
         handle: *const H,
-    ) -> Result<Option<Arc<Live<T>>>, Box<Report>> {
+    ) -> Result<Option<Arc<Live<T>>>, Box<CallError>> {
         if handle.is_null() {
             return Ok(None);
         }
-        let gone = || stale(argument, false);
-        let live = self.find(handle.addr() as u64).ok_or_else(gone)?;
-        let number = number_of(live.handle);
-        let slot = self.slot(number).ok_or_else(gone)?;
+        let invalid = || invalid_handle(argument, false);
+        let live = self.find(handle.addr() as u64).ok_or_else(invalid)?;
+        let number = slot_number(live.handle);
+        let slot = self.slot(number).ok_or_else(invalid)?;
         let current = Some(Arc::clone(&live));
         let before = slot.live.compare_and_swap(&current, None);
         if !before
@@ -115,10 +115,10 @@ impl<T: Send + Sync> Table<T> {
             .is_some_and(|before| Arc::ptr_eq(before, &live))
         {
             // Another thread freed it in between.
-            return Err(gone());
+            return Err(invalid());
         }
         if slot.generation.load(Ordering::Relaxed) < (1 << GENERATION_BITS) - 1 {
-            self.give_free(number, slot);
+            self.push_free(number, slot);
         }
         Ok(Some(live))
     }
@@ -127,33 +127,37 @@ impl<T: Send + Sync> Table<T> {
         if handle >> (SLOT_BITS + GENERATION_BITS) != self.kind {
             return None;
         }
-        let live = self.slot(number_of(handle))?.live.load_full()?;
+        let live = self.slot(slot_number(handle))?.live.load_full()?;
         (live.handle == handle).then_some(live)
     }
 
     fn slot(&self, number: u32) -> Option<&Slot<T>> {
-        let (segment, offset) = place(number);
+        let (segment, offset) = locate(number);
         let first = NonNull::new(self.segments.get(segment)?.load(Ordering::Acquire))?;
         // SAFETY: a segment's pointer is set once, to an array of `slots_in(segment)` slots that is
         // never freed, and `place` gives an offset inside it.
         Some(unsafe { first.add(offset).as_ref() })
     }
 
-    fn grow(&self) -> Result<u32, Box<Report>> {
+    fn grow(&self) -> Result<u32, Box<CallError>> {
         let taken = self
             .used
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
                 (used < 1 << SLOT_BITS).then_some(used + 1)
             });
-        let number = taken.map_err(|_| full())?;
-        let (segment, _) = place(number);
-        let place = &self.segments[segment];
-        if place.load(Ordering::Acquire).is_null() {
+        let number = taken.map_err(|_| table_full())?;
+        let (segment, _) = locate(number);
+        let segment_ptr = &self.segments[segment];
+        if segment_ptr.load(Ordering::Acquire).is_null() {
             let fresh: Box<[Slot<T>]> = (0..slots_in(segment)).map(|_| Slot::empty()).collect();
             let length = fresh.len();
             let first = Box::into_raw(fresh).cast::<Slot<T>>();
-            let set =
-                place.compare_exchange(ptr::null_mut(), first, Ordering::AcqRel, Ordering::Acquire);
+            let set = segment_ptr.compare_exchange(
+                ptr::null_mut(),
+                first,
+                Ordering::AcqRel,
+                Ordering::Acquire,
+            );
             if set.is_err() {
                 // SAFETY: another thread was faster, so this array is still ours alone; it is the
                 // one made above, with its length.
@@ -163,22 +167,22 @@ impl<T: Send + Sync> Table<T> {
         Ok(number)
     }
 
-    fn take_free(&self) -> Option<u32> {
+    fn pop_free(&self) -> Option<u32> {
         loop {
             let head = self.free.load(Ordering::Acquire);
             let number = (head as u32).checked_sub(1)?;
             let next = self.slot(number)?.next.load(Ordering::Relaxed);
-            if self.replace_free(head, next) {
+            if self.replace_free_head(head, next) {
                 return Some(number);
             }
         }
     }
 
-    fn give_free(&self, number: u32, slot: &Slot<T>) {
+    fn push_free(&self, number: u32, slot: &Slot<T>) {
         loop {
             let head = self.free.load(Ordering::Acquire);
             slot.next.store(head as u32, Ordering::Relaxed);
-            if self.replace_free(head, number + 1) {
+            if self.replace_free_head(head, number + 1) {
                 return;
             }
         }
@@ -186,7 +190,7 @@ impl<T: Send + Sync> Table<T> {
 
     /// Puts `first` in the place of `head`, unless it changed: the count in the upper half makes
     /// sure that a change is seen also where the same slot came back meanwhile.
-    fn replace_free(&self, head: u64, first: u32) -> bool {
+    fn replace_free_head(&self, head: u64, first: u32) -> bool {
         let next = ((head >> 32).wrapping_add(1) << 32) | u64::from(first);
         self.free
             .compare_exchange(head, next, Ordering::AcqRel, Ordering::Relaxed)
@@ -204,12 +208,12 @@ impl<T> Slot<T> {
     }
 }
 
-fn number_of(handle: u64) -> u32 {
+fn slot_number(handle: u64) -> u32 {
     (handle & ((1 << SLOT_BITS) - 1)) as u32
 }
 
 /// The segment of a slot and its place in there.
-fn place(number: u32) -> (usize, usize) {
+fn locate(number: u32) -> (usize, usize) {
     let number = number as usize;
     let segment = (number / FIRST_SLOTS)
         .checked_ilog2()
@@ -227,17 +231,17 @@ fn slots_in(segment: usize) -> usize {
     FIRST_SLOTS << segment.saturating_sub(1)
 }
 
-fn stale(argument: &'static str, is_null: bool) -> Box<Report> {
+fn invalid_handle(argument: &'static str, is_null: bool) -> Box<CallError> {
     let message = if is_null {
         "must not be NULL"
     } else {
         "is not a live handle of its kind: freed before, or never given out"
     };
-    Report::misuse(argument, message)
+    CallError::invalid_argument(argument, message)
 }
 
-fn full() -> Box<Report> {
-    Report::misuse("handle", "too many live objects of one kind: free some")
+fn table_full() -> Box<CallError> {
+    CallError::invalid_argument("handle", "too many live objects of one kind: free some")
 }
 
 #[cfg(test)]
@@ -249,42 +253,42 @@ mod tests {
     }
 
     #[test]
-    fn a_handle_leads_to_its_object_until_it_is_freed() {
+    fn handle_is_valid_until_it_is_freed() {
         static TABLE: Table<u32> = Table::new(3);
-        let first: *mut u8 = TABLE.insert(7).expect("room");
-        let second: *mut u8 = TABLE.insert(8).expect("room");
+        let first: *mut u8 = TABLE.insert(7).expect("the table has a free slot");
+        let second: *mut u8 = TABLE.insert(8).expect("the table has a free slot");
         assert_eq!(
             (find(&TABLE, first), find(&TABLE, second)),
             (Some(7), Some(8))
         );
         assert!(TABLE.remove("x", first).is_ok());
         assert!(TABLE.remove("x", first).is_err());
-        let third: *mut u8 = TABLE.insert(9).expect("room");
+        let third: *mut u8 = TABLE.insert(9).expect("the table has a free slot");
         assert_ne!(first, third);
         assert_eq!((find(&TABLE, first), find(&TABLE, third)), (None, Some(9)));
     }
 
     #[test]
-    fn a_handle_of_another_kind_is_none_of_ours() {
+    fn handle_of_another_type_is_rejected() {
         static ONE: Table<u32> = Table::new(1);
         static TWO: Table<u32> = Table::new(2);
-        let handle: *mut u8 = ONE.insert(7).expect("room");
-        let other: *mut u8 = TWO.insert(8).expect("room");
+        let handle: *mut u8 = ONE.insert(7).expect("the table has a free slot");
+        let other: *mut u8 = TWO.insert(8).expect("the table has a free slot");
         assert_eq!((find(&TWO, handle), find(&ONE, other)), (None, None));
         assert_eq!(find(&ONE, ptr::null()), None);
     }
 
     #[test]
-    fn slots_lie_in_their_segments_without_gap() {
+    fn slots_fill_segments_without_gaps() {
         let mut next = (0, 0);
         for number in 0..100_000 {
-            assert_eq!(place(number), next);
+            assert_eq!(locate(number), next);
             next.1 += 1;
             if next.1 == slots_in(next.0) {
                 next = (next.0 + 1, 0);
             }
         }
-        let (segment, offset) = place((1 << SLOT_BITS) - 1);
+        let (segment, offset) = locate((1 << SLOT_BITS) - 1);
         assert_eq!(
             (segment, offset + 1),
             (SEGMENTS - 1, slots_in(SEGMENTS - 1))
@@ -292,17 +296,17 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_used_up_is_left_alone() {
+    fn slot_with_exhausted_generation_is_not_reused() {
         static TABLE: Table<u32> = Table::new(4);
-        let first: *mut u8 = TABLE.insert(1).expect("room");
-        let slot = TABLE.slot(number_of(first.addr() as u64)).expect("used");
+        let first: *mut u8 = TABLE.insert(1).expect("the table has a free slot");
+        let slot = TABLE.slot(slot_number(first.addr() as u64)).expect("used");
         slot.generation
             .store((1 << GENERATION_BITS) - 1, Ordering::Relaxed);
         assert!(TABLE.remove("x", first).is_ok());
-        let second: *mut u8 = TABLE.insert(2).expect("room");
+        let second: *mut u8 = TABLE.insert(2).expect("the table has a free slot");
         assert_ne!(
-            number_of(first.addr() as u64),
-            number_of(second.addr() as u64)
+            slot_number(first.addr() as u64),
+            slot_number(second.addr() as u64)
         );
     }
 
@@ -314,8 +318,8 @@ mod tests {
                 scope.spawn(move || {
                     for round in 0..2_000 {
                         let value = thread * 10_000 + round;
-                        let handles: [*mut u8; 3] =
-                            [(); 3].map(|()| TABLE.insert(value).expect("room"));
+                        let handles: [*mut u8; 3] = [(); 3]
+                            .map(|()| TABLE.insert(value).expect("the table has a free slot"));
                         for handle in handles {
                             assert_eq!(find(&TABLE, handle), Some(value));
                             assert!(TABLE.remove("x", handle).is_ok());

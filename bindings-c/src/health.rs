@@ -8,10 +8,10 @@ use std::sync::Arc;
 use engine::Health;
 
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
 use crate::handle::{Live, Table};
-use crate::outs::{Out, OutStruct};
-use crate::report::Report;
+use crate::out_params::{Out, OutStruct};
 use crate::report_fields::OwnedReport;
 use crate::report_structs::{CHealthInfo, CNodeHealth, CWarning};
 use crate::status::Status;
@@ -34,7 +34,7 @@ struct StoredHealth {
 }
 
 /// Stores a report and returns a new handle for it.
-pub(crate) fn health_handle(health: Health) -> Result<*mut HealthHandle, Box<Report>> {
+pub(crate) fn health_handle(health: Health) -> Result<*mut HealthHandle, Box<CallError>> {
     REPORTS.insert(StoredHealth {
         info: OwnedReport::new(&health),
         nodes: OwnedReport::list(&health.nodes),
@@ -42,7 +42,7 @@ pub(crate) fn health_handle(health: Health) -> Result<*mut HealthHandle, Box<Rep
     })
 }
 
-fn health_of(handle: *const HealthHandle) -> Result<Arc<Live<StoredHealth>>, Box<Report>> {
+fn health_of(handle: *const HealthHandle) -> Result<Arc<Live<StoredHealth>>, Box<CallError>> {
     REPORTS.get("health", handle)
 }
 
@@ -103,7 +103,8 @@ pub unsafe extern "C" fn quorlock_health_node(
     boundary(out, |out| {
         let report = health_of(health)?;
         let entry = report.nodes.get(index);
-        let entry = entry.ok_or_else(|| Report::misuse("index", "must be less than node_count"))?;
+        let entry = entry
+            .ok_or_else(|| CallError::invalid_argument("index", "must be less than node_count"))?;
         out.set(entry.get());
         Ok(())
     })
@@ -126,8 +127,9 @@ pub unsafe extern "C" fn quorlock_health_warning(
     boundary(out, |out| {
         let report = health_of(health)?;
         let entry = report.warnings.get(index);
-        let entry =
-            entry.ok_or_else(|| Report::misuse("index", "must be less than warning_count"))?;
+        let entry = entry.ok_or_else(|| {
+            CallError::invalid_argument("index", "must be less than warning_count")
+        })?;
         out.set(entry.get());
         Ok(())
     })

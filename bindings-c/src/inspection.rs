@@ -9,14 +9,14 @@ use std::sync::Arc;
 use engine::Inspection;
 
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
+use crate::convert::read_str;
 use crate::handle::{Live, Table};
-use crate::outs::{Out, OutStruct};
-use crate::report::Report;
+use crate::out_params::{Out, OutStruct};
 use crate::report_fields::OwnedReport;
 use crate::report_structs::{CInspectionInfo, CNodeView, CSharerView, CSlotView};
 use crate::status::Status;
-use crate::text::given;
 use crate::wait::wait;
 
 /// A snapshot of what the nodes store for one lock. Read it with `quorlock_inspection_read`.
@@ -40,7 +40,7 @@ struct StoredInspection {
 /// Stores an inspection and returns a new handle for it.
 pub(crate) fn inspection_handle(
     inspection: Inspection,
-) -> Result<*mut InspectionHandle, Box<Report>> {
+) -> Result<*mut InspectionHandle, Box<CallError>> {
     let sharers = inspection
         .nodes
         .iter()
@@ -55,7 +55,7 @@ pub(crate) fn inspection_handle(
 
 fn inspection_of(
     handle: *const InspectionHandle,
-) -> Result<Arc<Live<StoredInspection>>, Box<Report>> {
+) -> Result<Arc<Live<StoredInspection>>, Box<CallError>> {
     INSPECTIONS.get("inspection", handle)
 }
 
@@ -78,7 +78,7 @@ pub unsafe extern "C" fn quorlock_client_inspect(
     let out = unsafe { Out::new("inspection_out", inspection_out) };
     boundary(out, |out| {
         // SAFETY: the caller passes NULL or a NUL-terminated string.
-        let name = unsafe { given("name", name) };
+        let name = unsafe { read_str("name", name) };
         let (client, name) = (client_of(client)?.client.clone(), name?);
         let inspection = wait(|| client.start_inspect(name))?;
         out.set(inspection_handle(inspection)?);
@@ -121,7 +121,8 @@ pub unsafe extern "C" fn quorlock_inspection_node(
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
         let entry = report.nodes.get(index);
-        let entry = entry.ok_or_else(|| Report::misuse("index", "must be less than node_count"))?;
+        let entry = entry
+            .ok_or_else(|| CallError::invalid_argument("index", "must be less than node_count"))?;
         out.set(entry.get());
         Ok(())
     })
@@ -144,7 +145,8 @@ pub unsafe extern "C" fn quorlock_inspection_slot(
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
         let entry = report.slots.get(index);
-        let entry = entry.ok_or_else(|| Report::misuse("index", "must be less than slot_count"))?;
+        let entry = entry
+            .ok_or_else(|| CallError::invalid_argument("index", "must be less than slot_count"))?;
         out.set(entry.get());
         Ok(())
     })
@@ -170,11 +172,12 @@ pub unsafe extern "C" fn quorlock_inspection_sharer(
     boundary(out, |out| {
         let report = inspection_of(inspection)?;
         let sharers = report.sharers.get(node);
-        let sharers =
-            sharers.ok_or_else(|| Report::misuse("node", "must be less than node_count"))?;
+        let sharers = sharers
+            .ok_or_else(|| CallError::invalid_argument("node", "must be less than node_count"))?;
         let entry = sharers.get(index);
-        let entry =
-            entry.ok_or_else(|| Report::misuse("index", "must be less than sharer_count"))?;
+        let entry = entry.ok_or_else(|| {
+            CallError::invalid_argument("index", "must be less than sharer_count")
+        })?;
         out.set(entry.get());
         Ok(())
     })

@@ -4,39 +4,38 @@
 //! The documentation of the exported items is the header's text, so it speaks C.
 
 mod acquire_options;
-#[cfg(unix)]
-mod apart;
 mod boundary;
+mod call_error;
 mod callback;
-mod calm;
 mod canceller;
 mod client;
 mod client_options;
+mod convert;
 mod credentials;
 mod election;
-mod error;
 mod guard;
 mod handle;
 mod health;
 mod inspection;
+mod last_error;
 mod lock;
 mod loss;
-mod multi;
 mod mutex;
 mod nonblocking;
 mod once;
-mod outs;
+mod out_params;
+mod panic_hook;
 mod pulse;
 mod release;
-mod report;
 mod report_fields;
 mod report_structs;
 mod rwlock;
 mod semaphore;
 mod stats;
 mod status;
-mod text;
 mod ticket;
+#[cfg(unix)]
+mod tokio_features;
 mod version;
 mod versioned;
 mod wait;

@@ -4,10 +4,10 @@ use engine::{Guard, Lock};
 
 use crate::acquire_options::{AcquireOptionsGiven, Given};
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
-use crate::guard::{GuardHandle, hold};
-use crate::outs::Out;
-use crate::report::Report;
+use crate::guard::{GuardHandle, guard_handle};
+use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::wait_or_cancel;
 
@@ -19,13 +19,13 @@ pub(crate) unsafe fn acquire<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
-    describe: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<Report>>,
+    make_lock: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<CallError>>,
 ) -> Status {
     let call = |lock: &Lock<K>, (options, canceller): Given| {
         wait_or_cancel(canceller, || lock.start_acquire(options))
     };
     // SAFETY: the caller's promises, handed on.
-    unsafe { take(client, options, guard_out, describe, ("acquire", call)) }
+    unsafe { acquire_with(client, options, guard_out, make_lock, ("acquire", call)) }
 }
 
 /// The body of every `quorlock_…_try_acquire`. What the engine gives as a result, that somebody else
@@ -37,39 +37,40 @@ pub(crate) unsafe fn try_acquire<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
-    describe: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<Report>>,
+    make_lock: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<CallError>>,
 ) -> Status {
     let call = |lock: &Lock<K>, (options, canceller): Given| {
         let guard = wait_or_cancel(canceller, || lock.start_try_acquire(options))?;
-        guard.ok_or_else(Report::contended)
+        guard.ok_or_else(CallError::contended)
     };
     // SAFETY: the caller's promises, handed on.
-    unsafe { take(client, options, guard_out, describe, ("try_acquire", call)) }
+    unsafe { acquire_with(client, options, guard_out, make_lock, ("try_acquire", call)) }
 }
 
 /// Gives C the guard that `call` gets of the lock.
 ///
 /// # Safety
 /// As [`acquire`].
-unsafe fn take<K>(
+unsafe fn acquire_with<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
-    describe: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<Report>>,
+    make_lock: impl FnOnce(&engine::Client) -> Result<Lock<K>, Box<CallError>>,
     (operation, call): (
         &str,
-        impl FnOnce(&Lock<K>, Given) -> Result<Guard, Box<Report>>,
+        impl FnOnce(&Lock<K>, Given) -> Result<Guard, Box<CallError>>,
     ),
 ) -> Status {
     // SAFETY: the caller's promise, handed on.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let client = client_of(client)?.client.clone();
-        let lock = describe(&client)?;
+        let lock = make_lock(&client)?;
         // SAFETY: as above.
         let options = unsafe { AcquireOptionsGiven::read(options) }?;
-        let guard = call(&lock, options).map_err(|report| report.about(operation, lock.name()))?;
-        out.set(hold(guard, Some(client))?);
+        let guard =
+            call(&lock, options).map_err(|error| error.with_subject(operation, lock.name()))?;
+        out.set(guard_handle(guard, Some(client))?);
         Ok(())
     })
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::boundary::boundary_or;
-use crate::callback::Door;
+use crate::callback::CallbackGate;
 
 /// Why a lock was lost.
 ///
@@ -81,7 +81,7 @@ fn name(loss: i32) -> &'static CStr {
 pub(crate) struct LossWatch {
     state: Mutex<State>,
     changed: Condvar,
-    pub(crate) door: Door,
+    pub(crate) gate: CallbackGate,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ struct State {
     end: Option<End>,
     callbacks: Vec<Callback>,
     /// The callbacks have run.
-    is_told: bool,
+    callbacks_finished: bool,
 }
 
 /// How a lease ended.
@@ -110,14 +110,14 @@ unsafe impl Send for Callback {}
 
 impl LossWatch {
     /// A watch over the lease of `guard`.
-    pub(crate) fn over(guard: &engine::Guard) -> Arc<Self> {
+    pub(crate) fn new(guard: &engine::Guard) -> Arc<Self> {
         let watch = Arc::new(LossWatch {
             state: Mutex::default(),
             changed: Condvar::new(),
-            door: Door::new(),
+            gate: CallbackGate::new(),
         });
-        let bell = Bell(Arc::clone(&watch));
-        guard.on_lost(move |loss| bell.0.end(End::Lost(loss)));
+        let notifier = EndNotifier(Arc::clone(&watch));
+        guard.on_lost(move |loss| notifier.0.end(End::Lost(loss)));
         watch
     }
 
@@ -137,7 +137,7 @@ impl LossWatch {
             Some(End::ByHolder) => {}
             Some(End::Lost(loss)) => {
                 drop(state);
-                self.tell(&callback, loss);
+                self.invoke(&callback, loss);
             }
         }
     }
@@ -145,8 +145,10 @@ impl LossWatch {
     /// Waits for the end, `limit` at most; `None` where it has not come. It comes behind the callbacks: whoever waited
     /// may free the guard, and none would run any more.
     pub(crate) fn wait(&self, limit: Duration) -> Option<End> {
-        let held = |state: &mut State| !state.is_told;
-        let waited = self.changed.wait_timeout_while(self.state(), limit, held);
+        let is_pending = |state: &mut State| !state.callbacks_finished;
+        let waited = self
+            .changed
+            .wait_timeout_while(self.state(), limit, is_pending);
         waited.unwrap_or_else(PoisonError::into_inner).0.end
     }
 
@@ -161,15 +163,15 @@ impl LossWatch {
         drop(state);
         if let End::Lost(loss) = end {
             for callback in callbacks {
-                self.tell(&callback, loss);
+                self.invoke(&callback, loss);
             }
         }
-        self.state().is_told = true;
+        self.state().callbacks_finished = true;
         self.changed.notify_all();
     }
 
-    fn tell(&self, callback: &Callback, loss: engine::Loss) {
-        self.door.pass(|| {
+    fn invoke(&self, callback: &Callback, loss: engine::Loss) {
+        self.gate.run(|| {
             // SAFETY: the function and its data are good until the guard is freed, which shuts the
             // door and waits for this to end.
             unsafe { (callback.function)(Loss::of(Some(loss)), callback.user_data) };
@@ -182,9 +184,9 @@ impl LossWatch {
 }
 
 /// What the engine holds: rung with the reason, or dropped where the lease ended without a loss.
-struct Bell(Arc<LossWatch>);
+struct EndNotifier(Arc<LossWatch>);
 
-impl Drop for Bell {
+impl Drop for EndNotifier {
     fn drop(&mut self) {
         self.0.end(End::ByHolder);
     }

@@ -6,13 +6,13 @@ use engine::{Once, span_from_ms};
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
-use crate::callback::may_block;
+use crate::call_error::CallError;
+use crate::callback::ensure_may_block;
 use crate::client::{ClientHandle, client_of};
-use crate::guard::{GuardHandle, guard_of, hold};
-use crate::outs::Out;
-use crate::report::Report;
+use crate::convert::read_str;
+use crate::guard::{GuardHandle, guard_handle, guard_of};
+use crate::out_params::Out;
 use crate::status::Status;
-use crate::text::given;
 use crate::wait::{wait, wait_or_cancel};
 
 /// Begins the job `name`, which is to be done once: within `retention_ms` after it was done (1 s to
@@ -46,7 +46,7 @@ pub unsafe extern "C" fn quorlock_once_begin(
         let (options, canceller) = options;
         let client = client_of(client)?.client.clone();
         if let Some(guard) = wait_or_cancel(canceller, || once.start_begin(options))? {
-            out.set(hold(guard, Some(client))?);
+            out.set(guard_handle(guard, Some(client))?);
         }
         Ok(())
     })
@@ -81,12 +81,12 @@ pub(crate) unsafe fn once(
     client: *const ClientHandle,
     name: *const c_char,
     retention_ms: u64,
-) -> Result<Once, Box<Report>> {
-    let held = client_of(client)?;
+) -> Result<Once, Box<CallError>> {
+    let entry = client_of(client)?;
     // SAFETY: the caller's promise, handed on.
-    let name = unsafe { given("name", name) }?;
+    let name = unsafe { read_str("name", name) }?;
     let retention = span_from_ms("once.retention_ms", retention_ms as f64)?;
-    Ok(held.client.once(name, retention))
+    Ok(entry.client.once(name, retention))
 }
 
 /// Gives the lock back and makes sure that it counts: for a job that is to be done once, or that came
@@ -103,8 +103,8 @@ pub(crate) unsafe fn once(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
-        let held = guard_of(guard)?;
-        wait(|| held.guard.start_complete())
+        let entry = guard_of(guard)?;
+        wait(|| entry.guard.start_complete())
     })
 }
 
@@ -118,7 +118,7 @@ pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
 pub extern "C" fn quorlock_guard_abandon(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
         let abandoning = guard_of(guard)?.guard.start_abandon();
-        if may_block().is_ok() {
+        if ensure_may_block().is_ok() {
             abandoning.wait()?;
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine::Pulse;
 
 use crate::boundary::boundary;
-use crate::callback::Door;
+use crate::callback::CallbackGate;
 use crate::client::{ClientHandle, client_of};
 use crate::status::Status;
 
@@ -17,33 +17,33 @@ use crate::status::Status;
 pub type PulseCallback = Option<unsafe extern "C" fn(user_data: *mut c_void)>;
 
 /// The pulse of one client's host.
-pub(crate) struct Host {
+pub(crate) struct Watchdog {
     pulse: Pulse,
-    asker: Arc<Asker>,
+    sender: Arc<PulseSender>,
 }
 
-struct Asker {
+struct PulseSender {
     function: PulseCallback,
     user_data: *mut c_void,
-    door: Door,
+    gate: CallbackGate,
 }
 
 // SAFETY: the header says that the callback and its user data are used on another thread.
-unsafe impl Send for Asker {}
+unsafe impl Send for PulseSender {}
 // SAFETY: as above.
-unsafe impl Sync for Asker {}
+unsafe impl Sync for PulseSender {}
 
-impl Host {
+impl Watchdog {
     pub(crate) fn new(function: PulseCallback, user_data: *mut c_void) -> Self {
-        let asker = Arc::new(Asker {
+        let sender = Arc::new(PulseSender {
             function,
             user_data,
-            door: Door::new(),
+            gate: CallbackGate::new(),
         });
-        let asked = Arc::clone(&asker);
-        Host {
-            pulse: Pulse::new(move || asked.ask()),
-            asker,
+        let pulse_sender = Arc::clone(&sender);
+        Watchdog {
+            pulse: Pulse::new(move || pulse_sender.send()),
+            sender,
         }
     }
 
@@ -52,17 +52,17 @@ impl Host {
     }
 
     /// Ends the callback for good, as [`Door::shut`] does.
-    pub(crate) fn leave(&self) {
-        self.asker.door.shut();
+    pub(crate) fn close(&self) {
+        self.sender.gate.close();
     }
 }
 
-impl Asker {
-    fn ask(&self) {
+impl PulseSender {
+    fn send(&self) {
         let Some(function) = self.function else {
             return;
         };
-        self.door.pass(|| {
+        self.gate.run(|| {
             // SAFETY: the function and its data are good until the client is freed, which shuts the
             // door and waits for this to end.
             unsafe { function(self.user_data) };
@@ -79,8 +79,8 @@ impl Asker {
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_beat(client: *const ClientHandle) -> Status {
     boundary((), |()| {
-        if let Some(host) = &client_of(client)?.callbacks.host {
-            host.pulse.beat();
+        if let Some(watchdog) = &client_of(client)?.callbacks.watchdog {
+            watchdog.pulse.beat();
         }
         Ok(())
     })

@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 use engine::Released;
 
 use crate::boundary::boundary_or;
-use crate::error::OutcomeGiven;
-use crate::outs::Blank;
-use crate::report::{Outcome, Report};
+use crate::call_error::{CallError, OwnedOutcome};
+use crate::last_error::COutcome;
+use crate::out_params::EmptyValue;
 
 /// What became of a release.
 ///
@@ -31,34 +31,34 @@ pub enum ReleaseResult {
     StillHeld = 4,
 }
 
-impl Blank for ReleaseResult {
-    const BLANK: Self = ReleaseResult::None;
+impl EmptyValue for ReleaseResult {
+    const EMPTY: Self = ReleaseResult::None;
 }
 
 /// The nodes that an unknown release still has to hear of.
 #[derive(Default)]
-pub(crate) struct Unheard(OnceLock<Vec<Outcome>>);
+pub(crate) struct UnconfirmedNodes(OnceLock<Vec<OwnedOutcome>>);
 
-impl Unheard {
+impl UnconfirmedNodes {
     /// The result as C reads it; its nodes are kept.
-    pub(crate) fn of(&self, released: &Released) -> ReleaseResult {
+    pub(crate) fn record(&self, released: &Released) -> ReleaseResult {
         match released {
             Released::Released => ReleaseResult::Released,
             Released::AlreadyExpired => ReleaseResult::AlreadyExpired,
             Released::StillHeld => ReleaseResult::StillHeld,
-            Released::Unknown(open) => {
+            Released::Unknown(nodes) => {
                 self.0
-                    .get_or_init(|| open.iter().map(Outcome::from).collect());
+                    .get_or_init(|| nodes.iter().map(OwnedOutcome::from).collect());
                 ReleaseResult::Unknown
             }
         }
     }
 
     /// One of the nodes, from index 0.
-    pub(crate) fn get(&self, index: usize) -> Result<OutcomeGiven, Box<Report>> {
-        let outcome = self.0.get().and_then(|open| open.get(index));
-        let beyond = || Report::misuse("index", "is beyond the last outcome");
-        Ok(OutcomeGiven::of(outcome.ok_or_else(beyond)?))
+    pub(crate) fn get(&self, index: usize) -> Result<COutcome, Box<CallError>> {
+        let outcome = self.0.get().and_then(|nodes| nodes.get(index));
+        let out_of_range = || CallError::invalid_argument("index", "is beyond the last outcome");
+        Ok(COutcome::of(outcome.ok_or_else(out_of_range)?))
     }
 }
 

@@ -8,10 +8,10 @@ use std::ptr;
 
 use engine::report_schema::{self, Fields, Value};
 
+use crate::call_error::to_c_message;
 use crate::client_options::UNSET;
-use crate::report::said;
+use crate::convert::{micros, millis, to_c_string};
 use crate::rwlock::Mode;
-use crate::text::{micros, millis, owned};
 
 /// A C struct that represents one of the engine's reports.
 pub(crate) trait ReportStruct: Copy {
@@ -131,7 +131,7 @@ impl FieldReader {
 
     pub(crate) fn text(&mut self, name: &str) -> *const c_char {
         match self.value(name) {
-            Value::Text(text) => self.keep(owned(text)),
+            Value::Text(text) => self.keep(to_c_string(text)),
             _ => ptr::null(),
         }
     }
@@ -139,21 +139,21 @@ impl FieldReader {
     /// Returns a message, with its option names spelled like the members of the options structs.
     pub(crate) fn message(&mut self, name: &str) -> *const c_char {
         match self.value(name) {
-            Value::Text(text) => self.keep(said(text)),
+            Value::Text(text) => self.keep(to_c_message(text)),
             _ => ptr::null(),
         }
     }
 
     pub(crate) fn fault_class(&mut self, name: &str) -> *const c_char {
         match self.value(name) {
-            Value::Fault(fault) => self.keep(owned(fault.class.name())),
+            Value::Fault(fault) => self.keep(to_c_string(fault.class.name())),
             _ => ptr::null(),
         }
     }
 
     pub(crate) fn fault_detail(&mut self, name: &str) -> *const c_char {
         match self.value(name) {
-            Value::Fault(fault) => self.keep(said(&fault.detail)),
+            Value::Fault(fault) => self.keep(to_c_message(&fault.detail)),
             _ => ptr::null(),
         }
     }

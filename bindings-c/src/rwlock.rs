@@ -6,13 +6,13 @@ use engine::ModeLock;
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::{boundary, boundary_or};
+use crate::call_error::CallError;
 use crate::client::ClientHandle;
+use crate::convert::read_str;
 use crate::guard::{GuardHandle, guard_of};
 use crate::lock::{acquire, try_acquire};
-use crate::outs::{Blank, Out};
-use crate::report::Report;
+use crate::out_params::{EmptyValue, Out};
 use crate::status::Status;
-use crate::text::given;
 use crate::wait::{wait, wait_or_cancel};
 
 /// How a read/write lock is held.
@@ -31,8 +31,8 @@ pub enum Mode {
     Write = 3,
 }
 
-impl Blank for Mode {
-    const BLANK: Self = Mode::None;
+impl EmptyValue for Mode {
+    const EMPTY: Self = Mode::None;
 }
 
 impl Mode {
@@ -47,14 +47,14 @@ impl Mode {
     }
 
     /// The engine's mode of a number that C gave.
-    fn given(mode: i32) -> Result<engine::Mode, Box<Report>> {
+    fn from_c(mode: i32) -> Result<engine::Mode, Box<CallError>> {
         match mode {
             1 => Ok(engine::Mode::Read),
             2 => Ok(engine::Mode::Upgradeable),
             3 => Ok(engine::Mode::Write),
             _ => {
                 let message = "must be QUORLOCK_MODE_READ, _UPGRADEABLE or _WRITE";
-                Err(Report::misuse("mode", message))
+                Err(CallError::invalid_argument("mode", message))
             }
         }
     }
@@ -129,10 +129,10 @@ pub(crate) unsafe fn rwlock(
     client: &engine::Client,
     name: *const c_char,
     mode: i32,
-) -> Result<ModeLock, Box<Report>> {
+) -> Result<ModeLock, Box<CallError>> {
     // SAFETY: the caller's promise, handed on.
-    let name = unsafe { given("name", name) }?;
-    Ok(client.rwlock(name).in_mode(Mode::given(mode)?))
+    let name = unsafe { read_str("name", name) }?;
+    Ok(client.rwlock(name).in_mode(Mode::from_c(mode)?))
 }
 
 /// How a read/write lock is held; `QUORLOCK_MODE_NONE` for every other lock. Local.
@@ -168,11 +168,11 @@ pub unsafe extern "C" fn quorlock_guard_upgrade(
     options: *const AcquireOptionsGiven,
 ) -> Status {
     boundary((), |()| {
-        let held = guard_of(guard)?;
+        let entry = guard_of(guard)?;
         // SAFETY: the caller's promise: NULL or a struct of the size it says.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
         // Moved in: a guard that is freed meanwhile must not live on because of this.
-        wait_or_cancel(canceller, move || held.guard.start_upgrade(options))
+        wait_or_cancel(canceller, move || entry.guard.start_upgrade(options))
     })
 }
 
@@ -184,8 +184,8 @@ pub unsafe extern "C" fn quorlock_guard_upgrade(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_downgrade(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
-        let held = guard_of(guard)?;
-        wait(|| held.guard.start_downgrade())
+        let entry = guard_of(guard)?;
+        wait(|| entry.guard.start_downgrade())
     })
 }
 
@@ -194,19 +194,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mode_has_its_number_there_and_back_and_its_name() {
+    fn every_mode_round_trips_and_has_its_name() {
         for name in engine::Mode::NAMES {
             let mode = (1..=3)
-                .map(|number| (number, Mode::given(number).expect("a mode")))
+                .map(|number| (number, Mode::from_c(number).expect("a mode")))
                 .find(|(_, mode)| mode.name() == *name);
             let (number, mode) = mode.expect("every mode is one of C's");
             assert_eq!(Mode::of(Some(mode)) as i32, number);
             // SAFETY: static and never NULL.
-            let said = unsafe { std::ffi::CStr::from_ptr(quorlock_mode_name(number)) };
-            assert_eq!(said.to_str(), Ok(*name));
+            let c_name = unsafe { std::ffi::CStr::from_ptr(quorlock_mode_name(number)) };
+            assert_eq!(c_name.to_str(), Ok(*name));
         }
         for number in [i32::MIN, -1, 0, 4] {
-            assert!(Mode::given(number).is_err());
+            assert!(Mode::from_c(number).is_err());
         }
     }
 }

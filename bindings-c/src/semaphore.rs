@@ -6,15 +6,15 @@ use engine::Semaphore;
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::count;
+use crate::convert::read_str;
 use crate::guard::GuardHandle;
 use crate::inspection::{InspectionHandle, inspection_handle};
 use crate::lock::{acquire, try_acquire};
-use crate::outs::Out;
-use crate::report::Report;
+use crate::out_params::Out;
 use crate::status::Status;
-use crate::text::given;
 use crate::wait::wait;
 
 /// Takes a permit of the semaphore `name`, which has `limit` permits in all (1 to 1000), waiting for it;
@@ -94,8 +94,8 @@ pub(crate) unsafe fn semaphore(
     client: &engine::Client,
     name: *const c_char,
     limit: u64,
-) -> Result<Semaphore, Box<Report>> {
+) -> Result<Semaphore, Box<CallError>> {
     // SAFETY: the caller's promise, handed on.
-    let name = unsafe { given("name", name) }?;
+    let name = unsafe { read_str("name", name) }?;
     Ok(client.semaphore(name, count("permits", limit)?))
 }

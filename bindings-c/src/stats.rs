@@ -2,7 +2,7 @@
 
 use crate::boundary::boundary;
 use crate::client::{ClientHandle, client_of};
-use crate::outs::OutStruct;
+use crate::out_params::OutStruct;
 use crate::report_fields::OwnedReport;
 use crate::report_structs::CStats;
 use crate::status::Status;

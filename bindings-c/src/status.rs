@@ -62,8 +62,8 @@ impl Status {
 
 /// The row of the error table with this number.
 fn kind_of(status: i32) -> Option<ErrorKind> {
-    let mut rows = ErrorKind::ALL.iter().copied();
-    rows.find(|kind| kind.number() == status)
+    let mut kinds = ErrorKind::ALL.iter().copied();
+    kinds.find(|kind| kind.number() == status)
 }
 
 /// The code of a status in one stable word, such as `QUORLOCK_TIMEOUT`: the same word that Node
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_the_table_has_its_status() {
+    fn every_error_kind_has_a_status() {
         for &kind in ErrorKind::ALL {
             assert_eq!(Status::of(kind) as i32, kind.number(), "{}", kind.name());
             let name = code(kind.number()).to_str().expect("ascii");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_status_has_no_code() {
+    fn unknown_status_has_no_code() {
         for number in [1, -7, -98, i32::MIN, i32::MAX] {
             assert_eq!(code(number), c"QUORLOCK_UNKNOWN");
             assert!(!quorlock_status_is_retryable(number));

@@ -8,14 +8,14 @@ use engine::{FencingToken, Guard, Pending, Ticket};
 
 use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::optional_span;
-use crate::guard::{GuardHandle, guard_of, hold};
+use crate::convert::{millis, read_str, to_c_string};
+use crate::guard::{GuardHandle, guard_handle, guard_of};
 use crate::handle::{Live, Table};
-use crate::outs::{Out, OutStruct};
-use crate::report::Report;
+use crate::out_params::{Out, OutStruct};
 use crate::status::Status;
-use crate::text::{given, millis, owned};
 use crate::versioned::Versioned;
 use crate::wait::{wait, wait_or_cancel};
 
@@ -47,9 +47,9 @@ unsafe impl Versioned for TicketInfo {
     const SIZE_MIN: usize = size_of::<Self>();
 }
 
-static TICKETS: Table<HeldTicket> = Table::new(4);
+static TICKETS: Table<TicketEntry> = Table::new(4);
 
-pub(crate) struct HeldTicket {
+pub(crate) struct TicketEntry {
     pub(crate) ticket: Ticket,
     id: CString,
     resource: CString,
@@ -57,16 +57,18 @@ pub(crate) struct HeldTicket {
 }
 
 /// A handle for a ticket.
-pub(crate) fn keep(ticket: Ticket) -> Result<*mut TicketHandle, Box<Report>> {
-    TICKETS.insert(HeldTicket {
-        id: owned(ticket.id()),
-        resource: owned(ticket.resource()),
-        text: owned(&ticket.encode()),
+pub(crate) fn ticket_handle(ticket: Ticket) -> Result<*mut TicketHandle, Box<CallError>> {
+    TICKETS.insert(TicketEntry {
+        id: to_c_string(ticket.id()),
+        resource: to_c_string(ticket.resource()),
+        text: to_c_string(&ticket.encode()),
         ticket,
     })
 }
 
-pub(crate) fn ticket_of(handle: *const TicketHandle) -> Result<Arc<Live<HeldTicket>>, Box<Report>> {
+pub(crate) fn ticket_of(
+    handle: *const TicketHandle,
+) -> Result<Arc<Live<TicketEntry>>, Box<CallError>> {
     TICKETS.get("ticket", handle)
 }
 
@@ -88,9 +90,9 @@ pub unsafe extern "C" fn quorlock_guard_detach(
     // SAFETY: the caller's promise: NULL or valid for writing.
     let out = unsafe { Out::new("ticket_out", ticket_out) };
     boundary(out, |out| {
-        let held = guard_of(guard)?;
+        let entry = guard_of(guard)?;
         let ttl = optional_span("detach.ttl_ms", ttl_ms)?;
-        out.set(keep(wait(|| start_detach(&held.guard, ttl))?)?);
+        out.set(ticket_handle(wait(|| start_detach(&entry.guard, ttl))?)?);
         Ok(())
     })
 }
@@ -116,8 +118,8 @@ pub unsafe extern "C" fn quorlock_ticket_decode(
     let out = unsafe { Out::new("ticket_out", ticket_out) };
     boundary(out, |out| {
         // SAFETY: the caller's promise: NULL or a string.
-        let ticket = Ticket::decode(unsafe { given("ticket", text) }?)?;
-        out.set(keep(ticket)?);
+        let ticket = Ticket::decode(unsafe { read_str("ticket", text) }?)?;
+        out.set(ticket_handle(ticket)?);
         Ok(())
     })
 }
@@ -150,13 +152,13 @@ pub unsafe extern "C" fn quorlock_ticket_read(
     // SAFETY: the caller's promise: NULL or a struct of the size it says.
     let out = unsafe { OutStruct::new("info_out", info_out) };
     boundary(out, |out| {
-        let held = ticket_of(ticket)?;
+        let entry = ticket_of(ticket)?;
         out.set(TicketInfo {
             size: size_of::<TicketInfo>(),
-            id: held.id.as_ptr(),
-            resource: held.resource.as_ptr(),
-            ttl_ms: millis(held.ticket.ttl()),
-            fencing_token: held.ticket.fencing_token().map_or(0, FencingToken::get),
+            id: entry.id.as_ptr(),
+            resource: entry.resource.as_ptr(),
+            ttl_ms: millis(entry.ticket.ttl()),
+            fencing_token: entry.ticket.fencing_token().map_or(0, FencingToken::get),
         });
         Ok(())
     })
@@ -181,11 +183,11 @@ pub unsafe extern "C" fn quorlock_client_adopt(
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let client = client_of(client)?.client.clone();
-        let held = ticket_of(ticket)?;
+        let entry = ticket_of(ticket)?;
         // SAFETY: the caller's promise: NULL or a struct of the size it says.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
-        let guard = wait_or_cancel(canceller, || client.start_adopt(&held.ticket, &options))?;
-        out.set(hold(guard, Some(client))?);
+        let guard = wait_or_cancel(canceller, || client.start_adopt(&entry.ticket, &options))?;
+        out.set(guard_handle(guard, Some(client))?);
         Ok(())
     })
 }

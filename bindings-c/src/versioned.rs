@@ -5,7 +5,7 @@ use std::ptr;
 
 use engine::Error;
 
-use crate::report::Report;
+use crate::call_error::CallError;
 
 /// A struct that C passes with its size in the first field.
 ///
@@ -20,21 +20,21 @@ pub(crate) unsafe trait Versioned: Copy {
 ///
 /// # Safety
 /// `place` is NULL or begins with a readable `usize`.
-pub(crate) unsafe fn size_given<T: Versioned>(
+pub(crate) unsafe fn read_size<T: Versioned>(
     argument: &'static str,
-    place: *const T,
-) -> Result<usize, Box<Report>> {
-    if place.is_null() {
-        return Err(Report::misuse(argument, "must not be NULL"));
+    target: *const T,
+) -> Result<usize, Box<CallError>> {
+    if target.is_null() {
+        return Err(CallError::invalid_argument(argument, "must not be NULL"));
     }
     // SAFETY: not NULL, and the rest is the caller's promise.
-    let size = unsafe { place.cast::<usize>().read_unaligned() };
+    let size = unsafe { target.cast::<usize>().read_unaligned() };
     check_size::<T>(argument, size)?;
     Ok(size)
 }
 
 /// Returns an error unless `size` can be the size of some version of `T`.
-fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), Box<Report>> {
+fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), Box<CallError>> {
     let expected = size_of::<T>();
     let advice = if size > expected {
         "Do not use a header that is newer than the library"
@@ -55,18 +55,18 @@ fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), B
 /// # Safety
 /// `place` is NULL or valid for writing `size` bytes.
 pub(crate) unsafe fn initialize<T: Versioned>(
-    place: *mut T,
+    target: *mut T,
     size: usize,
     defaults: T,
-) -> Result<(), Box<Report>> {
-    if place.is_null() {
-        return Err(Report::misuse("options", "must not be NULL"));
+) -> Result<(), Box<CallError>> {
+    if target.is_null() {
+        return Err(CallError::invalid_argument("options", "must not be NULL"));
     }
     check_size::<T>("size", size)?;
     // SAFETY: `size` is at most the size of `defaults`, and the caller guarantees the rest.
     unsafe {
-        ptr::copy_nonoverlapping(ptr::from_ref(&defaults).cast::<u8>(), place.cast(), size);
-        place.cast::<usize>().write_unaligned(size);
+        ptr::copy_nonoverlapping(ptr::from_ref(&defaults).cast::<u8>(), target.cast(), size);
+        target.cast::<usize>().write_unaligned(size);
     }
     Ok(())
 }
@@ -75,19 +75,19 @@ pub(crate) unsafe fn initialize<T: Versioned>(
 ///
 /// # Safety
 /// `place` is NULL, or its first field holds the number of bytes that can be read there.
-pub(crate) unsafe fn options_given<T: Versioned>(
-    place: *const T,
+pub(crate) unsafe fn read_options<T: Versioned>(
+    target: *const T,
     unset: T,
-) -> Result<T, Box<Report>> {
-    if place.is_null() {
+) -> Result<T, Box<CallError>> {
+    if target.is_null() {
         return Ok(unset);
     }
-    let mut given = MaybeUninit::new(unset);
+    let mut options = MaybeUninit::new(unset);
     // SAFETY: the caller's promise; `size` is at most the size of the struct, and what lies beyond it
     // stays unset. Made of a whole value, over which bytes of another were copied.
     unsafe {
-        let size = size_given("options", place)?;
-        ptr::copy_nonoverlapping(place.cast::<u8>(), given.as_mut_ptr().cast::<u8>(), size);
-        Ok(given.assume_init())
+        let size = read_size("options", target)?;
+        ptr::copy_nonoverlapping(target.cast::<u8>(), options.as_mut_ptr().cast::<u8>(), size);
+        Ok(options.assume_init())
     }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use engine::Pending;
 
-use crate::callback::may_block;
+use crate::call_error::CallError;
+use crate::callback::ensure_may_block;
 use crate::canceller::{Canceller, wait_cancellable};
 use crate::handle::Live;
-use crate::report::Report;
 
 /// The result of a call that ends by itself soon.
-pub(crate) fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T, Box<Report>> {
+pub(crate) fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T, Box<CallError>> {
     // First: a call that was begun and dropped might have its effect all the same.
-    may_block()?;
+    ensure_may_block()?;
     Ok(begin().wait()?)
 }
 
@@ -20,8 +20,8 @@ pub(crate) fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T, Box<Repor
 pub(crate) fn wait_or_cancel<T: Send + 'static>(
     canceller: Option<Arc<Live<Canceller>>>,
     begin: impl FnOnce() -> Pending<T>,
-) -> Result<T, Box<Report>> {
-    may_block()?;
+) -> Result<T, Box<CallError>> {
+    ensure_may_block()?;
     match canceller {
         None => Ok(begin().wait()?),
         Some(canceller) => wait_cancellable(canceller, begin),

@@ -5,7 +5,7 @@
 
 use engine::Error;
 
-use crate::report::Report;
+use crate::call_error::CallError;
 
 /// `QUORLOCK_UNSET`. No option can have this value, so 0 and negative numbers that C converts
 /// implicitly are still reported as out of range.
@@ -21,7 +21,7 @@ pub(crate) fn reject_zeroed(
     size: usize,
     positive: &[(usize, u64)],
     aliases: &[(u64, u64)],
-) -> Result<(), Box<Report>> {
+) -> Result<(), Box<CallError>> {
     let count = |wanted: u64| {
         let known_to_caller = positive.iter().filter(|(offset, _)| *offset < size);
         known_to_caller

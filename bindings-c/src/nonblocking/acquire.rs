@@ -9,16 +9,16 @@ use super::queue::CallResult;
 use super::queue_handle::QueueHandle;
 use super::submission::{Submission, submit};
 use crate::acquire_options::{AcquireOptionsGiven, Given};
+use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::optional_span;
+use crate::convert::{read_str, read_str_array};
 use crate::election::{ElectionHandle, election_of};
 use crate::once::once;
-use crate::report::Report;
 use crate::rwlock::rwlock;
 use crate::semaphore::semaphore;
 use crate::status::Status;
-use crate::text::{given, given_all};
 use crate::ticket::{TicketHandle, ticket_of};
 
 /// Starts `quorlock_mutex_acquire` without blocking.
@@ -38,7 +38,7 @@ pub unsafe extern "C" fn quorlock_mutex_acquire_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (lock, options) = unsafe {
             (
-                client.mutex(given("name", name)?),
+                client.mutex(read_str("name", name)?),
                 AcquireOptionsGiven::read(options)?,
             )
         };
@@ -63,7 +63,7 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (lock, options) = unsafe {
             (
-                client.mutex(given("name", name)?),
+                client.mutex(read_str("name", name)?),
                 AcquireOptionsGiven::read(options)?,
             )
         };
@@ -193,7 +193,7 @@ pub unsafe extern "C" fn quorlock_multi_acquire_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (lock, options) = unsafe {
             (
-                client.multi(given_all("names", names, name_count)?),
+                client.multi(read_str_array("names", names, name_count)?),
                 AcquireOptionsGiven::read(options)?,
             )
         };
@@ -219,7 +219,7 @@ pub unsafe extern "C" fn quorlock_multi_try_acquire_async(
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (lock, options) = unsafe {
             (
-                client.multi(given_all("names", names, name_count)?),
+                client.multi(read_str_array("names", names, name_count)?),
                 AcquireOptionsGiven::read(options)?,
             )
         };
@@ -269,11 +269,11 @@ pub unsafe extern "C" fn quorlock_client_adopt_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let (client, held) = (client_of(client)?.client.clone(), ticket_of(ticket)?);
+        let (client, entry) = (client_of(client)?.client.clone(), ticket_of(ticket)?);
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
         call.cancellable(canceller)?.start(
-            || client.start_adopt(&held.ticket, &options),
+            || client.start_adopt(&entry.ticket, &options),
             acquired_by(client.clone()),
         )
     })
@@ -294,12 +294,12 @@ pub extern "C" fn quorlock_election_wait_until_leader_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let (held, within) = (
+        let (entry, within) = (
             election_of(election)?,
             optional_span("won.limit_ms", within_ms)?,
         );
         call.cancellable(Canceller::of(canceller)?)?.start(
-            || held.election.start_wait_until_leader(within),
+            || entry.election.start_wait_until_leader(within),
             |guard| Ok(Output::Lock(guard, None)),
         )
     })
@@ -310,8 +310,10 @@ fn acquire<K>(
     client: Client,
     lock: &Lock<K>,
     (options, canceller): Given,
-) -> Result<(), Box<Report>> {
-    let call = call.about("acquire", lock.name()).cancellable(canceller)?;
+) -> Result<(), Box<CallError>> {
+    let call = call
+        .with_subject("acquire", lock.name())
+        .cancellable(canceller)?;
     call.start(|| lock.start_acquire(options), acquired_by(client))
 }
 
@@ -320,15 +322,15 @@ fn try_acquire<K>(
     client: Client,
     lock: &Lock<K>,
     (options, canceller): Given,
-) -> Result<(), Box<Report>> {
+) -> Result<(), Box<CallError>> {
     let call = call
-        .about("try_acquire", lock.name())
+        .with_subject("try_acquire", lock.name())
         .cancellable(canceller)?;
     call.start(
         || lock.start_try_acquire(options),
         |guard| {
             guard
-                .ok_or_else(Report::contended)
+                .ok_or_else(CallError::contended)
                 .and_then(acquired_by(client))
         },
     )

@@ -9,17 +9,17 @@ use super::completion::Output;
 use super::queue::CallResult;
 use super::queue_handle::QueueHandle;
 use super::submission::submit;
+use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
 use crate::client_options::optional_span;
+use crate::convert::{read_str, read_str_array};
 use crate::election::{ElectionHandle, election_of};
 use crate::health::health_handle;
 use crate::inspection::inspection_handle;
 use crate::once::once;
-use crate::report::Report;
 use crate::semaphore::semaphore;
 use crate::status::Status;
-use crate::text::{given, given_all};
 
 /// Starts `quorlock_client_close` without blocking.
 /// The completion has `finished`.
@@ -33,10 +33,10 @@ pub extern "C" fn quorlock_client_close_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = client_of(client)?;
+        let entry = client_of(client)?;
         let limit = span_from_ms("limit_ms", limit_ms as f64)?;
         call.start(
-            || held.client.start_close(limit),
+            || entry.client.start_close(limit),
             |finished| {
                 Ok(Output::with(move |completion| {
                     completion.finished = finished;
@@ -61,11 +61,11 @@ pub unsafe extern "C" fn quorlock_client_change_nodes_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let (held, wait) = (client_of(client)?, optional_span("wait_ms", wait_ms)?);
+        let (entry, wait) = (client_of(client)?, optional_span("wait_ms", wait_ms)?);
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
-        let urls = unsafe { given_all("nodes", nodes, node_count) }?;
+        let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
         call.cancellable(Canceller::of(canceller)?)?.start(
-            || held.client.start_change_nodes(urls, wait),
+            || entry.client.start_change_nodes(urls, wait),
             |_| Ok(Output::Nothing),
         )
     })
@@ -82,9 +82,9 @@ pub extern "C" fn quorlock_client_health_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = client_of(client)?;
+        let entry = client_of(client)?;
         call.start(
-            || held.client.start_health(),
+            || entry.client.start_health(),
             |health| {
                 Ok(Output::with(move |completion| {
                     completion.health = health_handle(health)?;
@@ -107,10 +107,10 @@ pub unsafe extern "C" fn quorlock_client_inspect_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = client_of(client)?;
+        let entry = client_of(client)?;
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
-        let name = unsafe { given("name", name) }?;
-        call.start(|| held.client.start_inspect(name), inspected)
+        let name = unsafe { read_str("name", name) }?;
+        call.start(|| entry.client.start_inspect(name), inspected)
     })
 }
 
@@ -127,9 +127,9 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = client_of(client)?;
+        let entry = client_of(client)?;
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
-        let semaphore = unsafe { semaphore(&held.client, name, limit) }?;
+        let semaphore = unsafe { semaphore(&entry.client, name, limit) }?;
         call.start(|| semaphore.start_inspect(), inspected)
     })
 }
@@ -174,17 +174,17 @@ pub extern "C" fn quorlock_election_leader_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = election_of(election)?;
+        let entry = election_of(election)?;
         // Weak, so that freeing the election still ends the candidacy.
-        let owner = Arc::downgrade(&held);
+        let owner = Arc::downgrade(&entry);
         call.start(
-            || held.election.start_leader(),
+            || entry.election.start_leader(),
             move |leader| {
                 Ok(Output::with(move |completion| {
-                    let freed = || Report::new(ErrorKind::NotHeld, "the election was freed");
+                    let freed = || CallError::new(ErrorKind::NotHeld, "the election was freed");
                     let owner = owner.upgrade().ok_or_else(freed)?;
                     if let Some(leader) = leader {
-                        completion.leader = owner.keep(&leader);
+                        completion.leader = owner.intern_leader(&leader);
                     }
                     Ok(())
                 }))
@@ -204,12 +204,12 @@ pub extern "C" fn quorlock_election_resign_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = election_of(election)?;
-        let owner = Arc::clone(&held);
+        let entry = election_of(election)?;
+        let owner = Arc::clone(&entry);
         call.start(
-            || held.election.start_resign(),
+            || entry.election.start_resign(),
             move |released| {
-                let result = owner.unheard.of(&released);
+                let result = owner.unconfirmed.record(&released);
                 Ok(Output::with(move |completion| {
                     completion.result = result;
                     Ok(())

@@ -5,12 +5,12 @@ use std::ptr;
 
 use engine::{Client, ErrorKind, Guard};
 
-use crate::guard::{GuardHandle, hold};
+use crate::call_error::CallError;
+use crate::guard::{GuardHandle, guard_handle};
 use crate::health::HealthHandle;
 use crate::inspection::InspectionHandle;
 use crate::loss::Loss;
 use crate::release::ReleaseResult;
-use crate::report::Report;
 use crate::status::Status;
 use crate::ticket::TicketHandle;
 use crate::versioned::Versioned;
@@ -74,7 +74,7 @@ impl Completion {
     }
 }
 
-type Writer = Box<dyn FnOnce(&mut Completion) -> Result<(), Box<Report>> + Send>;
+type Writer = Box<dyn FnOnce(&mut Completion) -> Result<(), Box<CallError>> + Send>;
 
 /// An uncollected result. It has no handles yet, so dropping it frees everything and releases its lock.
 pub(super) enum Output {
@@ -86,12 +86,12 @@ pub(super) enum Output {
 impl Output {
     /// Returns a result that `write` stores in the completion when the program collects it.
     pub(super) fn with(
-        write: impl FnOnce(&mut Completion) -> Result<(), Box<Report>> + Send + 'static,
+        write: impl FnOnce(&mut Completion) -> Result<(), Box<CallError>> + Send + 'static,
     ) -> Self {
         Output::Other(Box::new(write))
     }
 
-    pub(super) fn write(self, completion: &mut Completion) -> Result<(), Box<Report>> {
+    pub(super) fn write(self, completion: &mut Completion) -> Result<(), Box<CallError>> {
         match self {
             Output::Nothing => {}
             Output::Lock(guard, client) => {
@@ -99,12 +99,12 @@ impl Output {
                 if let Err(error) = guard.check() {
                     return Err(match guard.loss() {
                         Some(engine::Loss::Closed) => {
-                            Report::new(ErrorKind::Closed, "the client was closed")
+                            CallError::new(ErrorKind::Closed, "the client was closed")
                         }
                         _ => error.into(),
                     });
                 }
-                completion.guard = hold(guard, client)?;
+                completion.guard = guard_handle(guard, client)?;
             }
             Output::Other(write) => write(completion)?,
         }

@@ -9,12 +9,12 @@ use super::completion::Output;
 use super::queue_handle::QueueHandle;
 use super::submission::{Reply, submit};
 use crate::acquire_options::AcquireOptionsGiven;
+use crate::call_error::CallError;
 use crate::client_options::optional_span;
 use crate::guard::{GuardHandle, guard_of};
 use crate::loss::Loss;
-use crate::report::Report;
 use crate::status::Status;
-use crate::ticket::{TicketHandle, keep, start_detach};
+use crate::ticket::{TicketHandle, start_detach, ticket_handle};
 
 /// Starts `quorlock_guard_release` without blocking.
 /// The completion has `result`.
@@ -29,12 +29,12 @@ pub extern "C" fn quorlock_guard_release_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
-        let owner = Arc::clone(&held);
+        let entry = guard_of(guard)?;
+        let owner = Arc::clone(&entry);
         call.start(
-            || held.guard.start_release(),
+            || entry.guard.start_release(),
             move |released| {
-                let result = owner.unheard.of(&released);
+                let result = owner.unconfirmed.record(&released);
                 Ok(Output::with(move |completion| {
                     completion.result = result;
                     Ok(())
@@ -56,8 +56,8 @@ pub extern "C" fn quorlock_guard_complete_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
-        call.start(|| held.guard.start_complete(), |()| Ok(Output::Nothing))
+        let entry = guard_of(guard)?;
+        call.start(|| entry.guard.start_complete(), |()| Ok(Output::Nothing))
     })
 }
 
@@ -73,8 +73,8 @@ pub extern "C" fn quorlock_guard_abandon_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
-        call.start(|| held.guard.start_abandon(), |()| Ok(Output::Nothing))
+        let entry = guard_of(guard)?;
+        call.start(|| entry.guard.start_abandon(), |()| Ok(Output::Nothing))
     })
 }
 
@@ -88,8 +88,8 @@ pub extern "C" fn quorlock_guard_extend_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
-        call.start(|| held.guard.start_extend(), |()| Ok(Output::Nothing))
+        let entry = guard_of(guard)?;
+        call.start(|| entry.guard.start_extend(), |()| Ok(Output::Nothing))
     })
 }
 
@@ -103,8 +103,8 @@ pub extern "C" fn quorlock_guard_downgrade_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
-        call.start(|| held.guard.start_downgrade(), |()| Ok(Output::Nothing))
+        let entry = guard_of(guard)?;
+        call.start(|| entry.guard.start_downgrade(), |()| Ok(Output::Nothing))
     })
 }
 
@@ -121,11 +121,11 @@ pub unsafe extern "C" fn quorlock_guard_upgrade_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
+        let entry = guard_of(guard)?;
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
         call.cancellable(canceller)?.start(
-            || held.guard.start_upgrade(options),
+            || entry.guard.start_upgrade(options),
             |()| Ok(Output::Nothing),
         )
     })
@@ -145,11 +145,11 @@ pub extern "C" fn quorlock_guard_detach_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let (held, ttl) = (guard_of(guard)?, optional_span("detach.ttl_ms", ttl_ms)?);
+        let (entry, ttl) = (guard_of(guard)?, optional_span("detach.ttl_ms", ttl_ms)?);
         // Keeps the lock until the call ends, even if the program frees the guard.
-        let owner = Arc::clone(&held);
+        let owner = Arc::clone(&entry);
         call.start(
-            || start_detach(&held.guard, ttl),
+            || start_detach(&entry.guard, ttl),
             move |ticket| {
                 let uncollected = UncollectedTicket {
                     ticket,
@@ -178,9 +178,10 @@ pub extern "C" fn quorlock_guard_wait_lost_async(
     user_data: *mut c_void,
 ) -> Status {
     submit(queue, user_data, |call| {
-        let held = guard_of(guard)?;
+        let entry = guard_of(guard)?;
         let reply = LossReply(Some(call.defer()?));
-        held.guard
+        entry
+            .guard
             .on_lost(move |loss| reply.send(Loss::of(Some(loss))));
         Ok(())
     })
@@ -194,8 +195,8 @@ struct UncollectedTicket {
 }
 
 impl UncollectedTicket {
-    fn collect(mut self) -> Result<*mut TicketHandle, Box<Report>> {
-        let handle = keep(self.ticket.clone())?;
+    fn collect(mut self) -> Result<*mut TicketHandle, Box<CallError>> {
+        let handle = ticket_handle(self.ticket.clone())?;
         self.client = None;
         Ok(handle)
     }
@@ -228,7 +229,7 @@ impl Drop for LossReply {
     fn drop(&mut self) {
         if let Some(reply) = self.0.take() {
             let message = "the lock was released or handed over";
-            reply.send(Err(Report::new(ErrorKind::NotHeld, message)));
+            reply.send(Err(CallError::new(ErrorKind::NotHeld, message)));
         }
     }
 }

@@ -11,11 +11,11 @@ use engine::{ErrorKind, Process};
 
 use super::completion::Output;
 use super::descriptor::Descriptor;
-use crate::callback::Door;
-use crate::canceller::{STRANDED_CHECK_INTERVAL, Subscription};
-use crate::report::Report;
+use crate::call_error::CallError;
+use crate::callback::CallbackGate;
+use crate::canceller::{ENGINE_CHECK_INTERVAL, Subscription};
 
-pub(super) type CallResult = Result<Output, Box<Report>>;
+pub(super) type CallResult = Result<Output, Box<CallError>>;
 
 /// One call that has not been collected.
 pub(super) struct Call {
@@ -41,7 +41,7 @@ impl Call {
     fn revoke_lock(&mut self) -> Option<CallResult> {
         let has_lock = matches!(self.result, Some(Ok(Output::Lock(..))));
         if has_lock && self.is_cancelled() {
-            return self.result.replace(Err(Report::cancelled()));
+            return self.result.replace(Err(CallError::cancelled()));
         }
         None
     }
@@ -51,7 +51,7 @@ pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
     on_ready: Option<Box<dyn Fn() + Send + Sync>>,
-    door: Door,
+    gate: CallbackGate,
     process: Process,
 }
 
@@ -65,8 +65,8 @@ struct State {
 }
 
 impl State {
-    fn descriptor(&self) -> Result<&Descriptor, Box<Report>> {
-        let freed = || Report::misuse("queue", "was freed during this call");
+    fn descriptor(&self) -> Result<&Descriptor, Box<CallError>> {
+        let freed = || CallError::invalid_argument("queue", "was freed during this call");
         self.descriptor.as_ref().ok_or_else(freed)
     }
 
@@ -91,10 +91,12 @@ impl State {
 }
 
 impl Queue {
-    pub(super) fn new(on_ready: Option<Box<dyn Fn() + Send + Sync>>) -> Result<Self, Box<Report>> {
+    pub(super) fn new(
+        on_ready: Option<Box<dyn Fn() + Send + Sync>>,
+    ) -> Result<Self, Box<CallError>> {
         let descriptor = Descriptor::new().map_err(|error| {
             let message = format!("cannot create the queue's descriptor: {error}");
-            Report::new(ErrorKind::Internal, &message)
+            CallError::new(ErrorKind::Internal, &message)
         })?;
         Ok(Queue {
             state: Mutex::new(State {
@@ -104,7 +106,7 @@ impl Queue {
             }),
             changed: Condvar::new(),
             on_ready,
-            door: Door::new(),
+            gate: CallbackGate::new(),
             process: Process::current(),
         })
     }
@@ -114,13 +116,13 @@ impl Queue {
         self.process != Process::current()
     }
 
-    pub(super) fn descriptor_number(&self) -> Result<i32, Box<Report>> {
+    pub(super) fn descriptor_number(&self) -> Result<i32, Box<CallError>> {
         let number = self.state().descriptor()?.number();
-        number.map_err(|reason| Report::misuse("queue", reason))
+        number.map_err(|reason| CallError::invalid_argument("queue", reason))
     }
 
     /// Adds a call. Returns false if its canceller is already cancelled.
-    pub(super) fn add(&self, id: u64, call: Call) -> Result<bool, Box<Report>> {
+    pub(super) fn add(&self, id: u64, call: Call) -> Result<bool, Box<CallError>> {
         let mut state = self.state();
         state.descriptor()?;
         let may_start = !call.is_cancelled();
@@ -162,7 +164,7 @@ impl Queue {
         drop(revoked);
         self.changed.notify_one();
         if let (true, Some(on_ready)) = (was_empty, &self.on_ready) {
-            self.door.pass(on_ready);
+            self.gate.run(on_ready);
         }
     }
 
@@ -177,7 +179,7 @@ impl Queue {
 
     /// Removes the next completed call, waiting until `deadline`. Returns `None` on timeout. The
     /// call has no result if the engine was lost while it ran.
-    pub(super) fn next(&self, deadline: Option<Instant>) -> Result<Option<Call>, Box<Report>> {
+    pub(super) fn next(&self, deadline: Option<Instant>) -> Result<Option<Call>, Box<CallError>> {
         let mut state = self.state();
         loop {
             state.descriptor()?;
@@ -194,7 +196,7 @@ impl Queue {
             }
             let waited = self
                 .changed
-                .wait_timeout(state, left.min(STRANDED_CHECK_INTERVAL));
+                .wait_timeout(state, left.min(ENGINE_CHECK_INTERVAL));
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
     }
@@ -213,7 +215,7 @@ impl Queue {
             running.cancel();
         }
         drop(calls);
-        self.door.shut();
+        self.gate.close();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -10,11 +10,11 @@ use engine::ErrorKind;
 use super::completion::Completion;
 use super::queue::{Call, Queue};
 use crate::boundary::boundary;
-use crate::callback::may_block;
+use crate::call_error::CallError;
+use crate::callback::ensure_may_block;
 use crate::client_options::optional_span;
 use crate::handle::{Live, Table};
-use crate::outs::{Out, OutStruct};
-use crate::report::Report;
+use crate::out_params::{Out, OutStruct};
 use crate::status::Status;
 
 /// Receives the completions of `_async` calls. One queue can serve any number of calls and clients.
@@ -33,10 +33,10 @@ pub type ReadyCallback = Option<unsafe extern "C" fn(user_data: *mut c_void)>;
 
 static QUEUES: Table<Queue> = Table::new(8);
 
-pub(super) fn queue_of(handle: *const QueueHandle) -> Result<Arc<Live<Queue>>, Box<Report>> {
+pub(super) fn queue_of(handle: *const QueueHandle) -> Result<Arc<Live<Queue>>, Box<CallError>> {
     let queue = QUEUES.get("queue", handle)?;
     if queue.is_inherited() {
-        return Err(Report::forked());
+        return Err(CallError::forked());
     }
     Ok(queue)
 }
@@ -106,11 +106,11 @@ pub unsafe extern "C" fn quorlock_queue_next(
     boundary(out, |out| {
         let queue = queue_of(queue)?;
         if wait_ms != 0 {
-            may_block()?;
+            ensure_may_block()?;
         }
         let wait = optional_span("wait_ms", wait_ms)?;
         let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
-        let empty = || Report::new(ErrorKind::Timeout, "the queue has no completion");
+        let empty = || CallError::new(ErrorKind::Timeout, "the queue has no completion");
         out.set(collect(queue.next(deadline)?.ok_or_else(empty)?));
         Ok(())
     })
@@ -120,12 +120,12 @@ fn collect(call: Call) -> Completion {
     let mut completion = Completion::new(ptr::with_exposed_provenance_mut(call.user_data));
     let result = call.result.unwrap_or_else(|| {
         let message = "the program closed the library's descriptors during this call";
-        Err(Report::new(ErrorKind::Forked, message))
+        Err(CallError::new(ErrorKind::Forked, message))
     });
-    if let Err(report) = result.and_then(|output| output.write(&mut completion)) {
+    if let Err(error) = result.and_then(|output| output.write(&mut completion)) {
         completion.status = match &call.subject {
-            Some((operation, resource)) => report.about(operation, resource).keep(),
-            None => report.keep(),
+            Some((operation, resource)) => error.with_subject(operation, resource).set_last(),
+            None => error.set_last(),
         };
     }
     completion

@@ -11,9 +11,9 @@ use engine::{ErrorKind, Pending};
 use super::queue::{Call, CallResult, Queue};
 use super::queue_handle::{QueueHandle, queue_of};
 use crate::boundary::boundary;
+use crate::call_error::CallError;
 use crate::canceller::{Canceller, Subscription};
 use crate::handle::Live;
-use crate::report::Report;
 use crate::status::Status;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -22,7 +22,7 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 pub(super) fn submit(
     queue: *const QueueHandle,
     user_data: *mut c_void,
-    body: impl FnOnce(Submission) -> Result<(), Box<Report>>,
+    body: impl FnOnce(Submission) -> Result<(), Box<CallError>>,
 ) -> Status {
     boundary((), |()| {
         body(Submission {
@@ -49,7 +49,7 @@ pub(super) struct Submission {
 
 impl Submission {
     /// Sets the operation and resource that the call's errors name.
-    pub(super) fn about(mut self, operation: &'static str, resource: &str) -> Self {
+    pub(super) fn with_subject(mut self, operation: &'static str, resource: &str) -> Self {
         self.call.subject = Some((operation, resource.to_owned()));
         self
     }
@@ -58,7 +58,7 @@ impl Submission {
     pub(super) fn cancellable(
         mut self,
         canceller: Option<Arc<Live<Canceller>>>,
-    ) -> Result<Self, Box<Report>> {
+    ) -> Result<Self, Box<CallError>> {
         self.call.is_cancellable = true;
         if let Some(canceller) = canceller {
             let (queue, id) = (Arc::downgrade(&self.queue), self.id);
@@ -78,11 +78,11 @@ impl Submission {
         self,
         begin: impl FnOnce() -> Pending<T>,
         convert: impl FnOnce(T) -> CallResult + Send + 'static,
-    ) -> Result<(), Box<Report>> {
+    ) -> Result<(), Box<CallError>> {
         let (reply, is_cancellable) = (self.reply(), self.call.is_cancellable);
         let Submission { queue, id, call } = self;
         if !queue.add(id, call)? {
-            reply.send(Err(Report::cancelled()));
+            reply.send(Err(CallError::cancelled()));
             return Ok(());
         }
         let finish = move |done: engine::Result<T>| {
@@ -108,7 +108,7 @@ impl Submission {
     }
 
     /// Adds a call that is completed through the returned reply instead of by an engine call.
-    pub(super) fn defer(self) -> Result<Reply, Box<Report>> {
+    pub(super) fn defer(self) -> Result<Reply, Box<CallError>> {
         let reply = self.reply();
         self.queue.add(self.id, self.call)?;
         Ok(reply)

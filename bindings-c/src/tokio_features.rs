@@ -7,19 +7,19 @@
 //! The modules below have the names of tokio's. Where tokio has them as well, the names are ambiguous, and this file
 //! does not compile: build the library by itself (`cargo build -p quorlock-c`), or leave the feature out.
 
-mod absent {
+mod fallback {
     pub(super) mod signal {
-        pub(in super::super) const TOKIO_MUST_BE_BUILT_WITHOUT_ITS_FEATURE_SIGNAL: () = ();
+        pub(in super::super) const TOKIO_SIGNAL_FEATURE_MUST_BE_DISABLED: () = ();
     }
     pub(super) mod process {
-        pub(in super::super) const TOKIO_MUST_BE_BUILT_WITHOUT_ITS_FEATURE_PROCESS: () = ();
+        pub(in super::super) const TOKIO_PROCESS_FEATURE_MUST_BE_DISABLED: () = ();
     }
 }
 
 #[allow(unused_imports)] // Only where it should not be.
 use tokio::*;
 
-use absent::*;
+use fallback::*;
 
-const _: () = signal::TOKIO_MUST_BE_BUILT_WITHOUT_ITS_FEATURE_SIGNAL;
-const _: () = process::TOKIO_MUST_BE_BUILT_WITHOUT_ITS_FEATURE_PROCESS;
+const _: () = signal::TOKIO_SIGNAL_FEATURE_MUST_BE_DISABLED;
+const _: () = process::TOKIO_PROCESS_FEATURE_MUST_BE_DISABLED;

@@ -2,73 +2,73 @@
 
 use std::ptr;
 
-use crate::report::Report;
-use crate::versioned::{Versioned, size_given};
+use crate::call_error::CallError;
+use crate::versioned::{Versioned, read_size};
 
 /// The out-parameters of one function.
-pub(crate) trait Outs {
+pub(crate) trait OutParams {
     /// Writes "nothing" to each; an error where one cannot be written.
-    fn blank(&mut self) -> Result<(), Box<Report>>;
+    fn clear(&mut self) -> Result<(), Box<CallError>>;
 }
 
 /// A function without out-parameters.
-impl Outs for () {
-    fn blank(&mut self) -> Result<(), Box<Report>> {
+impl OutParams for () {
+    fn clear(&mut self) -> Result<(), Box<CallError>> {
         Ok(())
     }
 }
 
 /// Two out-parameters.
-impl<A: Outs, B: Outs> Outs for (A, B) {
-    fn blank(&mut self) -> Result<(), Box<Report>> {
+impl<A: OutParams, B: OutParams> OutParams for (A, B) {
+    fn clear(&mut self) -> Result<(), Box<CallError>> {
         // Both are written, also where one of them cannot be.
-        let (first, second) = (self.0.blank(), self.1.blank());
+        let (first, second) = (self.0.clear(), self.1.clear());
         first.and(second)
     }
 }
 
 /// What stands for "nothing" in a simple out-parameter.
-pub(crate) trait Blank: Copy {
+pub(crate) trait EmptyValue: Copy {
     /// The value.
-    const BLANK: Self;
+    const EMPTY: Self;
 }
 
-impl<H> Blank for *mut H {
-    const BLANK: Self = ptr::null_mut();
+impl<H> EmptyValue for *mut H {
+    const EMPTY: Self = ptr::null_mut();
 }
 
-impl<H> Blank for *const H {
-    const BLANK: Self = ptr::null();
+impl<H> EmptyValue for *const H {
+    const EMPTY: Self = ptr::null();
 }
 
-impl Blank for bool {
-    const BLANK: Self = false;
+impl EmptyValue for bool {
+    const EMPTY: Self = false;
 }
 
-impl Blank for u64 {
-    const BLANK: Self = 0;
+impl EmptyValue for u64 {
+    const EMPTY: Self = 0;
 }
 
-impl Blank for usize {
-    const BLANK: Self = 0;
+impl EmptyValue for usize {
+    const EMPTY: Self = 0;
 }
 
 /// A simple out-parameter.
 pub(crate) struct Out<T> {
     argument: &'static str,
-    place: *mut T,
+    target: *mut T,
     required: bool,
 }
 
-impl<T: Blank> Out<T> {
+impl<T: EmptyValue> Out<T> {
     /// One that must not be NULL.
     ///
     /// # Safety
     /// `place` is NULL or valid for writing a `T`, aligned or not, until the call ends.
-    pub(crate) unsafe fn new(argument: &'static str, place: *mut T) -> Self {
+    pub(crate) unsafe fn new(argument: &'static str, target: *mut T) -> Self {
         Out {
             argument,
-            place,
+            target,
             required: true,
         }
     }
@@ -77,29 +77,32 @@ impl<T: Blank> Out<T> {
     ///
     /// # Safety
     /// As [`Out::new`].
-    pub(crate) unsafe fn optional(argument: &'static str, place: *mut T) -> Self {
+    pub(crate) unsafe fn optional(argument: &'static str, target: *mut T) -> Self {
         Out {
             argument,
-            place,
+            target,
             required: false,
         }
     }
 
     /// Writes the result.
     pub(crate) fn set(&self, value: T) {
-        if !self.place.is_null() {
+        if !self.target.is_null() {
             // SAFETY: not NULL, and the constructor's caller promised the rest.
-            unsafe { self.place.write_unaligned(value) };
+            unsafe { self.target.write_unaligned(value) };
         }
     }
 }
 
-impl<T: Blank> Outs for Out<T> {
-    fn blank(&mut self) -> Result<(), Box<Report>> {
-        if self.required && self.place.is_null() {
-            return Err(Report::misuse(self.argument, "must not be NULL"));
+impl<T: EmptyValue> OutParams for Out<T> {
+    fn clear(&mut self) -> Result<(), Box<CallError>> {
+        if self.required && self.target.is_null() {
+            return Err(CallError::invalid_argument(
+                self.argument,
+                "must not be NULL",
+            ));
         }
-        self.set(T::BLANK);
+        self.set(T::EMPTY);
         Ok(())
     }
 }
@@ -107,17 +110,17 @@ impl<T: Blank> Outs for Out<T> {
 /// An out-parameter that is a struct with a size.
 pub(crate) struct OutStruct<T> {
     argument: &'static str,
-    place: *mut T,
+    target: *mut T,
     size: usize,
 }
 
 impl<T: Versioned> OutStruct<T> {
     /// # Safety
     /// `place` is NULL, or its first field holds the number of bytes that may be written there.
-    pub(crate) unsafe fn new(argument: &'static str, place: *mut T) -> Self {
+    pub(crate) unsafe fn new(argument: &'static str, target: *mut T) -> Self {
         OutStruct {
             argument,
-            place,
+            target,
             size: 0,
         }
     }
@@ -128,19 +131,19 @@ impl<T: Versioned> OutStruct<T> {
         // caller promised that so many bytes can be written. The size field is left as it is.
         unsafe {
             let from = ptr::from_ref(&value).cast::<u8>().add(size_of::<usize>());
-            let to = self.place.cast::<u8>().add(size_of::<usize>());
+            let to = self.target.cast::<u8>().add(size_of::<usize>());
             ptr::copy_nonoverlapping(from, to, self.size - size_of::<usize>());
         }
     }
 }
 
-impl<T: Versioned> Outs for OutStruct<T> {
-    fn blank(&mut self) -> Result<(), Box<Report>> {
+impl<T: Versioned> OutParams for OutStruct<T> {
+    fn clear(&mut self) -> Result<(), Box<CallError>> {
         // SAFETY: the constructor's caller promised it.
-        self.size = unsafe { size_given(self.argument, self.place) }?;
+        self.size = unsafe { read_size(self.argument, self.target) }?;
         // SAFETY: as in `set`.
         unsafe {
-            let to = self.place.cast::<u8>().add(size_of::<usize>());
+            let to = self.target.cast::<u8>().add(size_of::<usize>());
             ptr::write_bytes(to, 0, self.size - size_of::<usize>());
         }
         Ok(())

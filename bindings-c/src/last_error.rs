@@ -4,16 +4,16 @@ use std::ffi::c_char;
 use std::mem::offset_of;
 
 use crate::boundary::boundary_or;
-use crate::outs::{OutStruct, Outs};
-use crate::report::{Outcome, Report};
+use crate::call_error::{CallError, OwnedOutcome};
+use crate::convert::{micros, ptr_or_null};
+use crate::out_params::{OutParams, OutStruct};
 use crate::status::{Status, quorlock_status_is_retryable, quorlock_status_name};
-use crate::text::{micros, pointer};
 use crate::versioned::Versioned;
 
 /// Why a call failed. Set `size` with `QUORLOCK_ERROR_INIT`.
 #[repr(C)]
 #[derive(Clone, Copy)]
-pub struct ErrorGiven {
+pub struct CError {
     /// `sizeof(quorlock_error)`.
     pub size: usize,
     /// What the call returned.
@@ -44,14 +44,14 @@ pub struct ErrorGiven {
 }
 
 // SAFETY: `repr(C)`, `size` first; zero is `QUORLOCK_OK`, NULL and false.
-unsafe impl Versioned for ErrorGiven {
+unsafe impl Versioned for CError {
     const SIZE_MIN: usize = offset_of!(Self, ticket_state);
 }
 
 /// What one node said. Set `size` with `QUORLOCK_OUTCOME_INIT`.
 #[repr(C)]
 #[derive(Clone, Copy)]
-pub struct OutcomeGiven {
+pub struct COutcome {
     /// `sizeof(quorlock_outcome)`.
     pub size: usize,
     /// The node's address, without user, password or query.
@@ -68,31 +68,34 @@ pub struct OutcomeGiven {
 }
 
 // SAFETY: `repr(C)`, `size` first, integers and pointers.
-unsafe impl Versioned for OutcomeGiven {
+unsafe impl Versioned for COutcome {
     const SIZE_MIN: usize = size_of::<Self>();
 }
 
-impl OutcomeGiven {
+impl COutcome {
     /// The outcome, with texts that live as long as it does.
-    pub(crate) fn of(outcome: &Outcome) -> Self {
-        OutcomeGiven {
+    pub(crate) fn of(outcome: &OwnedOutcome) -> Self {
+        COutcome {
             size: size_of::<Self>(),
             node: outcome.node.as_ptr(),
             status: outcome.status.as_ptr(),
-            fault: pointer(outcome.fault.as_ref()),
-            detail: pointer(outcome.detail.as_ref()),
+            fault: ptr_or_null(outcome.fault.as_ref()),
+            detail: ptr_or_null(outcome.detail.as_ref()),
             elapsed_us: micros(outcome.elapsed),
         }
     }
 }
 
 /// A reader of the last error: it changes nothing, whatever comes of it.
-fn reading<O: Outs>(outs: O, read: impl FnOnce(O, &Report) -> Option<()>) -> Status {
+fn read_last_error<O: OutParams>(
+    outs: O,
+    read: impl FnOnce(O, &CallError) -> Option<()>,
+) -> Status {
     let mut outs = outs;
-    let ready = outs.blank().is_ok();
+    let is_cleared = outs.clear().is_ok();
     boundary_or(Status::QUORLOCK_INTERNAL, || {
-        let done = Report::last(|last| read(outs, last.filter(|_| ready)?));
-        match done {
+        let result = CallError::with_last(|last| read(outs, last.filter(|_| is_cleared)?));
+        match result {
             Some(()) => Status::QUORLOCK_OK,
             None => Status::QUORLOCK_INVALID_ARGUMENT,
         }
@@ -105,23 +108,23 @@ fn reading<O: Outs>(outs: O, read: impl FnOnce(O, &Report) -> Option<()>) -> Sta
 /// `QUORLOCK_INVALID_ARGUMENT` where no call of this thread has failed yet, and for a NULL or a
 /// wrong size. Reading changes nothing, also where it fails. Threads: each has its own.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn quorlock_last_error(error_out: *mut ErrorGiven) -> Status {
+pub unsafe extern "C" fn quorlock_last_error(error_out: *mut CError) -> Status {
     // SAFETY: the caller's promise: NULL or a struct of the size it says.
     let out = unsafe { OutStruct::new("error_out", error_out) };
-    reading(out, |out, report| {
-        out.set(ErrorGiven {
-            size: size_of::<ErrorGiven>(),
-            status: report.status,
-            attempts: report.attempts,
-            code: quorlock_status_name(report.status as i32),
-            message: report.message.as_ptr(),
-            field: pointer(report.field.as_ref()),
-            resource: pointer(report.resource.as_ref()),
-            operation: pointer(report.operation.as_ref()),
-            elapsed_us: micros(report.elapsed),
-            outcome_count: report.outcomes.len(),
-            is_retryable: quorlock_status_is_retryable(report.status as i32),
-            ticket_state: pointer(report.ticket_state.as_ref()),
+    read_last_error(out, |out, error| {
+        out.set(CError {
+            size: size_of::<CError>(),
+            status: error.status,
+            attempts: error.attempts,
+            code: quorlock_status_name(error.status as i32),
+            message: error.message.as_ptr(),
+            field: ptr_or_null(error.field.as_ref()),
+            resource: ptr_or_null(error.resource.as_ref()),
+            operation: ptr_or_null(error.operation.as_ref()),
+            elapsed_us: micros(error.elapsed),
+            outcome_count: error.outcomes.len(),
+            is_retryable: quorlock_status_is_retryable(error.status as i32),
+            ticket_state: ptr_or_null(error.ticket_state.as_ref()),
         });
         Some(())
     })
@@ -135,7 +138,7 @@ pub unsafe extern "C" fn quorlock_last_error(error_out: *mut ErrorGiven) -> Stat
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_last_error_message() -> *const c_char {
     boundary_or(c"".as_ptr(), || {
-        Report::last(|last| last.map_or(c"".as_ptr(), |report| report.text.as_ptr()))
+        CallError::with_last(|last| last.map_or(c"".as_ptr(), |error| error.text.as_ptr()))
     })
 }
 
@@ -148,8 +151,8 @@ pub extern "C" fn quorlock_last_error_message() -> *const c_char {
 /// Threads: call it on the thread whose call failed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_last_error_copy(buffer: *mut c_char, capacity: usize) -> usize {
-    let copy = |last: Option<&Report>| {
-        let message = last.and_then(|report| report.text.to_str().ok());
+    let copy = |last: Option<&CallError>| {
+        let message = last.and_then(|error| error.text.to_str().ok());
         let message = message.unwrap_or_default();
         if !buffer.is_null() && capacity > 0 {
             let mut length = message.len().min(capacity - 1);
@@ -164,7 +167,7 @@ pub unsafe extern "C" fn quorlock_last_error_copy(buffer: *mut c_char, capacity:
         }
         message.len()
     };
-    boundary_or(0, || Report::last(copy))
+    boundary_or(0, || CallError::with_last(copy))
 }
 
 /// What one node said in the call that failed, from index 0. `QUORLOCK_INVALID_ARGUMENT` beyond the
@@ -174,12 +177,12 @@ pub unsafe extern "C" fn quorlock_last_error_copy(buffer: *mut c_char, capacity:
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_last_error_outcome(
     index: usize,
-    outcome_out: *mut OutcomeGiven,
+    outcome_out: *mut COutcome,
 ) -> Status {
     // SAFETY: the caller's promise: NULL or a struct of the size it says.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
-    reading(out, |out, report| {
-        out.set(OutcomeGiven::of(report.outcomes.get(index)?));
+    read_last_error(out, |out, error| {
+        out.set(COutcome::of(error.outcomes.get(index)?));
         Some(())
     })
 }
