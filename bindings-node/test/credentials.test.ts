@@ -151,5 +151,5 @@ test('a loss names the refused login', async () => {
 test('wrong options are named', () => {
   const of = (options: object) => () => new Client(memory(), options)
   assert.throws(of({ credentials: 'secret' }), /credentials: must be a function/)
-  assert.throws(of({ passwordFile: join(folder, 'none') }), /passwordFile: is no path of a file/)
+  assert.throws(of({ passwordFile: join(folder, 'none') }), /passwordFile: file not found/)
 })

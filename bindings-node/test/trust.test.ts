@@ -52,7 +52,7 @@ async function lockWith(variables: Record<string, string>): Promise<string> {
 }
 
 test('a CA from any of the environment variables is trusted', async () => {
-  assert.match(await lockWith({}), /signed by nobody we trust/)
+  assert.match(await lockWith({}), /not signed by a trusted CA/)
   assert.match(await lockWith({ SSL_CERT_FILE: file }), /^locked/)
   assert.match(await lockWith({ NODE_EXTRA_CA_CERTS: file }), /^locked/)
   const directories = [join(directory, 'empty'), directory].join(delimiter)
@@ -78,5 +78,5 @@ test('the Redlock adapter checks the certificate against the servername of its c
     await (await redlock.acquire(['name'], 10_000)).release()
   }
   await lock('localhost')
-  await assert.rejects(lock('other.test'), (error) => inspect(error).includes('another name'))
+  await assert.rejects(lock('other.test'), (error) => inspect(error).includes('does not match'))
 })

@@ -135,7 +135,7 @@ def raises(_: CredentialsRequest) -> Credentials:
         (gives_another_class, "the function must give Credentials, gave dict"),
         (gives_another_argument, "unexpected keyword argument 'username'"),
         (gives_another_type, "the function gave wrong Credentials: password: must be a str, is bytes"),
-        (gives_no_password, "neither password nor certificate was given"),
+        (gives_no_password, "neither a password nor a certificate"),
     ],
 )
 def test_what_is_no_answer_is_named_and_logged_once(
@@ -181,7 +181,7 @@ def test_wrong_options_are_named(tmp_path: Path) -> None:
 
     with pytest.raises(InvalidArgumentError, match="credentials: must be a plain function"):
         Client(["memory://"], credentials=credentials)  # type: ignore[arg-type]
-    with pytest.raises(ValueError, match="password_file: is no path of a file"):
+    with pytest.raises(ValueError, match="password_file: file not found"):
         Client(["memory://"], password_file=tmp_path / "none")
     with pytest.raises(InvalidArgumentError, match="user_file: must be a str or a path"):
         Client(["memory://"], user_file=7)  # type: ignore[arg-type]

@@ -70,7 +70,7 @@ test('a name that is not known is called that', async (t) => {
   const client = new Client([`redis://localhost:${port}`])
   const { nodes } = await client.health()
   await client.close()
-  assert.match(JSON.stringify(nodes), /the host's name is not known/)
+  assert.match(JSON.stringify(nodes), /the host name was not found in DNS/)
 })
 
 test('the engine does not run in the context of the request that needs it first', () => {

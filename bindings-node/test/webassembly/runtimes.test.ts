@@ -66,7 +66,7 @@ for (const [name, flags, engine] of [
     )
     const [trusted, unverified, unknown, misnamed] = JSON.parse(stdout) as string[]
     assert.deepEqual([trusted, unverified], ['webassembly', 'webassembly'])
-    assert.match(unknown ?? '', /give its authority as tlsCaPem/)
+    assert.match(unknown ?? '', /Set tlsCaPem to the CA's certificate/)
     assert.match(misnamed ?? '', /certificate/)
   })
 

@@ -37,7 +37,7 @@ test('a server is believed by its authority, its name, or not at all', async () 
   assert.equal(await lock(`rediss://127.0.0.1:${port}`, { tlsCaPem }), '')
   assert.equal(await lock(`rediss://localhost:${port}`, { tlsCaPem }), '')
   assert.equal(await lock(`rediss://127.0.0.1:${port}`, { tlsVerify: false }), '')
-  assert.match(await lock(`rediss://127.0.0.1:${port}`, {}), /give its authority as tlsCaPem/)
+  assert.match(await lock(`rediss://127.0.0.1:${port}`, {}), /Set tlsCaPem to the CA's certificate/)
   assert.match(await lock(`redis://127.0.0.1:${port}`, {}), /begin the URL with rediss:/)
 })
 

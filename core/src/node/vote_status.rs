@@ -17,8 +17,8 @@ use crate::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, Rene
 use crate::types::{Entropy, Ttl, random_hex};
 
 /// The error message for a server process that reappears after another process had replaced it at the same address.
-pub(crate) const ALTERNATING_SERVERS: &str = "several servers take turns behind this address and write the same data, as active replicas do: \
-                           they cannot keep locks; name one of them";
+pub(crate) const ALTERNATING_SERVERS: &str = "several writable servers alternate behind this address, as active \
+                                              replicas do, so locks are not safe there. Use the address of one server";
 
 /// Whether a node may vote, according to the restart marker that its current connection last read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,7 +145,7 @@ impl VoteStatus {
     /// loses its data, this marker determines how long that node has to wait.
     fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
         let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
-        let why = "the node has not taken note of the ttl";
+        let why = "the node's restart marker has not recorded this lock's TTL yet, so its vote does not count";
         (ttl.as_millis() > known).then(|| Fault::refused(FaultClass::Guarded, why))
     }
 
@@ -165,13 +165,15 @@ impl VoteStatus {
             VoteStatus::Marked(marker) if !self.is_unsettled() => {
                 let seconds = marker.left_ms.div_ceil(1000);
                 let why = format!(
-                    "the node came back without its data and does not vote for {seconds} s"
+                    "the node may have lost its locks in a restart or failover, so it \
+                     does not vote for another {seconds} s"
                 );
                 Fault::refused(FaultClass::Guarded, why)
             }
             _ => Fault::refused(
                 FaultClass::Guarded,
-                "the node was found without its data, and the other nodes are not all heard yet",
+                "the node is new or may have lost its locks, so it does not vote \
+                 until the other nodes have been checked",
             ),
         })
     }
@@ -204,7 +206,7 @@ impl MarkerConfig {
         }
     }
 
-    /// Returns the longest TTL among this client's leases that may not have expired yet, or the default TTL if longer.
+    /// Returns the maximum TTL among this client's leases that may not have expired yet, or the default TTL if longer.
     pub fn ttl_max(&self) -> Ttl {
         self.ttl_max_at(Instant::now())
     }
@@ -355,7 +357,7 @@ mod tests {
             assert_eq!(
                 status.rejection(&Command::Info),
                 None,
-                "others may be asked"
+                "commands that do not vote are allowed"
             );
             let counted = status.filter_result(&extend, Ok(Reply::Extended(Vec::new())));
             match class {

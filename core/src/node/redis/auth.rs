@@ -128,7 +128,7 @@ impl Authenticator {
             });
             let late = || {
                 credentials_unavailable(
-                    "the files of logins and certificates cannot be read in time",
+                    "could not read the credential and certificate files within connect_timeout",
                 )
             };
             let read = timeout(self.config.settings.connect_timeout, reading).await;
@@ -148,22 +148,26 @@ impl Authenticator {
             Ok(Some(provided)) => provided,
             Ok(None) => {
                 return Err(credentials_unavailable(
-                    "credentials: none were given: the function failed, or has none now",
+                    "credentials: the provider failed or returned nothing",
                 ));
             }
-            Err(_) => return Err(credentials_unavailable("credentials: no answer in 10 s")),
+            Err(_) => {
+                return Err(credentials_unavailable(
+                    "credentials: the provider did not return within 10 s",
+                ));
+            }
         };
         if let Some(why) = provided.failure {
             return Err(credentials_unavailable(format!("credentials: {why}")));
         }
         if provided.login.password.as_deref() == Some("") {
             return Err(credentials_unavailable(
-                "credentials: an empty password was given",
+                "credentials: the provider returned an empty password",
             ));
         }
         if provided.login.password.is_none() && provided.client_certificate.is_none() {
             return Err(credentials_unavailable(
-                "credentials: neither password nor certificate was given",
+                "credentials: the provider returned neither a password nor a certificate",
             ));
         }
         login.user = provided.login.user.or(login.user);
@@ -211,8 +215,12 @@ pub fn check_identity(
     tls: &TlsSettings,
     nodes: &[NodeAddress],
 ) -> Result<()> {
-    let conflict =
-        |option: &str, other: &str| Error::config(option, format!("give it or {other}, not both"));
+    let conflict = |option: &str, other: &str| {
+        Error::config(
+            option,
+            format!("set either this option or {other}, not both"),
+        )
+    };
     for (pem, file) in PEM_FILES {
         let is_set = match pem {
             "tls_ca_pem" => tls.ca_pem.is_some(),
@@ -254,8 +262,10 @@ pub fn check_urls(sources: &SecretSources, nodes: &[NodeAddress]) -> Result<()> 
         for (option, is_named, what) in of_url {
             if let Some(option) = option.filter(|_| is_named) {
                 let address = node.to_string();
-                let why =
-                    format!("the URL of {address:?} names {what}, too: take one of them away");
+                let why = format!(
+                    "the URL of {address:?} also contains {what}. Remove it from \
+                             the URL, or unset this option"
+                );
                 return Err(Error::config(option, why));
             }
         }
@@ -405,7 +415,7 @@ impl SecretFile {
             return Err(self.error("is empty"));
         }
         if line.contains(['\n', '\r']) {
-            return Err(self.error("holds more than one line"));
+            return Err(self.error("contains more than one line"));
         }
         let within = |mark: char| line.strip_prefix(mark)?.strip_suffix(mark);
         let line = within('"').or_else(|| within('\'')).unwrap_or(line);
@@ -439,13 +449,12 @@ impl SecretFile {
             Ok((read_limited(file, bytes_max)?.into(), is_regular))
         };
         read().map_err(|error| match error.kind() {
-            io::ErrorKind::PermissionDenied => self.error("may not be read by this user"),
-            io::ErrorKind::IsADirectory => self.error("is a folder"),
+            io::ErrorKind::PermissionDenied => self.error("cannot be read: permission denied"),
+            io::ErrorKind::IsADirectory => self.error("is a directory"),
             io::ErrorKind::FileTooLarge => self.error(&format!("cannot be used: {error}")),
             kind if self.path.exists() => self.error(&format!("cannot be read: {kind}")),
             _ if self.may_be_secret() => {
-                let why =
-                    "is no path of a file that is there: give the path, not what is in the file";
+                let why = "file not found. Pass the path to the file, not its contents";
                 Error::config(self.option, why)
             }
             _ => self.error("does not exist"),
@@ -576,7 +585,7 @@ impl AuthRefresh {
     fn failed(&mut self, fault: &Fault) {
         tracing::info!(
             target: "quorlock::node", node = %self.auth.config.display_address, class = fault.class.name(),
-            detail = %fault.detail, "no new login"
+            detail = %fault.detail, "could not refresh the credentials"
         );
         self.schedule_after(REFRESH_PAUSE_MIN);
     }

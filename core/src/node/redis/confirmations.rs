@@ -129,7 +129,8 @@ impl Confirmations {
             .filter(|deadline| *deadline <= now)
             .map(|_| {
                 let why = format!(
-                    "fewer than {} replicas had it in time (min_replicas)",
+                    "fewer than {} replicas acknowledged the write in time (min_replicas). Check \
+                     the replicas, or increase node_timeout",
                     self.min_replicas
                 );
                 Fault::unresolved(FaultClass::Operator, why)
@@ -166,8 +167,10 @@ impl Confirmations {
         match value {
             RespValue::Int(count) if count >= min_replicas => None,
             RespValue::Int(count) => {
-                let why =
-                    format!("{count} of {min_replicas} replicas had it in time (min_replicas)");
+                let why = format!(
+                    "only {count} of {min_replicas} replicas acknowledged the write in time \
+                             (min_replicas). Check the replicas, or increase node_timeout"
+                );
                 Some(Fault::unresolved(FaultClass::Operator, why))
             }
             RespValue::Error(code, text) => Some(Fault {
@@ -175,7 +178,7 @@ impl Confirmations {
                 ..classify(&code, &text)
             }),
             _ => {
-                let why = "the reply is no number of replicas";
+                let why = "invalid reply to WAIT";
                 Some(Fault::unresolved(FaultClass::Protocol, why))
             }
         }

@@ -101,7 +101,8 @@ impl Connection {
                 let fault = if too_old {
                     classify("NOPROTO", "")
                 } else if is_login && login.password.as_ref().is_none_or(String::is_empty) {
-                    let why = "the server asks for a password, and none was given";
+                    let why = "the server requires a password, but none is set. Add it to the URL, or set \
+                               password_file";
                     Fault::refused(FaultClass::Permission, why)
                 } else {
                     hello_failed(classify(&code, &text))
@@ -341,7 +342,8 @@ fn disconnected() -> Fault {
 fn protocol_violation() -> Fault {
     Fault::unresolved(
         FaultClass::Protocol,
-        "the server sent what no server may send",
+        "the server sent an invalid, oversized or unexpected reply. Check that the \
+         address is that of a Redis or Valkey server",
     )
 }
 
@@ -385,7 +387,7 @@ mod tests {
             let mut connection = Connection::new(Box::new(near), String::new(), Box::new(|_| {}));
             connection.expected_replies = 8;
             for piece in text.chunks(piece) {
-                far.write_all(piece).await.expect("room");
+                far.write_all(piece).await.expect("buffer space");
                 let _ = poll_fn(|cx| Poll::Ready(connection.poll_replies(cx))).await;
             }
             let (okay, nil, int) = (RespValue::Okay, RespValue::Nil, RespValue::Int);
@@ -401,9 +403,9 @@ mod tests {
             ];
             let received: Vec<RespValue> = std::iter::from_fn(|| connection.next_reply()).collect();
             assert_eq!(received, expected, "in pieces of {piece}");
-            far.write_all(b":1\r\n").await.expect("room");
+            far.write_all(b":1\r\n").await.expect("buffer space");
             let unasked = poll_fn(|cx| connection.poll_replies(cx)).await;
-            assert_eq!(unasked, Err(protocol_violation()), "nobody asked for it");
+            assert_eq!(unasked, Err(protocol_violation()), "an unsolicited reply");
         }
     }
 }

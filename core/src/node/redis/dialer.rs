@@ -20,11 +20,12 @@ use crate::config::{Endpoint, Login, Target, TlsSettings};
 use crate::error::{Fault, FaultClass};
 use crate::node::redis::auth::{Authenticator, Identity};
 use crate::node::redis::connection::{Connection, Stream};
-use crate::node::redis::faults::{announced, connect_timed_out, of_primary, slow_lookup};
+use crate::node::redis::faults::{
+    announced, connect_timed_out, of_primary, slow_lookup, timed_out, wrong_server_name,
+};
 use crate::node::redis::sentinel::{Primary, Sentinels};
 use crate::node::redis::settings::NodeConfig;
-use crate::node::redis::transport::TcpStream;
-use crate::node::redis::transport::{Resolver, Tls, TlsFailure, connect};
+use crate::node::redis::transport::{Resolver, TcpStream, Tls, TlsFailure, connect};
 use crate::platform::connect_to_path;
 use crate::protocol::{Encoded, RespValue, waiter_number};
 
@@ -71,7 +72,7 @@ impl Dialer {
             }
             Target::Unix { path } => {
                 let connected = async { connect_to_path(path).await.map_err(|e| unreachable(&e)) };
-                let stream = within(limit, "no connection in time", connected).await?;
+                let stream = within(limit, "timed out connecting", connected).await?;
                 (
                     Box::new(stream) as Box<dyn Stream>,
                     LocalAddr::Unix(path.clone()),
@@ -80,7 +81,7 @@ impl Dialer {
             Target::Memory { .. } | Target::Cluster { .. } => {
                 return Err(Fault::refused(
                     FaultClass::Unsupported,
-                    "not the address of a server",
+                    "the URL does not refer to a single server",
                 ));
             }
         };
@@ -100,7 +101,8 @@ impl Dialer {
             return Ok((Box::new(stream), local_addr));
         };
         let name = self.config.address.tls_name(at);
-        let message = "no end of the TLS handshake in time";
+        let expected_name = name.host;
+        let message = "timed out during the TLS handshake";
         let mut handshake = pin!(within(limit, message, tls.handshake(name, stream)));
         // A plain-text server may read the TLS hello as an incomplete command and never reply. Probe for that if the
         // handshake is slow.
@@ -116,6 +118,11 @@ impl Dialer {
             Err(fault) if fault.detail == TlsFailure::NoTls.message() => {
                 Err(self.probe_for_plain_text(at).await.unwrap_or(fault))
             }
+            Err(fault)
+                if fault.detail == TlsFailure::OtherName.message() && expected_name != at.host =>
+            {
+                Err(wrong_server_name(expected_name))
+            }
             Err(mut fault) => {
                 if fault.detail == TlsFailure::Unknown.message()
                     && let Some(problems) = self.config.settings.sources.machine_cas.problems()
@@ -130,12 +137,13 @@ impl Dialer {
     /// Resolves the host name and tries its addresses in order. The remaining time is split evenly among the remaining
     /// addresses, so that one unreachable address cannot use all of `connect_timeout`.
     pub(super) async fn connect_tcp(&self, at: &Endpoint) -> Result<TcpStream, Fault> {
-        let deadline = Instant::now() + self.config.settings.connect_timeout;
+        let limit = self.config.settings.connect_timeout;
+        let deadline = Instant::now() + limit;
         let unknown = |detail| Fault::refused(FaultClass::Unreachable, detail);
         let addresses = timeout_at(deadline, self.resolver.addresses(at)).await;
         let addresses = addresses.map_err(|_| slow_lookup())?.map_err(unknown)?;
-        let was_slow = Instant::now() + self.config.settings.connect_timeout / 2 > deadline;
-        let mut last = unknown("the host's name has no address");
+        let was_slow = Instant::now() + limit / 2 > deadline;
+        let mut last = unknown("the DNS lookup of the host name returned no address");
         for (index, address) in addresses.iter().enumerate() {
             let left = deadline.saturating_duration_since(Instant::now());
             let share = left / u32::try_from(addresses.len() - index).unwrap_or(u32::MAX);
@@ -143,11 +151,11 @@ impl Dialer {
                 Ok(Ok(stream)) => return Ok(stream),
                 // In WebAssembly the host runtime resolves the name while it connects.
                 Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-                    last = unknown("the host's name is not known");
+                    last = unknown("the host name was not found in DNS");
                 }
                 Ok(Err(error)) => last = unreachable(&error),
                 Err(_) if was_slow => last = slow_lookup(),
-                Err(_) => last = connect_timed_out(at),
+                Err(_) => last = connect_timed_out(at, limit),
             }
         }
         Err(last)
@@ -163,18 +171,13 @@ impl Dialer {
     ) -> Result<RespValue, Fault> {
         let (stream, _) = self.connect_to(at, tls).await?;
         let mut connection = Connection::new(stream, String::new(), Box::new(|_| {}));
-        let check = async {
+        let exchange = async {
             connection.log_in(login).await?;
-            let mut exchange = connection.exchange(std::slice::from_ref(command)).await?;
-            Ok(exchange.pop().unwrap_or(RespValue::Other))
+            let mut replies = connection.exchange(std::slice::from_ref(command)).await?;
+            Ok(replies.pop().unwrap_or(RespValue::Other))
         };
-        let reply = within(
-            self.config.settings.connect_timeout,
-            "no answer in time",
-            check,
-        )
-        .await;
-        match reply {
+        let limit = self.config.settings.connect_timeout;
+        match within(limit, "timed out waiting for a reply", exchange).await {
             Err(fault) if tls.is_none() => Err(self.probe_for_tls(at, fault).await),
             reply => reply,
         }
@@ -195,7 +198,7 @@ impl Dialer {
         Connection::new(stream, channel, Box::new(on_message))
     }
 
-    /// Returns a fault that names the correct scheme if the port replies in plain text. Call this when TLS fails or hangs.
+    /// Returns a fault that names the correct scheme if the port replies in plain text. Used if TLS fails or hangs.
     async fn probe_for_plain_text(&self, at: &Endpoint) -> Option<Fault> {
         let exchange = async {
             let mut stream = self.connect_tcp(at).await.ok()?;
@@ -210,7 +213,7 @@ impl Dialer {
         let is_wrong = self.tls_probe.is_wrong(check).await;
         is_wrong.then(|| {
             wrong_scheme(
-                "the port speaks no TLS",
+                "the port does not use TLS",
                 &self.config.address.target,
                 at,
                 false,
@@ -236,11 +239,16 @@ impl Dialer {
                 .await
         };
         let check = async {
-            let spoken = timeout(self.config.settings.connect_timeout, exchange).await;
-            matches!(spoken, Ok(Some(true)))
+            let uses_tls = timeout(self.config.settings.connect_timeout, exchange).await;
+            matches!(uses_tls, Ok(Some(true)))
         };
         match self.tls_probe.is_wrong(check).await {
-            true => wrong_scheme("the port speaks TLS", &self.config.address.target, at, true),
+            true => wrong_scheme(
+                "the port requires TLS",
+                &self.config.address.target,
+                at,
+                true,
+            ),
             false => fault,
         }
     }
@@ -249,7 +257,7 @@ impl Dialer {
     pub(super) fn still_connecting(&self) -> Fault {
         let fault = match self.resolver.is_busy() {
             true => slow_lookup(),
-            false => Fault::refused(FaultClass::Timeout, "no connection in time"),
+            false => Fault::refused(FaultClass::Timeout, "timed out waiting for the connection"),
         };
         match self.sentinels.primary() {
             Some(Ok(primary)) => of_primary(&primary.at, fault),
@@ -295,7 +303,7 @@ impl LocalAddr {
     }
 }
 
-/// Runs one phase of connecting. Fails with the message `late` if the phase takes longer than `bound`.
+/// Runs one phase of connecting. Fails with `message` if the phase takes longer than `limit`, the `connect_timeout`.
 pub(super) async fn within<T>(
     limit: Duration,
     message: &'static str,
@@ -303,20 +311,21 @@ pub(super) async fn within<T>(
 ) -> Result<T, Fault> {
     match timeout(limit, phase).await {
         Ok(result) => result,
-        Err(_) => Err(Fault::refused(FaultClass::Timeout, message)),
+        Err(_) => Err(timed_out(message, limit)),
     }
 }
 
+/// Converts the error of a failed `connect` call to a fault.
 fn unreachable(error: &io::Error) -> Fault {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, NetworkUnreachable, NotFound, PermissionDenied,
     };
     let detail = match error.kind() {
         ConnectionRefused => "connection refused",
-        NotFound => "there is no such socket",
-        PermissionDenied => "no permission to connect",
+        NotFound => "the Unix socket does not exist",
+        PermissionDenied => "permission denied while connecting",
         HostUnreachable | NetworkUnreachable => "no route to the host",
-        _ => "no connection can be made",
+        _ => "could not connect",
     };
     Fault::refused(FaultClass::Unreachable, detail)
 }
@@ -343,12 +352,12 @@ impl TlsProbe {
     }
 }
 
+/// Returns a fault that starts with `what` and names the URL scheme to use. `tls` is whether the port uses TLS.
 fn wrong_scheme(what: &str, target: &Target, at: &Endpoint, tls: bool) -> Fault {
     let scheme = match (target, tls) {
         // The sentinels match the URL's scheme, but the primary does not. No scheme would work.
         (Target::Sentinel { sentinels, .. }, _) if !sentinels.contains(at) => {
-            let why = "the primary that the sentinels name speaks no TLS, and rediss+sentinel:// is for groups in \
-                       which all do";
+            let why = "the sentinels use TLS, but their primary does not. rediss+sentinel:// requires TLS on both";
             return Fault::refused(FaultClass::Tls, why);
         }
         (Target::Sentinel { .. }, false) => "redis+sentinel://",

@@ -67,7 +67,7 @@ async fn connect_cluster(
 ) -> (ClusterNode, Pin<Box<dyn Future<Output = ()> + Send>>) {
     tracing::info!(
         target: "quorlock::node", node = %config.display_address, grouping = ?kind,
-        "several servers"
+        "detected a cluster"
     );
     state.send_replace(ConnectionState::Connecting);
     let mut changes = state.subscribe();

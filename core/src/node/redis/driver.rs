@@ -26,7 +26,7 @@ use crate::node::redis::backoff::{Backoff, Pause};
 use crate::node::redis::client_kill::ClientInfo;
 use crate::node::redis::dialer::Dialer;
 use crate::node::redis::faults::{
-    cancelled, closed, ends_connection, replaced, stalled, unresponsive,
+    cancelled, closed, ends_connection, reconnecting, replaced, stalled, unresponsive,
 };
 use crate::node::redis::handshake::Handshake;
 use crate::node::redis::latency::LatencyTracker;
@@ -201,9 +201,9 @@ impl Driver {
                 Pause::Long(pause) => {
                     tracing::debug!(
                         target: "quorlock::node", node = %self.dialer.config.display_address,
-                        class = fault.class.name(), delay = ?pause, "next dial"
+                        class = fault.class.name(), delay = ?pause, "reconnect scheduled"
                     );
-                    self.wait_to_reconnect(pause, &fault).await;
+                    self.wait_to_reconnect(pause, &reconnecting(&fault)).await;
                     Duration::ZERO
                 }
             };
@@ -280,7 +280,7 @@ impl Driver {
         let (now, mut completions) = (Instant::now(), Completions::default());
         let expired_fault = || match &*self.state.borrow() {
             // The previous attempt's error is more useful than "still connecting".
-            ConnectionState::Down(fault) => fault.clone(),
+            ConnectionState::Down(fault) => reconnecting(fault),
             _ => self.dialer.still_connecting(),
         };
         let mut send_queue = self.send_queue.lock();
@@ -637,7 +637,7 @@ impl Drop for Driver {
     }
 }
 
-/// Fails those of the last `count` queued commands that would create state on the server. A stalled server could run
+/// Fails each of the last `unseen` queued commands if it creates state on the server. A stalled server could run
 /// them long after their callers have timed out.
 fn reject_stalled(
     queue: &mut VecDeque<Submission>,

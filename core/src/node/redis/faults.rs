@@ -3,6 +3,8 @@
 //! A fault records whether the command may have run. `Fault::refused` means that it certainly did not.
 //! `Fault::unresolved` means that it may have, so the caller has to clean up.
 
+use std::time::Duration;
+
 use crate::config::Endpoint;
 use crate::error::{Fault, FaultClass};
 
@@ -28,30 +30,39 @@ pub(super) fn in_flight(end: &Fault) -> Fault {
         },
         _ => Fault::unresolved(
             FaultClass::Disconnected,
-            "the connection ended before the reply",
+            "the connection closed before the reply arrived",
         ),
     }
 }
 
 /// Returns the fault for a connection that now leads to a different server process.
 pub(super) fn replaced() -> Fault {
-    let why = "another server has taken the node's place behind the connection";
+    let why = "the connection now leads to a different server, for example after a failover behind a proxy";
     Fault::unresolved(FaultClass::Disconnected, why)
 }
 
 /// Returns the fault for a command that was cancelled before it was sent.
 pub(super) fn cancelled() -> Fault {
-    Fault::refused(FaultClass::Timeout, "given up before it was sent")
+    Fault::refused(
+        FaultClass::Timeout,
+        "the command was cancelled before it was sent",
+    )
 }
 
 /// Returns the fault for a command that is not sent because the server is not replying and might run it much later.
 pub(super) fn stalled() -> Fault {
-    Fault::refused(FaultClass::Stalled, "an older command is unanswered")
+    Fault::refused(
+        FaultClass::Stalled,
+        "the command was not sent, because the server has not replied to an earlier one",
+    )
 }
 
 /// Returns the fault for a connection that is closed because the server stopped replying.
 pub(super) fn unresponsive() -> Fault {
-    Fault::unresolved(FaultClass::Timeout, "the server fell silent")
+    Fault::unresolved(
+        FaultClass::Timeout,
+        "the server stopped replying, so the connection was closed",
+    )
 }
 
 /// Returns the fault for a command that was not sent because the client was closed.
@@ -59,22 +70,47 @@ pub(super) fn closed() -> Fault {
     Fault::refused(FaultClass::Closed, "the client was closed")
 }
 
-/// Returns the fault for a DNS lookup that used up most of `connect_timeout`.
+/// Returns the fault for a DNS lookup that took most of `connect_timeout`.
 pub(super) fn slow_lookup() -> Fault {
     let why = "the DNS lookup of the host name took too long. Check the name servers, or increase connect_timeout";
     Fault::refused(FaultClass::Timeout, why)
 }
 
 /// Returns the error for a connection attempt to `at` that timed out.
-pub(super) fn connect_timed_out(at: &Endpoint) -> Fault {
+pub(super) fn connect_timed_out(at: &Endpoint, limit: Duration) -> Fault {
     // In WebAssembly the host runtime looks up the name as part of connecting.
     let includes_lookup =
         cfg!(target_family = "wasm") && at.host.parse::<std::net::IpAddr>().is_err();
     let why = match includes_lookup {
-        true => "no connection in time, including the DNS lookup of the host name",
-        false => "no connection in time",
+        true => "timed out connecting, including the DNS lookup of the host name",
+        false => "timed out connecting",
     };
-    Fault::refused(FaultClass::Timeout, why)
+    timed_out(why, limit)
+}
+
+/// Returns the fault for a phase of connecting that exceeded `limit`, the `connect_timeout`.
+pub(super) fn timed_out(why: &str, limit: Duration) -> Fault {
+    let detail = format!("{why} (connect_timeout is {limit:?})");
+    Fault::refused(FaultClass::Timeout, detail)
+}
+
+/// Returns the fault for a command that fails while the node reconnects, given the `previous` failure. A timeout is
+/// labelled as an earlier one, because this command may not have waited at all.
+pub(super) fn reconnecting(previous: &Fault) -> Fault {
+    let mut fault = previous.clone();
+    if fault.class == FaultClass::Timeout {
+        fault.detail = format!("reconnecting after an earlier failure: {}", fault.detail).into();
+    }
+    fault
+}
+
+/// Returns the fault for a certificate that does not match `name`, which the URL sets as the TLS server name.
+pub(super) fn wrong_server_name(name: &str) -> Fault {
+    let why = format!(
+        "the server's certificate does not match {name:?}, the TLS server name in the URL. Set \
+         ?tls_server_name=NAME to a name in the certificate's subjectAltName, or remove the parameter"
+    );
+    Fault::refused(FaultClass::Tls, why)
 }
 
 /// Names the primary in an error about connecting to it. Its address is not in the URL.
@@ -93,5 +129,20 @@ pub(super) fn announced(who: &str, at: &Endpoint, advice: &str, fault: Fault) ->
     Fault {
         detail: detail.into(),
         ..fault
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_timeout_is_labelled_and_names_its_limit() {
+        let timeout = timed_out("timed out connecting", Duration::from_millis(500));
+        assert_eq!(
+            reconnecting(&timeout).detail,
+            "reconnecting after an earlier failure: timed out connecting (connect_timeout is 500ms)"
+        );
+        assert_eq!(reconnecting(&closed()), closed());
     }
 }

@@ -83,8 +83,7 @@ pub(super) async fn run_handshake(
     let (hello_info, tag) = (parse_hello(login)?, config.settings.tag());
     match hello_info.mode.as_deref() {
         Some("sentinel") => {
-            let why =
-                "the server is a sentinel: name its primary by redis+sentinel://host,host/name";
+            let why = "the server is a sentinel. To use its primary, write the URL as redis+sentinel://host,host/name";
             return Err(Fault::refused(FaultClass::Topology, why));
         }
         Some("cluster") if tag.is_none() => {
@@ -232,8 +231,8 @@ pub(super) async fn run_handshake(
     commands.extend(server_id.recheck_commands());
     let mut second_replies = connection.exchange(&commands).await?;
     if is_subscribe_only && matches!(second_replies.first(), Some(RespValue::Error(..))) {
-        let why = "the server takes nothing else on a subscribed connection, and the user may not leave the channel: add \
-                   +unsubscribe to its rules";
+        let why = "the server rejects commands on a subscribed connection, and the Redis user may not run \
+                   UNSUBSCRIBE. Add +unsubscribe to the user's ACL";
         return Err(Fault::refused(FaultClass::Permission, why));
     }
     check_routing(&second_replies[routing_from..routing_end])?;
@@ -343,7 +342,8 @@ fn check_select(reply: &RespValue) -> Result<(), Fault> {
     match reply {
         RespValue::Okay => Ok(()),
         RespValue::Error(code, _) if code == "NOPERM" => {
-            let why = "NOPERM: the URL names a database, which takes +select in the user's rules";
+            let why = "NOPERM: the URL selects a database, but the Redis user may not run \
+                       SELECT. Add +select to the user's ACL";
             Err(Fault::refused(FaultClass::Permission, why))
         }
         RespValue::Error(code, text) => Err(never_ran(classify(code, text))),
@@ -412,7 +412,8 @@ fn parse_probe(reply: &RespValue) -> Result<Capabilities, Fault> {
             let fault = never_ran(classify(code, text));
             let by_command = text.contains("permissions to run");
             if code == "NOPERM" && text.contains("key") && !by_command {
-                let why = "the user's key patterns do not cover the key prefix";
+                let why = "the Redis user's ACL key patterns do not cover the key prefix. \
+                           Allow these keys, or change key_prefix";
                 return Err(Fault::refused(FaultClass::Permission, why));
             }
             match fault.class {
@@ -484,7 +485,7 @@ fn parse_vote_status(
         Err(fault) => VoteStatus::MarkerUnreadable(fault),
         Ok(_) => VoteStatus::MarkerUnreadable(Fault::refused(
             FaultClass::Protocol,
-            "the reply is no marker",
+            "invalid reply to the restart marker check",
         )),
     }
 }
@@ -508,11 +509,12 @@ pub(super) async fn check_wait_allowed(
     let fault = classify(&code, &text);
     Err(match fault.class {
         FaultClass::Permission => {
-            let why = "min_replicas needs WAIT, which this user may not use (+wait)";
+            let why = "min_replicas needs WAIT, which the Redis user may not run. Add +wait to the user's ACL";
             Fault::refused(FaultClass::Permission, why)
         }
         FaultClass::Unsupported | FaultClass::Unknown => {
-            let why = "min_replicas needs WAIT, which the server or the service does not have";
+            let why = "min_replicas needs WAIT, which this server does not support. \
+                       Remove min_replicas from the URL";
             Fault::refused(FaultClass::Unsupported, why)
         }
         _ => fault,

@@ -130,7 +130,10 @@ mod tests {
         let late = Duration::from_secs(1);
         for at in 0..9 {
             let at = began + Duration::from_secs(20 + at);
-            assert!(!tracker.record(&Command::Info, late, at), "it has no vote");
+            assert!(
+                !tracker.record(&Command::Info, late, at),
+                "INFO is not a vote"
+            );
         }
     }
 }

@@ -76,7 +76,7 @@ pub(super) struct InFlight {
     last_marker_check: Option<LastMarkerCheck>,
     pub(super) confirmations: Confirmations,
     /// Set when a different server is detected behind the connection. No more commands are sent. The connection closes
-    /// only after all replies have arrived, so that none of its commands can run after those of the next connection.
+    /// only after all replies have arrived, so that none of its commands can run after the next connection's.
     pub(super) outdated: Option<Fault>,
     pub(super) auth_refresh: AuthRefresh,
     /// Whether the driver's timeout timer is running. If not, a caller that writes a command must wake the driver.

@@ -24,9 +24,9 @@ pub(super) struct Violation(&'static str);
 
 impl Violation {
     /// The server sent more replies than it received commands.
-    pub(super) const UNSOLICITED: Violation = Violation("a reply nobody asked for");
+    pub(super) const UNSOLICITED: Violation = Violation("unsolicited reply");
     /// The reply has valid framing, but the parser rejected it.
-    pub(super) const UNPARSABLE: Violation = Violation("an unreadable reply");
+    pub(super) const UNPARSABLE: Violation = Violation("unparsable reply");
 }
 
 impl fmt::Display for Violation {
@@ -208,7 +208,7 @@ impl Scanner {
                     Ok(false)
                 }
                 (true, b'\n') => Ok(true),
-                _ => Err(Violation("bulk string without its end")),
+                _ => Err(Violation("unterminated bulk string")),
             },
             State::Bulk { .. } | State::Skipped { .. } => Err(Violation("unreachable state")),
         }

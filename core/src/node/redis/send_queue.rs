@@ -193,7 +193,7 @@ impl QueueState {
     /// Closes the connection and fails its unanswered commands. `end` is the cause, or `None` if the node was closed.
     pub(super) fn end_connection(&mut self, end: &Option<Fault>, completions: &mut Completions) {
         let closed = || {
-            let why = "the client was closed before the reply";
+            let why = "the client was closed before the reply arrived";
             Fault::unresolved(FaultClass::Closed, why)
         };
         self.is_batched = false;

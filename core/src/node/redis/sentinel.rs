@@ -208,7 +208,7 @@ impl View {
         let mut results = self.0.iter().filter_map(|sentinel| sentinel.named.as_ref());
         match results.find_map(|result| result.as_ref().err()) {
             Some(fault) => Fault {
-                detail: format!("of a sentinel: {}", fault.detail).into(),
+                detail: format!("sentinel error: {}", fault.detail).into(),
                 may_have_run: false,
                 ..fault.clone()
             },
@@ -297,19 +297,30 @@ pub(super) fn endpoint(reply: &RespValue) -> Result<Endpoint, Fault> {
     match reply {
         RespValue::List(fields) => match &fields[..] {
             [RespValue::Bytes(host), RespValue::Bytes(port)] => parse_endpoint(host, port)
-                .ok_or_else(|| fault(FaultClass::Protocol, "it names no address")),
-            _ => Err(fault(FaultClass::Protocol, "it names no address")),
+                .ok_or_else(|| {
+                    fault(
+                        FaultClass::Protocol,
+                        "invalid reply to SENTINEL GET-MASTER-ADDR-BY-NAME",
+                    )
+                }),
+            _ => Err(fault(
+                FaultClass::Protocol,
+                "invalid reply to SENTINEL GET-MASTER-ADDR-BY-NAME",
+            )),
         },
         RespValue::Nil => Err(fault(
             FaultClass::Topology,
-            "it watches no primary of this name",
+            "no primary with this name is monitored. Check the name at the end of the URL",
         )),
         RespValue::Error(_, text) if text.starts_with("unknown command") => Err(fault(
             FaultClass::Topology,
-            "it is a server and no sentinel; name a server itself by redis://host",
+            "this address is a Redis server, not a sentinel. To use it directly, write the URL as redis://host",
         )),
         RespValue::Error(code, text) => Err(classify(code, text)),
-        _ => Err(fault(FaultClass::Protocol, "it names no address")),
+        _ => Err(fault(
+            FaultClass::Protocol,
+            "invalid reply to SENTINEL GET-MASTER-ADDR-BY-NAME",
+        )),
     }
 }
 

@@ -43,7 +43,7 @@ const POLL_SUBSCRIBED: Duration = Duration::from_millis(250);
 /// the 100 ms that a sentinel takes at least from starting a failover to promoting a replica.
 const POLL_FAST: Duration = Duration::from_millis(50);
 
-/// The longest time for which an overdue poll delays replies from the primary.
+/// The maximum time for which an overdue poll delays replies from the primary.
 const REPLY_WAIT: Duration = Duration::from_millis(40);
 
 /// Watches one sentinel.

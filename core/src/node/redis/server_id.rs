@@ -341,7 +341,10 @@ mod tests {
         assert!(by_id.is_unchanged(&[bytes(SERVER)]));
         assert!(!by_id.is_unchanged(&[bytes("run_id:abd\r\n")]));
         let refused = RespValue::Error("NOPERM".to_owned(), String::new());
-        assert!(!by_id.is_unchanged(&[refused]), "nobody says that it is");
+        assert!(
+            !by_id.is_unchanged(&[refused]),
+            "a denied check confirms nothing"
+        );
         let by_replication = server_id("", "master_replid:abc\r\n");
         assert!(by_replication.is_unchanged(&[bytes("master_replid:abc\r\n")]));
         assert!(!by_replication.is_unchanged(&[bytes("master_replid:f\r\n")]));

@@ -88,7 +88,7 @@ async fn establish(
             && dialer.config.address.is_group()
             && handshake.info.role.as_deref() == Some("slave")
         {
-            let why = "the server that should be the primary is a replica";
+            let why = "the announced primary is a replica. A failover may be in progress";
             return Err(Fault::refused(FaultClass::Transient, why));
         }
         if matches!(outcome, HandshakeOutcome::Server(_)) {

@@ -116,6 +116,6 @@ async fn subscribe(dialer: &Dialer) -> Result<Connection, Fault> {
             _ => Ok(connection),
         }
     };
-    let message = "no subscription in time";
+    let message = "timed out subscribing to the wake-up channel";
     within(dialer.config.settings.connect_timeout, message, subscribed).await
 }

@@ -217,7 +217,7 @@ fn a_certificate_for_the_host_of_the_url_does_for_the_servers_of_its_group() {
                 .expect("held"),
             false => {
                 let error = taken.expect_err("it is for nobody here");
-                assert!(error.to_string().contains("for another name"), "{error}");
+                assert!(error.to_string().contains("does not match"), "{error}");
                 continue;
             }
         };

@@ -294,12 +294,12 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
         (
             patient().password_file(folder.path()),
             "password_file",
-            "is a folder",
+            "is a directory",
         ),
         (
             patient().tls_ca_file(&file),
             "tls_ca_file",
-            "holds no certificate",
+            "contains no certificate",
         ),
         (
             patient().tls_key_file(&file),
@@ -340,22 +340,22 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
 async fn a_function_that_gives_nothing_of_use_is_named() {
     let servers = Servers::start(1, ServerKind::Valkey);
     let given = [
-        (None, "credentials: none were given"),
+        (None, "credentials: the provider failed"),
         (
             Some(Credentials::new()),
-            "credentials: neither password nor certificate",
+            "credentials: the provider returned neither a password nor a certificate",
         ),
         (
             Some(Credentials::new().user("canary")),
-            "credentials: neither password nor certificate",
+            "credentials: the provider returned neither a password nor a certificate",
         ),
         (
             Some(Credentials::new().password("")),
-            "credentials: an empty password",
+            "credentials: the provider returned an empty password",
         ),
         (
             Some(Credentials::new().certificate("canary", "canary")),
-            "credentials: tls_cert_pem: holds no certificate",
+            "credentials: tls_cert_pem: contains no certificate",
         ),
     ];
     for (credentials, why) in given {

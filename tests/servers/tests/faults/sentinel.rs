@@ -144,7 +144,7 @@ fn a_node_needs_a_majority_of_sentinels_that_know_its_name() {
     };
     assert_eq!(fault.class, FaultClass::Topology, "{error}");
     assert!(
-        fault.detail.contains("watches no primary of this name"),
+        fault.detail.contains("no primary with this name"),
         "{error}"
     );
 

@@ -284,9 +284,6 @@ fn a_cluster_that_is_none_is_named() {
             .mutex("a")
             .acquire(within(300))
             .expect_err("no cluster");
-        assert!(
-            error.to_string().contains("no member of a cluster"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("not in cluster mode"), "{error}");
     }
 }

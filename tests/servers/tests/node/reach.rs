@@ -58,7 +58,7 @@ async fn a_primary_is_found_by_sentinels_with_a_password_of_their_own() {
         let keys = primary.command(&["DBSIZE"]).int();
         assert_eq!(keys, Some(0), "not in database 0");
         let refused = Driven::to(&url("three")).down(FaultClass::Permission).await;
-        assert!(refused.detail.starts_with("of a sentinel: "), "{refused}");
+        assert!(refused.detail.starts_with("sentinel error: "), "{refused}");
     }
 }
 

@@ -19,7 +19,8 @@ async fn certificate_is_checked_against_the_server_name_instead_of_the_host() {
     let other = terminator(authority.acceptor("127.0.0.1", 2100), server.addr()).await;
     let node = connect(&format!("{other}{option}"));
     let fault = node.down(FaultClass::Tls).await;
-    assert!(fault.detail.contains("another name"), "{fault}");
+    let cause = "does not match \"cache.test\", the TLS server name in the URL";
+    assert!(fault.detail.contains(cause), "{fault}");
 }
 
 #[tokio::test]

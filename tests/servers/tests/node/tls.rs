@@ -155,17 +155,17 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         (
             &other,
             trusting(Some(authority.pem())),
-            "the server's certificate is for another name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME to the URL",
+            "the server's certificate does not match the host name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME to the URL",
         ),
         (
             &good,
             trusting(None),
-            "the server's certificate is signed by nobody we trust: give its authority as tls_ca_pem",
+            "the server's certificate is not signed by a trusted CA. Set tls_ca_pem to the CA's certificate",
         ),
         (
             &good,
             trusting(Some(Authority::new().pem())),
-            "the server's certificate is signed by nobody we trust: give its authority as tls_ca_pem",
+            "the server's certificate is not signed by a trusted CA. Set tls_ca_pem to the CA's certificate",
         ),
         (
             &good,
@@ -184,7 +184,8 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         .await;
     let others = trusting(Some(Authority::new().pem()));
     let fault = Driven::with(&own, others).down(FaultClass::Tls).await;
-    let detail = "the server's certificate is that of an authority: give the same as tls_ca_pem";
+    let detail =
+        "the server presents a CA certificate as its own. Set tls_ca_pem to that certificate";
     assert!(fault.detail.starts_with(detail), "{fault}");
     let careless = NodeOptions {
         tls: TlsSettings {
@@ -279,7 +280,10 @@ async fn certificates_that_are_renewed_in_their_files_are_taken() {
     };
     let node = Driven::with(&url, options);
     let fault = node.down(FaultClass::Tls).await;
-    assert!(fault.detail.contains("nobody we trust"), "{fault}");
+    assert!(
+        fault.detail.contains("not signed by a trusted CA"),
+        "{fault}"
+    );
     write(&new, identity(&old));
     node.link(
         |link| matches!(link, ConnectionState::Down(fault) if fault.detail.contains("accept the client")),
@@ -336,10 +340,7 @@ async fn old_protocols_and_plain_servers_are_told_apart() {
         .greeting(Action::send("-ERR hello\r\n"))
         .start();
     let details = [
-        (
-            old.url(),
-            "the server offers no protocol version we use (TLS 1.2 or 1.3)",
-        ),
+        (old.url(), "the server supports neither TLS 1.2 nor TLS 1.3"),
         (plain.url(), NO_TLS),
     ];
     for (url, detail) in details {
@@ -348,7 +349,7 @@ async fn old_protocols_and_plain_servers_are_told_apart() {
     }
 }
 
-const NO_TLS: &str = "the port speaks no TLS: begin the URL with redis://";
+const NO_TLS: &str = "the port does not use TLS: begin the URL with redis://";
 
 #[tokio::test]
 async fn the_scheme_that_fits_the_port_is_named() {
@@ -365,7 +366,7 @@ async fn the_scheme_that_fits_the_port_is_named() {
     let acceptor = Authority::new().acceptor("127.0.0.1", 2100);
     let door = terminator(acceptor, server.addr()).await;
     let node = Driven::to(&door.replace("rediss:", "redis:"));
-    let named = "the port speaks TLS: begin the URL with rediss://";
+    let named = "the port requires TLS: begin the URL with rediss://";
     assert_eq!(node.down(FaultClass::Tls).await.detail, named);
     let sentinels = door.replace("rediss:", "redis+sentinel:") + "/main";
     let fault = Driven::to(&sentinels).down(FaultClass::Tls).await;

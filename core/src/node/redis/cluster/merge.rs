@@ -406,7 +406,7 @@ mod tests {
         let both = combine_states(&[up(true), up(false), down()], 7, false);
         let capabilities = both.capabilities().expect("up");
         assert!(capabilities.scripts && !capabilities.queue);
-        assert_eq!(both.degradation(), None, "it was let go");
+        assert_eq!(both.degradation(), None, "a closed shard is not down");
         let silent = ConnectionState::Down(unresponsive());
         let half = combine_states(&[up(true), silent], 7, true);
         assert!(matches!(

@@ -214,7 +214,8 @@ fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
 fn cross_slot() -> Fault {
     Fault::refused(
         FaultClass::Topology,
-        "CROSSSLOT: in a cluster, several names need a common {tag}, and one name may have no } without a tag",
+        "CROSSSLOT: the lock's keys are in different cluster slots. Give all its names the same \
+         {tag}. A name without a tag must not contain }",
     )
 }
 

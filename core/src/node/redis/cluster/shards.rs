@@ -108,7 +108,7 @@ impl Shards {
 
     /// Returns the fault for a command whose slot has no known owner.
     pub(super) fn no_route(&self) -> Fault {
-        let why = "no server of the cluster is known for the key's slot";
+        let why = "no server in the cluster is known to own the key's slot";
         let unknown = || Fault::refused(FaultClass::Unreachable, why);
         self.topology().fault.clone().unwrap_or_else(unknown)
     }
@@ -132,7 +132,7 @@ impl Shards {
         match next {
             Some((node, next)) => node.submit(next.into_submission()),
             None => {
-                let why = "the key's slot is on its way to another server of the cluster";
+                let why = "the key's slot is being migrated to another server in the cluster";
                 routed.respond(Err(Fault::refused(FaultClass::Transient, why)));
             }
         }
@@ -454,7 +454,7 @@ impl Listener for RoutedCommand {
             Ok(Reply::Redirected(redirect)) => self.shards.redirect(self, redirect),
             // The shard was closed because it lost its slots. The client is still open, so report a disconnect.
             Err(fault) if fault.class == FaultClass::Closed && !self.shards.is_closed() => {
-                let why = "the server has no part in the cluster any more";
+                let why = "the server no longer owns any slots in the cluster";
                 self.respond(Err(Fault {
                     class: FaultClass::Disconnected,
                     detail: why.into(),

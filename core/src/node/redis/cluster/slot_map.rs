@@ -124,21 +124,21 @@ fn resolve_ranges(reports: &[(Vec<ReportedRange>, &Endpoint)]) -> Option<Vec<Slo
 
 /// Parses a reply to `CLUSTER SLOTS`.
 fn parse_slots(reply: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
-    let invalid = || Fault::refused(FaultClass::Protocol, "the reply tells no slots");
+    let invalid = || Fault::refused(FaultClass::Protocol, "invalid reply to CLUSTER SLOTS");
     let list = match reply {
         RespValue::List(list) => list,
         // Matches "cluster" and Dragonfly's "Cluster".
         RespValue::Error(_, text) if text.contains("luster") && text.contains("disabled") => {
-            let why = "the server is no member of a cluster; name it by redis://host";
+            let why = "the server is not in cluster mode. Write the URL as redis://host";
             return Err(Fault::refused(FaultClass::Topology, why));
         }
         RespValue::Error(_, text) if text.starts_with("unknown command") => {
-            let why = "the server knows no clusters; name it by redis://host, and a sentinel by \
-                       redis+sentinel://host,host/name";
+            let why = "the server does not support the CLUSTER command. Write the URL as redis://host, or for \
+                       a sentinel as redis+sentinel://host,host/name";
             return Err(Fault::refused(FaultClass::Topology, why));
         }
         RespValue::Error(code, _) if code == "NOPERM" => {
-            let why = "NOPERM: a cluster takes +cluster|slots in the user's rules";
+            let why = "NOPERM: the Redis user may not run CLUSTER SLOTS. Add +cluster|slots to the user's ACL";
             return Err(Fault::refused(FaultClass::Permission, why));
         }
         RespValue::Error(code, text) => return Err(classify(code, text)),
@@ -147,7 +147,7 @@ fn parse_slots(reply: &RespValue) -> Result<Vec<ReportedRange>, Fault> {
     let reported: Option<Vec<ReportedRange>> = list.iter().map(parse_range).collect();
     match reported {
         Some(reported) if reported.is_empty() => {
-            let why = "no server of the cluster has slots yet";
+            let why = "no server in the cluster has slots yet";
             Err(Fault::refused(FaultClass::Transient, why))
         }
         reported => reported.ok_or_else(invalid),
@@ -273,11 +273,11 @@ mod tests {
         assert_eq!(with(bytes("m"), &["ip", "10.0.0.2"]), hosts("m"));
         assert_eq!(with(bytes("?"), &["ip", "10.0.0.2"]), hosts("10.0.0.2"));
         assert_eq!(with(bytes("?"), &["ip", "", "hostname", "m"]), hosts("m"));
-        assert_eq!(with(bytes("?"), &[]), None, "others have to tell");
+        assert_eq!(with(bytes("?"), &[]), None, "needs another reply");
         assert_eq!(
             with(RespValue::Nil, &["ip", "10.0.0.2"]),
             hosts("a"),
-            "as it was asked"
+            "the queried host"
         );
         assert_eq!(with(bytes(""), &[]), hosts("a"));
         let (unknown, known) = (

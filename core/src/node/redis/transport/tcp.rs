@@ -85,19 +85,19 @@ async fn system_lookup(of: Endpoint, stack_bytes: usize) -> Addresses {
     match run_on_thread("quorlock-names", stack_bytes, resolve).await {
         Some(Ok(found)) => Ok(found.collect()),
         Some(Err(error)) => Err(describe_lookup_error(&error)),
-        None => Err("the system has no thread to look up the host's name"),
+        None => Err("could not start a thread for the DNS lookup"),
     }
 }
 
 fn describe_lookup_error(error: &io::Error) -> &'static str {
-    // The texts of EAI_AGAIN in glibc and musl. The standard library does not expose the code.
+    // The messages for EAI_AGAIN in glibc and musl. The standard library does not expose the code.
     let text = error.to_string();
     let is_temporary = text.contains("Temporary failure") || text.contains("Try again");
     // Resolver errors have no OS error code, so a code means that a system call failed.
     match error.raw_os_error() {
-        Some(_) => "the system could not look up the host's name",
+        Some(_) => "the DNS lookup of the host name failed with a system error",
         None if is_temporary => "the DNS lookup of the host name failed: no name server replied",
-        None => "the host's name is not known",
+        None => "the host name was not found in DNS",
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(calls.load(Ordering::Relaxed), 1);
         assert_eq!(resolve("a").await, Ok(vec![address]));
         assert_eq!(resolve("a").await, Ok(vec![address]));
-        assert_eq!(calls.load(Ordering::Relaxed), 2, "afresh");
+        assert_eq!(calls.load(Ordering::Relaxed), 2, "results are not cached");
     }
 
     #[tokio::test]
@@ -154,7 +154,7 @@ mod tests {
         assert!(unknown.is_err());
         // No system can allocate a stack of this size.
         let refused = system_lookup(at("localhost"), usize::MAX / 4).await;
-        let message = "the system has no thread to look up the host's name";
+        let message = "could not start a thread for the DNS lookup";
         assert_eq!(refused, Err(message));
     }
 }

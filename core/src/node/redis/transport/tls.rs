@@ -83,7 +83,7 @@ impl Tls {
                 WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
             let webpki = webpki
                 .build()
-                .map_err(|_| fault("no authority is trusted"))?;
+                .map_err(|_| fault("no trusted CA certificates were found"))?;
             let names = hosts
                 .iter()
                 .filter_map(|host| ServerName::try_from(host.clone()).ok());
@@ -143,7 +143,7 @@ impl Tls {
             false => self.connector_for_any_name(),
         };
         let name = ServerName::try_from(name.host.to_owned())
-            .map_err(|_| fault("the host's name cannot stand in a certificate"))?;
+            .map_err(|_| fault("the host name is not a valid TLS server name"))?;
         connector
             .connect(name, NoSigpipe(stream))
             .await
@@ -551,7 +551,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("bound")).await;
         let mut stream = NoSigpipe(stream.expect("connected"));
-        drop(listener.accept().await.expect("somebody"));
+        drop(listener.accept().await.expect("a connection"));
         let pieces = [IoSlice::new(b"a"), IoSlice::new(b"b")];
         while stream.write_vectored(&pieces).await.is_ok() {
             tokio::task::yield_now().await;
@@ -565,15 +565,18 @@ mod tests {
         const BROKEN: &str = "-----BEGIN CERTIFICATE-----\n????\n-----END CERTIFICATE-----\n";
         const EMPTY: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let cases = [
-            ([Some(""), None, None], "tls_ca_pem: holds no certificate"),
+            (
+                [Some(""), None, None],
+                "tls_ca_pem: contains no certificate",
+            ),
             (
                 [Some("hello"), None, None],
-                "tls_ca_pem: holds no certificate",
+                "tls_ca_pem: contains no certificate",
             ),
             ([Some(BROKEN), None, None], "tls_ca_pem: is not valid PEM"),
             (
                 [Some(EMPTY), None, None],
-                "tls_ca_pem: holds a certificate that cannot be used",
+                "tls_ca_pem: contains a malformed or unsupported certificate",
             ),
             (
                 [None, Some(EMPTY), None],
@@ -585,11 +588,11 @@ mod tests {
             ),
             (
                 [None, Some("hello"), Some("secret")],
-                "tls_cert_pem: holds no certificate",
+                "tls_cert_pem: contains no certificate",
             ),
             (
                 [None, Some(EMPTY), Some("secret")],
-                "tls_key_pem: holds no private key that can be read; an encrypted one has to be decrypted first",
+                "tls_key_pem: contains no readable private key. If the key is encrypted, decrypt it first",
             ),
         ];
         for ([ca, cert, key], message) in cases {

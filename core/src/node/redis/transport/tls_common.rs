@@ -53,15 +53,15 @@ pub enum TlsFailure {
 impl TlsFailure {
     pub(in crate::node::redis) const fn message(self) -> &'static str {
         match self {
-            TlsFailure::Ended => "the connection ended during the TLS handshake",
+            TlsFailure::Ended => "the connection closed during the TLS handshake",
             TlsFailure::Expired => "the server's certificate has expired",
             TlsFailure::NotValidYet => "the server's certificate is not valid yet",
             TlsFailure::Unknown => {
-                "the server's certificate is signed by nobody we trust: give its authority as tls_ca_pem"
+                "the server's certificate is not signed by a trusted CA. Set tls_ca_pem to the CA's certificate"
             }
             TlsFailure::OtherName => {
-                "the server's certificate is for another name. Behind a tunnel or a CNAME, add ?tls_server_name=NAME \
-                 to the URL"
+                "the server's certificate does not match the host name. Behind a tunnel or a \
+                 CNAME, add ?tls_server_name=NAME to the URL"
             }
             TlsFailure::NoAltName => {
                 "the server's certificate has no subjectAltName, and its common name (CN) is not used. Issue a \
@@ -69,23 +69,24 @@ impl TlsFailure {
             }
             TlsFailure::Revoked => "the server's certificate was revoked",
             TlsFailure::Authority => {
-                "the server's certificate is that of an authority: give the same as tls_ca_pem, or sign one for the \
-                 server with it"
+                "the server presents a CA certificate as its own. Set tls_ca_pem to that certificate, \
+                 or use the CA to issue a server certificate"
             }
             TlsFailure::OldForm => {
-                "the server's certificate is of X.509 version 1: make one with a subjectAltName, which is version 3"
+                "the server's certificate is X.509 version 1, which is not supported. Issue a \
+                 version 3 certificate with a subjectAltName"
             }
             TlsFailure::Invalid => "the server's certificate is not valid",
-            TlsFailure::Version => "the server offers no protocol version we use (TLS 1.2 or 1.3)",
-            TlsFailure::NoTls => "the server does not speak TLS on this port",
+            TlsFailure::Version => "the server supports neither TLS 1.2 nor TLS 1.3",
+            TlsFailure::NoTls => "the server does not use TLS on this port",
             TlsFailure::Wanted => {
                 "the server asks for a client certificate: set tls_cert_pem and tls_key_pem"
             }
             TlsFailure::NotAccepted => "the server does not accept the client's certificate",
             TlsFailure::MaybeWanted => {
-                "the server refused the TLS handshake; it may ask for a client certificate"
+                "the server rejected the TLS handshake. It may require a client certificate"
             }
-            TlsFailure::Refused => "the server refused the TLS session",
+            TlsFailure::Refused => "the server rejected the TLS session",
             TlsFailure::Other => "the TLS handshake failed",
         }
     }
@@ -118,8 +119,7 @@ pub(super) fn client_identity(settings: &TlsSettings) -> Result<Option<Identity>
     };
     let chain = certificates("tls_cert_pem", cert)?;
     let key = PrivateKeyDer::from_pem_slice(normalize_pem(key).as_bytes()).map_err(|_| {
-        let detail =
-            "holds no private key that can be read; an encrypted one has to be decrypted first";
+        let detail = "contains no readable private key. If the key is encrypted, decrypt it first";
         Error::config("tls_key_pem", detail)
     })?;
     Ok(Some((chain, key)))
@@ -130,14 +130,14 @@ pub(super) fn certificates(field: &'static str, pem: &str) -> Result<Vec<Certifi
     let all: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(normalize_pem(pem).as_bytes()).collect();
     match all {
-        Ok(all) if all.is_empty() => Err(Error::config(field, "holds no certificate")),
+        Ok(all) if all.is_empty() => Err(Error::config(field, "contains no certificate")),
         Ok(all) => Ok(all),
         Err(_) => Err(Error::config(field, "is not valid PEM")),
     }
 }
 
 pub(super) fn unusable(field: &'static str) -> Error {
-    Error::config(field, "holds a certificate that cannot be used")
+    Error::config(field, "contains a malformed or unsupported certificate")
 }
 
 pub(super) fn mismatched_key() -> Error {
@@ -146,5 +146,5 @@ pub(super) fn mismatched_key() -> Error {
 }
 
 pub(super) fn unsupported_key() -> Error {
-    Error::config("tls_key_pem", "is of a kind that is not supported")
+    Error::config("tls_key_pem", "has an unsupported key type or size")
 }
