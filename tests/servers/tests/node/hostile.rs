@@ -9,7 +9,7 @@ use crate::harness::{Driven, acquire, token};
 
 /// What a script's reply begins with on a good server.
 const ABLE: &str = "*5\r\n:1\r\n:1\r\n:1\r\n:1\r\n:1\r\n";
-const PROBE_MARK: &[u8] = b"Asks what this user may do here";
+const PROBE_MARK: &[u8] = b"Detects which commands the ACL allows";
 
 /// Answers the greeting well and every other script by `reply`.
 fn liar(reply: Action) -> LyingServer {
