@@ -43,7 +43,7 @@ impl KillEvidence {
         commands
     }
 
-    /// Reads the replies to [`Evidence::commands`].
+    /// Reads the replies to [`KillEvidence::commands`].
     pub(super) fn read(previous: Option<&ClientInfo>, mut next: impl FnMut() -> RespValue) -> Self {
         let run_id = run_id(&next()).map(str::to_owned);
         let published = previous.filter(|old| old.is_checked_by_channel);

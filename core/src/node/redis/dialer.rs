@@ -357,7 +357,7 @@ fn wrong_scheme(what: &str, target: &Target, at: &Endpoint, tls: bool) -> Fault 
     let scheme = match (target, tls) {
         // The sentinels match the URL's scheme, but the primary does not. No scheme would work.
         (Target::Sentinel { sentinels, .. }, _) if !sentinels.contains(at) => {
-            let why = "the sentinels use TLS, but their primary does not. rediss+sentinel:// requires TLS on both";
+            let why = "the sentinels use TLS, but the primary does not. rediss+sentinel:// requires TLS on both";
             return Fault::refused(FaultClass::Tls, why);
         }
         (Target::Sentinel { .. }, false) => "redis+sentinel://",

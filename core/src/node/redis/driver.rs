@@ -112,8 +112,10 @@ pub(super) struct Driver {
     close_deadline: Option<Instant>,
     backoff: Backoff,
     latency: LatencyTracker,
+    /// The number of the current or latest connection.
     epoch: u64,
     late_renewals: LateRenewals,
+    /// The latest connection as its server knows it, so that the next handshake can kill it.
     previous: Option<ClientInfo>,
 }
 
@@ -362,6 +364,7 @@ impl Driver {
         if self.begin_closing(state.is_closed) {
             timer.as_mut().reset(Instant::now());
         }
+        // Commands in an open batch are left for the batch to flush.
         let (queue, unseen) = match state.is_batched {
             true => (&mut VecDeque::new(), 0),
             false => (&mut state.queue, std::mem::take(&mut state.unseen)),
@@ -405,6 +408,7 @@ impl Driver {
                 }
                 continue;
             }
+            // Nothing to read. An idle connection only needs pings. Otherwise, run the timeout checks.
             let needs_timer = in_flight.is_timer_armed
                 || !in_flight.is_drained()
                 || self.close_deadline.is_some();
@@ -495,6 +499,7 @@ impl Driver {
         if self.latency.record(command, took, in_flight.last_reply) {
             self.publish_state(&in_flight.handshake);
         }
+        // Skip the reply to `ASKING`, which precedes a command that follows an `ASK` redirect.
         if command.is_asking() && !in_flight.replies.is_empty() {
             in_flight.replies.remove(0);
         }

@@ -94,6 +94,8 @@ pub(super) async fn run_handshake(
         _ => {}
     }
     let (key, channel) = (config.probe_key(), &config.settings.wake_channel);
+
+    // First round trip: the probes.
     let mut commands = Vec::new();
     if config.address.db != 0 {
         commands.push(Encoded::plain(&["SELECT", &config.address.db.to_string()]));
@@ -138,6 +140,8 @@ pub(super) async fn run_handshake(
     let sent_at = Instant::now();
     connection.expect_subscription();
     let mut replies = connection.exchange(&commands).await?.into_iter();
+
+    // Read the replies in the order of the commands above.
     let mut next = || replies.next().unwrap_or(RespValue::Other);
     let select_reply = (config.address.db != 0).then(&mut next);
     select_reply.as_ref().map_or(Ok(()), check_select)?;
@@ -204,6 +208,8 @@ pub(super) async fn run_handshake(
     capabilities.dedicated_subscriber = can_receive_wakeups && is_subscribe_only;
     capabilities.wake = can_receive_wakeups && !is_subscribe_only;
 
+    // Second round trip.
+    //
     // Commands that are still buffered on the old connection must not run after commands on this one. A plain-command
     // acquire does not check for a tombstone (the key that blocks a late acquire), so it is enabled only if the next
     // connection can kill this one.

@@ -72,6 +72,7 @@ pub(super) struct InFlight {
     /// `NOSCRIPT` would run after commands that were submitted later.
     loaded_scripts: Vec<&'static str>,
     pub(super) last_reply: Instant,
+    /// Whether the server has been silent for `stall_after`, or a `WAIT` has timed out. Cleared by the next reply.
     pub(super) stalled: bool,
     last_marker_check: Option<LastMarkerCheck>,
     pub(super) confirmations: Confirmations,

@@ -173,7 +173,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// Sends `questions`. Returns the replies, and whether they arrived within [`REPLY_WAIT`].
+    /// Sends `commands`. Returns the replies, and whether they arrived within [`REPLY_WAIT`].
     async fn poll(
         &self,
         connection: &mut Connection,

@@ -170,7 +170,7 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
         (
             &good,
             trusting(Some("no PEM".to_owned())),
-            "tls_ca_pem: holds no certificate",
+            "tls_ca_pem: contains no certificate",
         ),
     ];
     for (url, options, detail) in cases {
