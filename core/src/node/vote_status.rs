@@ -82,8 +82,8 @@ impl VoteStatus {
         self.fault()
     }
 
-    /// Returns true if the node may not vote but may run `command`: a renewal that creates no keys, after a restart or a
-    /// failover.
+    /// Returns true if the node may not vote but may run `command`: a renewal that creates no keys, after a restart or
+    /// a failover.
     pub fn renews_while_guarded(&self, command: &Command) -> bool {
         let was_restarted = |marker: &Arc<Marker>| {
             matches!(marker.state, MarkerState::Lost | MarkerState::NotVoting)

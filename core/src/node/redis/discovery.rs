@@ -21,8 +21,8 @@ use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisPipeline, Redis
 impl RedisNode {
     /// Creates a node and the future that drives it.
     ///
-    /// The node connects when the future is first polled. The future completes after [`crate::node::Node::close`], or when the node
-    /// is dropped. When a server notifies a waiter, the waiter's number is sent to `wake`.
+    /// The node connects when the future is first polled. The future completes after [`crate::node::Node::close`], or
+    /// when the node is dropped. When a server notifies a waiter, the waiter's number is sent to `wake`.
     pub fn new(
         address: NodeAddress,
         settings: RedisSettings,
