@@ -1,15 +1,18 @@
-//! `quorlock admit`: let a node vote before its time.
+//! Implements `quorlock admit`, which lets a restarted node vote immediately.
+//!
+//! A node that lost its data has forgotten its locks. The restart guard therefore excludes it from quorums until those
+//! locks must have expired. Admitting the node skips that wait for all clients.
 
 use crate::arguments::Admit;
 use crate::exit;
 use crate::failure::Failure;
 use crate::output;
 
-/// Admits it; every client counts its answers from then on.
+/// Admits the node and prints a confirmation.
 pub(crate) async fn run(arguments: Admit) -> Result<u8, Failure> {
     let client = arguments.nodes.connect(|builder| builder)?;
     client.admit(&arguments.node).await?;
-    // Its URL may hold a password, before the host or behind it.
+    // Do not print the argument: the URL may contain a password.
     output::write("the node votes\n")?;
     Ok(exit::OK)
 }

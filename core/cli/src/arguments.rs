@@ -1,4 +1,7 @@
-//! The arguments of the command, and its help.
+//! Declares the subcommands and their arguments for clap.
+//!
+//! The doc comments on subcommands and fields are the text of `--help`. Keep each to one paragraph. The connection
+//! flags that all subcommands share are in `nodes`.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -77,7 +80,7 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// What to do.
+/// A subcommand with its arguments.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run a command while holding a lock, as flock(1) does on one machine
@@ -112,7 +115,7 @@ impl Command {
     }
 }
 
-/// What to lock and how, for whatever takes a lock.
+/// The arguments that `run` and `ticket` share.
 #[derive(Args, Debug)]
 pub(crate) struct Taking {
     /// The resource to lock; with --ticket, what the ticket has to be for
@@ -159,7 +162,7 @@ pub(crate) struct Taking {
 }
 
 impl Taking {
-    /// What `quorlock inspect` shows of the holder, by whichever name it was given.
+    /// Returns the value of `--label` or its deprecated alias `--owner`. Fails if both are set.
     pub(crate) fn label(&self) -> Result<Option<String>, Failure> {
         match (&self.owner, &self.label) {
             (Some(_), Some(_)) => {
@@ -325,7 +328,7 @@ mod tests {
 
     use super::*;
 
-    /// Options of a client under another name than the library's.
+    /// The builder methods whose flag has a different name.
     const NAMED: &[(&str, &str)] = &[
         ("connect", "nodes"),
         ("tls_ca_pem", "tls-ca-file"),
@@ -335,7 +338,7 @@ mod tests {
         ("credentials_blocking", "password-command"),
     ];
 
-    /// Options of a client that the command has not, and why.
+    /// The builder methods that have no flag, each with the reason.
     const NOT_HERE: &[(&str, &str)] = &[
         (
             "local_handover",

@@ -1,4 +1,18 @@
-//! A command under its lock, from its start to its end.
+//! Supervises the command of `quorlock run` on Unix, from spawn to exit.
+//!
+//! The command runs in a separate process group. One event loop does the following:
+//!
+//! * It forwards the signals that quorlock receives to that group.
+//! * If the lock is lost or `--end-before` is reached, it sends SIGTERM, and SIGKILL after `--kill-after`. The exit
+//!   code is then 80, regardless of the command's code.
+//! * It implements job control: Ctrl+Z stops both the command and quorlock, and `fg` resumes both.
+//!
+//! A stopped quorlock cannot renew the lock. A stopped command is therefore resumed only if the lock is still held, or
+//! so that it can handle a termination signal. After a termination request, the lock is held until the whole group has
+//! exited. If the command exits on its own, its background processes keep running without the lock.
+//!
+//! The watchdog is a helper shell that kills the group if quorlock is killed. Its death also reveals a signal that was
+//! sent to every process of the service, which must not be forwarded a second time.
 
 use std::time::Duration;
 
@@ -17,19 +31,19 @@ use crate::relay::Relay;
 use crate::signals::{Signal, Signals, asks_to_end};
 use crate::terminal::Terminal;
 
-/// Why a command cannot be signalled.
+/// The explanation for `EPERM` when signalling the command.
 const OF_ANOTHER_USER: &str = "it runs as another user, whom only root may signal";
 
-/// How long a command may take to stop before we look why it does not.
+/// The delay between forwarding SIGTSTP and checking why the command has not stopped.
 const STOPS_WITHIN: Duration = Duration::from_millis(100);
 
-/// How long what the command has started may take to end before we say what we wait for.
+/// The time to wait for the command's remaining processes before printing a notice.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// When all of a group has heard of a signal.
+/// The delay before SIGCONT is repeated, for processes that were still handling the stop signal the first time.
 const HEARD_WITHIN: Duration = Duration::from_millis(100);
 
-/// Runs the command to its end, whoever brings that about.
+/// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn attend(
     guard: &Guard,
     arguments: &Run,
@@ -38,7 +52,7 @@ pub(crate) async fn attend(
     signals.listen_for_job_control().map_err(Failure::system)?;
     let hold = Hold::begin(guard, arguments);
     let mut terminal = Terminal::open();
-    // Before the command, so that whoever signals that one signals both.
+    // Start the watchdog first, so that a broadcast signal that reaches the command also reaches the watchdog.
     let companion = Companion::start();
     let child = Child::start(&arguments.command, guard, &mut terminal, companion.as_ref())?;
     let mut attendant = Attendant {
@@ -59,35 +73,35 @@ pub(crate) async fn attend(
     attendant.attend(signals).await
 }
 
-/// Whether the command has to end for want of its lock.
+/// The progress of terminating the command because its lock is lost or about to expire.
 #[derive(Clone, Copy)]
 enum Ending {
     NotYet,
-    /// It was asked to, and is killed then.
+    /// SIGTERM was sent. SIGKILL follows at this time.
     Asked(Instant),
     Killed,
 }
 
-/// The command, and all that is to be done about it.
+/// The state of the event loop.
 struct Attendant<'a> {
     hold: Hold<'a>,
     child: Child,
     companion: Option<Companion>,
     terminal: Terminal,
     relay: Relay,
-    /// The last signal that the command got from us.
+    /// The last signal that was forwarded to the command.
     passed_on: Option<Signal>,
-    /// The last signal to it or to us that asks to end.
+    /// The last SIGHUP, SIGINT, SIGQUIT or SIGTERM that quorlock received or that was broadcast.
     asked_by: Option<Signal>,
-    /// The key that ended it.
+    /// The signal of the terminal key that killed the command.
     key: Option<Signal>,
-    /// Somebody wants it to end.
+    /// True if a signal requested termination, so the lock must be held until the whole group has exited.
     is_asked_to_end: bool,
     is_lost: bool,
     ending: Ending,
-    /// When to look whether it has stopped.
+    /// The time at which to check whether SIGTSTP has stopped the command.
     stops_by: Option<Instant>,
-    /// When to let its group go on once more.
+    /// The time at which to send SIGCONT again.
     goes_on_by: Option<Instant>,
 }
 
@@ -120,7 +134,7 @@ impl Attendant<'_> {
         };
         let may_be_done = self.hold.may_be_done(code);
         if !self.is_asked_to_end && (may_be_done || self.child.has_group()) {
-            // What ended the command may be on its way to us as well.
+            // The command may have exited because of a broadcast signal that has not reached quorlock yet.
             if let Ok(signal) = timeout(GROUP_POLL, signals.next()).await {
                 self.came(signal);
             }
@@ -128,7 +142,7 @@ impl Attendant<'_> {
         if self.is_asked_to_end {
             self.outlast_group(signals).await;
         }
-        // What the command left in the background goes on, also if we are killed from here on.
+        // Stop the watchdog, so that it does not kill the command's background processes when quorlock exits.
         self.companion = None;
         self.terminal.take_back();
         let limit = match self.ending {
@@ -149,8 +163,9 @@ impl Attendant<'_> {
         Ok(Ended::with(exit::LOST))
     }
 
-    /// Keeps the lock for what the command has started, and what may take longer to end than the command itself:
-    /// a shell is gone at once, the program that it was waiting for may write its data first.
+    /// Holds the lock until the rest of the process group has exited, or the lock is lost or about to expire.
+    ///
+    /// A shell script exits immediately on SIGTERM, while the program that it started may still be saving its data.
     async fn outlast_group(&mut self, signals: &mut Signals) {
         let lost = self.hold.guard.lost();
         tokio::pin!(lost);
@@ -174,7 +189,7 @@ impl Attendant<'_> {
         }
     }
 
-    /// The next time at which something is to be done.
+    /// Returns the earliest pending deadline.
     fn next_alarm(&self) -> Option<Instant> {
         let kill_at = match self.ending {
             Ending::Asked(at) => Some(at),
@@ -190,19 +205,20 @@ impl Attendant<'_> {
         alarms.into_iter().flatten().min()
     }
 
+    /// Performs the actions whose deadlines have passed.
     fn on_time(&mut self, now: Instant) {
         let is_due = |at: &mut Instant| *at <= now;
         self.pass_on_due(now);
         if self.stops_by.take_if(is_due).is_some() {
             match self.child.state() {
-                // A shell waits in the kernel for a program that it is about to start, and that one was
-                // stopped before it began.
+                // Uninterruptible sleep: a shell is blocked in `vfork`, and its child was stopped before `exec`.
+                // Resume the group, and then try to stop it again.
                 Some('D') => {
                     self.child.signal(Signal::SIGCONT);
                     self.child.signal(Signal::SIGTSTP);
                     self.stops_by = Some(now + STOPS_WITHIN);
                 }
-                // It stood still before the key was pressed.
+                // The command was already stopped, so `waitpid` reports no new stop.
                 Some('T') => self.stopped(Signal::SIGTSTP),
                 _ => {}
             }
@@ -218,14 +234,14 @@ impl Attendant<'_> {
         }
     }
 
-    /// We got a signal, which may be for the command.
+    /// Queues a signal that quorlock received for forwarding.
     fn came(&mut self, signal: Signal) {
         self.asked_to_end(signal);
         self.relay
             .came(signal, Instant::now(), self.companion.is_some());
     }
 
-    /// Takes note of a signal that the command has got or is about to get, if it is one of those.
+    /// Records `signal` if it is a termination request.
     fn asked_to_end(&mut self, signal: Signal) {
         self.is_asked_to_end |= ends_for_good(signal);
         if asks_to_end(signal) {
@@ -233,6 +249,7 @@ impl Attendant<'_> {
         }
     }
 
+    /// Forwards the queued signals that are due. Delays them while the watchdog is dying, which indicates a broadcast.
     fn pass_on_due(&mut self, now: Instant) {
         while let Some(signal) = self.relay.take(now) {
             if self.companion.as_ref().is_some_and(Companion::is_ending) {
@@ -245,7 +262,7 @@ impl Attendant<'_> {
 
     fn pass_on(&mut self, signal: Signal, now: Instant) {
         if signal == Signal::SIGCONT {
-            // Without its lock it goes on only to end.
+            // Do not resume the command without its lock. The loss handler resumes it after sending SIGTERM.
             if self.hold.guard.is_held() {
                 self.child.signal(signal);
             }
@@ -254,7 +271,7 @@ impl Attendant<'_> {
         let is_reached = self.child.signal(signal);
         self.passed_on = Some(signal);
         if asks_to_end(signal) {
-            // What is stopped hears of no signal but this one.
+            // A stopped process handles the signal only after it is resumed.
             self.child.signal(Signal::SIGCONT);
         }
         if signal == Signal::SIGTSTP {
@@ -265,7 +282,8 @@ impl Attendant<'_> {
         }
     }
 
-    /// Another process than the command has ended; a signal that ended the companion went to all.
+    /// Handles the exit of a child other than the command. If a signal killed the watchdog, treats the signal as a
+    /// broadcast and starts a new watchdog.
     fn other_ended(&mut self, pid: Pid, signal: Option<Signal>) {
         let is_companion = |own: &mut Companion| own.has_ended(pid);
         if self.companion.take_if(is_companion).is_none() {
@@ -285,39 +303,39 @@ impl Attendant<'_> {
         }
     }
 
-    /// The command stands still: it wants the terminal, or the user wants the shell back.
+    /// Handles a stop of the command. Gives it the terminal if it needs the terminal, or stops quorlock for Ctrl+Z.
     fn stopped(&mut self, signal: Signal) {
         self.stops_by = None;
         let group = self.child.group();
         let is_handed = match signal {
             Signal::SIGTTIN | Signal::SIGTTOU => self.terminal.hand_to(group),
             Signal::SIGTSTP => false,
-            // Programs such as `top` catch these signals, set the terminal back, and then stop themselves
-            // for good: by the stop key if they have the terminal, else because they want it.
+            // Programs such as `top` catch the stop signals, restore the terminal, and then send themselves SIGSTOP.
+            // The cause was Ctrl+Z if they own the terminal. Otherwise they need the terminal.
             _ if self.terminal.is_with(group) && self.child.catches(Signal::SIGTSTP) => false,
             _ if self.child.catches(Signal::SIGTTOU) && self.terminal.hand_to(group) => true,
-            // Somebody stopped the command alone and will let it go on: it keeps its lock, and the keys
-            // are for us meanwhile.
+            // Another process stopped only the command. Keep renewing the lock, and take the terminal back so that
+            // Ctrl+C still works.
             _ => return self.terminal.take_back(),
         };
         if !is_handed {
             self.terminal.stop_ourselves(group);
         }
-        // Others of the group may be about to stop themselves.
+        // Other processes in the group may stop themselves after the first SIGCONT.
         self.goes_on_by = Some(Instant::now() + HEARD_WITHIN);
-        // We may have been away for longer than the ttl.
+        // quorlock may have been stopped for longer than the TTL.
         if self.hold.guard.is_held() {
             self.child.signal(Signal::SIGCONT);
         }
     }
 
-    /// When `--end-before` is reached, if nothing changes.
+    /// Returns the deadline for `--end-before`, unless termination has already begun.
     fn end_early_at(&self, now: Instant) -> Option<Instant> {
         let is_open = matches!(self.ending, Ending::NotYet);
         is_open.then(|| self.hold.end_early_at(now)).flatten()
     }
 
-    /// The lock is still ours, and the command is to end before it is not.
+    /// Begins termination for `--end-before`, while the lock is still held.
     fn end_early(&mut self, now: Instant) {
         self.end(&self.hold.why_early(now));
     }
@@ -326,13 +344,13 @@ impl Attendant<'_> {
         self.is_lost = true;
         match self.ending {
             Ending::NotYet => self.end(&self.hold.why_lost(loss)),
-            // It has had its time, and the next holder may begin.
+            // `--end-before` already gave the command its grace period, and the next holder can start now.
             Ending::Asked(_) => self.kill(),
             Ending::Killed => {}
         }
     }
 
-    /// Asks the command to end.
+    /// Sends SIGTERM, prints the reason, and schedules SIGKILL.
     fn end(&mut self, why: &str) {
         let resource = self.hold.guard.resource();
         if self.child.terminate() {
@@ -355,7 +373,7 @@ impl Attendant<'_> {
     }
 }
 
-/// Whether a signal is meant to end whoever gets it; SIGHUP makes many services read their configuration.
+/// Returns true for SIGINT, SIGQUIT and SIGTERM. SIGHUP is excluded, because many services reload on SIGHUP.
 fn ends_for_good(signal: Signal) -> bool {
     asks_to_end(signal) && signal != Signal::SIGHUP
 }

@@ -1,4 +1,7 @@
-//! `quorlock bench`: how fast these nodes give locks out and take them back.
+//! Implements `quorlock bench`, which measures acquire and release latency and throughput on the user's nodes.
+//!
+//! There are two phases, one with a single worker and one with `--concurrency` workers. Each worker uses a separate
+//! lock, so the results do not include contention.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,16 +15,16 @@ use crate::failure::Failure;
 use crate::output;
 use crate::table::{row, table};
 
-/// How long to wait for nodes that do not answer: nobody else has these locks.
+/// The acquire timeout. The locks are uncontended, so it only limits the wait for unavailable nodes.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// Measures one call after the other, then many at once, each on a resource of its own.
+/// Runs both phases and prints the results.
 pub(crate) async fn run(arguments: Bench) -> Result<u8, Failure> {
     let client = arguments
         .nodes
         .connect(|builder| builder.owner("quorlock bench").wait(WAIT))?;
     let span = Duration::from_secs(arguments.seconds);
-    // A name of this run: two of them do not meet.
+    // A unique name keeps concurrent benchmarks from contending.
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -30,7 +33,7 @@ pub(crate) async fn run(arguments: Bench) -> Result<u8, Failure> {
     for workers in [1, arguments.concurrency] {
         parts.push(part(&client, &name, workers, span).await?);
     }
-    // Keys of failed calls are cleaned up meanwhile.
+    // Closing removes the keys that failed calls left behind.
     client.close(Duration::from_secs(1)).await?;
     if arguments.json {
         output::write_json(&parts, false)?;
@@ -40,7 +43,7 @@ pub(crate) async fn run(arguments: Bench) -> Result<u8, Failure> {
     Ok(exit::OK)
 }
 
-/// What one part measured.
+/// The results of one phase. The field names are part of the JSON output.
 #[derive(Serialize)]
 struct Part {
     workers: u64,
@@ -59,7 +62,7 @@ struct Percentiles {
     max: f64,
 }
 
-/// The spans of one worker's calls, and what failed.
+/// The latencies and failures of one worker, or of all workers combined.
 #[derive(Default)]
 struct Tally {
     acquire: Vec<Duration>,
@@ -68,6 +71,7 @@ struct Tally {
     last_error: Option<Error>,
 }
 
+/// Runs `workers` concurrent workers for `duration`. Fails only if no lock was both acquired and released.
 async fn part(client: &Client, name: &str, workers: u64, span: Duration) -> Result<Part, Failure> {
     let begun = Instant::now();
     let running: Vec<_> = (0..workers)
@@ -102,7 +106,7 @@ async fn part(client: &Client, name: &str, workers: u64, span: Duration) -> Resu
 
 async fn work(mutex: quorlock::Mutex, until: Instant) -> Tally {
     let mut tally = Tally::default();
-    // At least once, so that there is something to tell.
+    // Make at least one attempt, so that there is a result or an error to report.
     while tally.acquire.is_empty() && tally.failed == 0 || Instant::now() < until {
         let begun = Instant::now();
         let acquired = mutex.acquire(()).await;
@@ -153,7 +157,7 @@ fn shown(parts: &[Part]) -> String {
                 format!("{:.0}", part.locks_per_second),
                 part.failed.to_string(),
             ];
-            // Once per part.
+            // Show the totals only in the first row of each phase.
             let numbers = numbers.map(|number| {
                 if call == "acquire" {
                     number

@@ -1,4 +1,6 @@
-//! Certificates for TLS, by the names that all languages have for them and by the command's older ones.
+//! The flags for TLS certificate files and their deprecated aliases.
+//!
+//! Each alias is a separate hidden argument rather than a clap alias, because it also has an environment variable.
 
 use std::path::PathBuf;
 
@@ -9,7 +11,7 @@ use crate::exit;
 use crate::failure::Failure;
 use crate::text;
 
-/// Options that name certificates.
+/// The paths of the TLS certificate and key files.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Certificates {
     /// PEM certificates to trust for rediss:// beside the built-in ones
@@ -48,7 +50,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// `builder` with the files that were named.
+    /// Sets the files on `builder`. Fails if both a flag and its deprecated alias are set.
     pub(crate) fn set(&self, mut builder: ClientBuilder) -> Result<ClientBuilder, Failure> {
         type Sets = fn(ClientBuilder, PathBuf) -> ClientBuilder;
         type Given<'a> = (&'a str, &'a Option<PathBuf>);

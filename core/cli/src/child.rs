@@ -1,4 +1,8 @@
-//! The command under the lock: one process group, watched until it ends.
+//! Spawns, signals and reaps the command of `quorlock run` on Unix. `supervisor` decides when to do so.
+//!
+//! The command leads a new process group, so that signals also reach the processes that it starts. This module calls
+//! `waitpid` for any child, because it must also see stops, the watchdog's exit, and orphans that quorlock inherits as
+//! a subreaper or as PID 1.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -23,55 +27,55 @@ use crate::failure::Failure;
 use crate::terminal::{Terminal, give};
 use crate::unix;
 
-/// How often a group without its leader is looked at.
+/// The interval for polling whether a process group still exists after its leader has exited.
 pub(crate) const GROUP_POLL: Duration = Duration::from_millis(20);
 
-/// How long killed processes may take to be gone.
+/// The maximum time to wait for processes to exit after SIGKILL.
 const KILLED_WITHIN: Duration = Duration::from_millis(200);
 
 /// A running command.
 pub(crate) struct Child {
-    /// Of the command, and of its group.
+    /// The command's process ID, which is also its process group ID.
     pid: Pid,
     changes: unix::Signal,
 }
 
-/// What happened to the command, or to another process that is ours to wait for.
+/// A state change of a child process, as reported by `waitpid`.
 pub(crate) enum Change {
-    /// The command ended with this code.
+    /// The command exited with this code.
     Exited(u8),
-    /// The command was ended by this signal.
+    /// The command was killed by this signal.
     Killed(Signal),
     /// The command was stopped by this signal.
     Stopped(Signal),
-    /// Another process ended, by a signal or not.
+    /// Another child exited. The second field is the signal that killed it, if any.
     Other(Pid, Option<Signal>),
 }
 
-/// What became of a group that was asked to end.
+/// The processes that remain after the group was terminated.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Rest {
-    /// Nothing of it is left, or it is being killed.
+    /// All processes have exited or have been sent SIGKILL.
     Nothing,
-    /// Processes of other users, which we may not signal.
+    /// Processes of other users remain, which quorlock has no permission to signal.
     OfOthers,
 }
 
 impl Child {
-    /// Starts `command`, which can find out what it holds.
+    /// Spawns `command` in a new process group.
     ///
-    /// To be called on the main thread: where the system can do so, it ends the command with the
-    /// thread that started it, so that it does not go on when nobody renews the lock.
+    /// Call this on the main thread. Linux kills the command when the spawning thread exits, so that the command cannot
+    /// continue after renewal has stopped.
     pub(crate) fn start(
         command: &[OsString],
         guard: &Guard,
         terminal: &mut Terminal,
         companion: Option<&Companion>,
     ) -> Result<Child, Failure> {
-        // What the command has started comes to us when its own parent has ended, so that we know when it has, too.
+        // Inherit orphaned descendants in order to reap them. A zombie would keep the process group in existence.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
-        // Before there is a child, so that no change is missed.
+        // Subscribe before spawning, so that no SIGCHLD is missed.
         let changes = unix::signal(Signal::SIGCHLD).map_err(Failure::system)?;
         let mut command = under(guard, command)?;
         command.process_group(0);
@@ -96,15 +100,14 @@ impl Child {
         })
     }
 
-    /// Its process group, whose number is the command's own.
+    /// Returns the ID of the command's process group.
     pub(crate) fn group(&self) -> Pid {
         self.pid
     }
 
-    /// Waits until it ends or stops. Dropping the future loses nothing.
+    /// Waits until the command stops or any child exits. Cancel safe.
     ///
-    /// Waits for every other child as well: the first process of a container gets those whose parents have
-    /// ended, and nobody else can take them off the list of processes.
+    /// Reaps other children too. As PID 1 of a container, quorlock is the only process that can reap orphans.
     pub(crate) async fn changed(&mut self) -> Result<Change, Failure> {
         loop {
             let status = waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED));
@@ -125,20 +128,20 @@ impl Child {
                 Ok(WaitStatus::StillAlive) => {
                     self.changes.recv().await;
                 }
-                // There may be more to hear of before the next change is signalled.
+                // Call `waitpid` again, because one SIGCHLD can represent several changes.
                 Ok(_) | Err(Errno::EINTR) => {}
                 Err(error) => return Err(Failure::system(error.into())),
             }
         }
     }
 
-    /// Waits for the end of a process that the command left to us, as [`Change::Other`] tells it.
+    /// Reaps the next child after the command has exited. Returns the same values as [`Change::Other`].
     pub(crate) async fn other_ended(&mut self) -> (Pid, Option<Signal>) {
         loop {
             match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::Exited(pid, _)) => return (pid, None),
                 Ok(WaitStatus::Signaled(pid, signal, _)) => return (pid, Some(signal)),
-                // None has ended, or none is left.
+                // No child has exited yet, or there are no children.
                 _ => {
                     self.changes.recv().await;
                 }
@@ -146,19 +149,19 @@ impl Child {
         }
     }
 
-    /// Sends a signal to all of the group; one that has ended needs none. False where the command itself
-    /// cannot be reached.
+    /// Sends `signal` to the process group, if it still exists. Returns false if permission to signal the command is
+    /// denied.
     pub(crate) fn signal(&self, signal: Signal) -> bool {
         let _ = killpg(self.pid, signal);
         self.is_within_reach()
     }
 
-    /// Whether we may signal the command: not after it became another user, as `sudo` does.
+    /// Returns false if permission to signal the command is denied, as after `sudo` has switched users.
     pub(crate) fn is_within_reach(&self) -> bool {
         kill(self.pid, None) != Err(Errno::EPERM)
     }
 
-    /// Whether the command has a handler for this signal, as far as the system tells.
+    /// Returns true if the command has a handler for `signal`. Always returns false on systems without `/proc`.
     pub(crate) fn catches(&self, signal: Signal) -> bool {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
         let status = status.unwrap_or_default();
@@ -169,25 +172,26 @@ impl Child {
         caught.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
     }
 
-    /// Its state in one letter, as `ps` shows it; `None` where the system does not tell.
+    /// Returns the command's state letter as shown by `ps`, or `None` on systems without `/proc`.
     pub(crate) fn state(&self) -> Option<char> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
         stat.rsplit(") ").next()?.chars().next()
     }
 
-    /// Asks all of the group to end, also what is stopped. False where the command itself cannot be reached.
+    /// Sends SIGTERM to the group, and SIGCONT so that stopped processes handle it. Returns false if permission to
+    /// signal the command is denied.
     pub(crate) fn terminate(&self) -> bool {
         let is_reached = self.signal(Signal::SIGTERM);
         self.signal(Signal::SIGCONT);
         is_reached
     }
 
-    /// Whether something of its group is left, where the command itself has ended.
+    /// Returns true if any process remains in the group.
     pub(crate) fn has_group(&self) -> bool {
         killpg(self.pid, None) != Err(Errno::ESRCH)
     }
 
-    /// Waits for what the command, which has ended, left in its group, and kills it at `limit`.
+    /// Waits for the rest of the group after the command has exited. Sends SIGKILL at `limit`.
     pub(crate) async fn clear_away(&self, limit: Instant) -> Rest {
         let gone_by = limit.max(Instant::now()) + KILLED_WITHIN;
         loop {
@@ -205,53 +209,53 @@ impl Child {
     }
 }
 
-/// Takes those off the list of processes that have ended and are ours to wait for.
+/// Reaps all children that have exited, without blocking.
 fn wait_for_orphans() {
     while let Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) =
         waitpid(None, Some(WaitPidFlag::WNOHANG))
     {}
 }
 
-/// Lets the command have our standard streams: Node.js keeps them from the programs that it starts.
+/// Clears close-on-exec on the standard streams, so that the command inherits them. Node.js sets that flag at startup.
 pub(crate) fn share_streams() {
     let (input, output, errors) = (stdin(), stdout(), stderr());
     for stream in [input.as_fd(), output.as_fd(), errors.as_fd()] {
-        // It fails where the stream is closed, and then there is nothing to share.
+        // This fails only if the stream is closed.
         let _ = fcntl(stream, FcntlArg::F_SETFD(FdFlag::empty()));
     }
 }
 
-/// What a shell says of a program that a signal ended.
+/// Returns the exit code that a shell reports for a process killed by `signal`: 128 plus the signal's number.
 pub(crate) fn signalled(signal: Signal) -> u8 {
     u8::try_from(signal as i32).map_or(u8::MAX, |number| exit::SIGNALLED + number)
 }
 
-/// Has the command begin with the terminal: a program such as `top` gives up if it has to ask for it.
+/// Makes the command the terminal's foreground group before `exec`. Programs such as `top` fail in the background.
 fn take_terminal(command: &mut Command, device: File) {
     let before_exec = move || {
-        // Where it does not get it, it is as in the background.
+        // On failure, the command starts in the background.
         give(&device, getpid());
         Ok(())
     };
-    // SAFETY: between fork and exec it makes a few system calls and allocates nothing.
+    // SAFETY: the closure only makes async-signal-safe system calls, and does not allocate.
     unsafe {
         command.pre_exec(before_exec);
     }
 }
 
-/// Has the kernel kill the command when the thread that starts it ends, however it ends.
+/// Makes the kernel send SIGKILL to the command when the spawning thread exits for any reason.
 #[cfg(target_os = "linux")]
 pub(crate) fn end_with_us(command: &mut Command) {
     let parent = getpid();
     let before_exec = move || {
         nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-        // It may have gone before that.
+        // The parent may have exited before the `prctl` call.
         if nix::unistd::getppid() != parent {
             return Err(Errno::ESRCH.into());
         }
         Ok(())
     };
-    // SAFETY: between fork and exec it makes two system calls and allocates nothing.
+    // SAFETY: the closure only calls `prctl` and `getppid`, and does not allocate.
     unsafe {
         command.pre_exec(before_exec);
     }

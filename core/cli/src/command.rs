@@ -9,7 +9,7 @@ use quorlock::Guard;
 use crate::exit;
 use crate::failure::Failure;
 
-/// The command of these words, which can find out what it holds.
+/// Builds the command from `argv`, with the lock's name and fencing token in its environment.
 pub(crate) fn under(guard: &Guard, words: &[OsString]) -> Result<Command, Failure> {
     let (program, arguments) = match words {
         [program, arguments @ ..] => (program, arguments),
@@ -19,17 +19,17 @@ pub(crate) fn under(guard: &Guard, words: &[OsString]) -> Result<Command, Failur
     command
         .args(arguments)
         .env("QUORLOCK_RESOURCE", guard.resource())
-        // A secret, and used up.
+        // The ticket is a secret, and a nested `quorlock run` must not try to adopt it again.
         .env_remove("QUORLOCK_TICKET");
     match guard.fencing_token() {
         Some(token) => command.env("QUORLOCK_FENCING_TOKEN", token.get().to_string()),
-        // One that stands there is another lock's.
+        // An inherited token belongs to the lock of an outer `quorlock run`.
         None => command.env_remove("QUORLOCK_FENCING_TOKEN"),
     };
     Ok(command)
 }
 
-/// Why it does not start.
+/// Converts a spawn error to the shell's exit code: 127 if the program was not found, otherwise 126.
 pub(crate) fn not_started(command: &Command, error: &io::Error) -> Failure {
     let code = if error.kind() == io::ErrorKind::NotFound {
         exit::NOT_FOUND

@@ -1,8 +1,9 @@
-//! A shell beside the command, which sees and does what quorlock itself cannot.
+//! The watchdog: a small `/bin/sh` process that runs alongside the command of `quorlock run`. It has two purposes.
 //!
-//! A signal to all processes of a service ends it, and so tells that the command got that signal as well.
-//! And where quorlock is killed, it ends the whole group of the command, of which the kernel ends only the
-//! first process: nobody renews the lock any more.
+//! 1. If quorlock is killed, the lock is no longer renewed, so the command must not continue. Linux's parent-death
+//!    signal kills only the direct child. The watchdog sees its pipe close and kills the command's whole process group.
+//! 2. It detects broadcast signals, which systemd sends to every process of a service. If a signal kills the watchdog,
+//!    the command received that signal too, and `signal_forwarder` does not send it again.
 
 use std::io::{self, Cursor, PipeReader, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
@@ -12,31 +13,32 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, getpid};
 
-/// Reads the number of the group, waits until quorlock's end of the pipe is closed, and then kills that group.
+/// Reads the process group ID from standard input, waits for end of file, and then kills that group.
 const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; read -r _; kill -KILL "-$group""#;
 
-/// The running shell; ended with this value.
+/// A running watchdog. Dropping it kills the watchdog and leaves the command's group running.
 pub(crate) struct Companion {
-    /// Until it has ended.
+    /// The process ID, or `None` after the process has been reaped.
     pid: Option<Pid>,
+    /// The write end of the watchdog's standard input. The kernel closes it when quorlock exits.
     until_we_end: PipeWriter,
     /// Kept open, so that writing to the pipe after the shell has exited raises no `SIGPIPE`.
     _reader: PipeReader,
 }
 
 impl Companion {
-    /// Starts it. `None` where there is no shell, as in the smallest containers.
+    /// Spawns the watchdog. Returns `None` if that fails, as in a container without `/bin/sh`.
     ///
-    /// It has a group of its own, which neither the terminal nor those who signal our group or the
-    /// command's reach. It is not called quorlock, and is no copy of our program, so that `killall` and
-    /// `start-stop-daemon`, which do not reach the command, do not reach it either.
+    /// A signal that misses the command must also miss the watchdog, or it would be mistaken for a broadcast. The
+    /// watchdog therefore has a separate process group. It is a shell rather than a fork, so that `killall quorlock`
+    /// and `start-stop-daemon` do not match it.
     pub(crate) fn start() -> Option<Companion> {
         let (reader, writer) = io::pipe().ok()?;
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", SCRIPT])
             .process_group(0)
-            // It needs no secrets, and keeps no file system busy.
+            // Do not expose secrets in the environment, or prevent a file system from being unmounted.
             .env_clear()
             .current_dir("/")
             .stdin(reader.try_clone().ok()?)
@@ -50,9 +52,9 @@ impl Companion {
         })
     }
 
-    /// From now on `group` ends with us.
+    /// Sets the process group to kill when quorlock exits.
     pub(crate) fn watch_over(&mut self, group: Pid) {
-        // It may have ended already, which its status will tell.
+        // If the watchdog has already exited, the supervisor finds out through `waitpid`.
         let _ = writeln!(self.until_we_end, "{group}");
     }
 
@@ -67,14 +69,15 @@ impl Companion {
             let length = usize::try_from(line.position()).unwrap_or_default();
             pipe.write_all(&buffer[..length])
         };
-        // SAFETY: between fork and exec it makes two system calls and allocates nothing.
+        // SAFETY: the closure is async-signal-safe. It only calls `getpid` and `write`, and does not allocate.
         unsafe {
             command.pre_exec(before_exec);
         }
         Ok(())
     }
 
-    /// Whether a signal is about to end it: on a busy machine that takes its time.
+    /// Returns true if the watchdog has a pending signal or is a zombie. On a busy machine, its exit is reported late.
+    /// Always returns false on systems without `/proc`.
     pub(crate) fn is_ending(&self) -> bool {
         let status = self.pid.map(|pid| format!("/proc/{pid}/status"));
         let status = status.and_then(|path| std::fs::read_to_string(path).ok());
@@ -87,29 +90,29 @@ impl Companion {
         })
     }
 
-    /// Takes note that `pid` has ended and was waited for; true where that was this one.
+    /// Records that `pid` was reaped. Returns true if it was the watchdog.
     pub(crate) fn has_ended(&mut self, pid: Pid) -> bool {
-        // Its number may be another process's from now on.
+        // Forget the ID, because the kernel can now reuse it.
         self.pid.take_if(|own| *own == pid).is_some()
     }
 }
 
 impl Drop for Companion {
     fn drop(&mut self) {
-        // Before the pipe is closed: what the command has left in the background goes on.
+        // Kill the watchdog before the pipe closes. Otherwise it would kill the command's background processes.
         if let Some(pid) = self.pid.filter(|pid| kill(*pid, Signal::SIGKILL).is_ok()) {
             let _ = waitpid(pid, None);
         }
     }
 }
 
-/// Whether whoever signals all processes of our service reaches `pid` too. A login, as by `su -`, may move
-/// it to a service of its own.
+/// Returns true if `pid` is in quorlock's cgroups, so that a broadcast to the service reaches it too. A login such as
+/// `su -` can move the command to another cgroup.
 pub(crate) fn is_of_our_service(pid: Pid) -> bool {
     let services = |pid: &str| std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
     let ours = services("self").unwrap_or_default();
     let theirs = services(&pid.to_string()).unwrap_or_default();
-    // One that has ended was there when the signal came; while it ends, it is shown at the root.
+    // An exiting process is listed in the root cgroup, or not at all. Assume that it was in quorlock's cgroups.
     let mut elsewhere = theirs.lines().filter(|line| !line.ends_with(":/"));
     elsewhere.all(|line| ours.lines().any(|own| own == line))
 }

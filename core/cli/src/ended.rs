@@ -2,18 +2,18 @@
 
 use crate::signals::Signal;
 
-/// How a run ended.
+/// The result of `quorlock run`.
 pub(crate) struct Ended {
-    /// The command's own exit code, or one of ours.
+    /// The command's exit code, or a code from [`exit`].
     pub(crate) code: u8,
-    /// What had asked the command to end before.
+    /// The signal that requested termination before the command exited, if any.
     pub(crate) asked_by: Option<Signal>,
-    /// The key of the terminal that ended the run.
+    /// The signal of the key (Ctrl+C or Ctrl+\) that terminated the run. quorlock raises it on itself after cleanup.
     pub(crate) key: Option<Signal>,
 }
 
 impl Ended {
-    /// By nobody's wish.
+    /// Returns an outcome that involves no signal.
     pub(crate) fn with(code: u8) -> Ended {
         Ended {
             code,

@@ -1,18 +1,21 @@
-//! Exit codes: the same for every subcommand, and away from those that commands use for themselves.
+//! The exit codes of all subcommands. Scripts depend on these values, so they must not change.
+//!
+//! `run` also exits with its command's code. Quorlock therefore uses the range of `sysexits.h`, which few commands
+//! use, and follows the shell's conventions for 2 and from 126 upwards.
 
-/// Everything went well; `run` passes the command's own code on instead.
+/// Success.
 pub(crate) const OK: u8 = 0;
-/// An argument or the configuration is wrong; nothing was locked.
+/// An argument or the configuration is invalid. Nothing was locked.
 pub(crate) const USAGE: u8 = 2;
-/// Too few nodes answered to know anything.
+/// Fewer than a majority of nodes could be used.
 pub(crate) const NO_QUORUM: u8 = 69;
-/// Something unexpected: the system refused, or Quorlock has a bug.
+/// An operating system error, or a bug in Quorlock.
 pub(crate) const INTERNAL: u8 = 70;
-/// Somebody else has the lock, for all of `--wait`.
+/// Another client held the lock until `--wait` expired.
 pub(crate) const NOT_ACQUIRED: u8 = 75;
-/// The ticket is used up or in use: there is nothing to do.
+/// The ticket's job is already completed or running elsewhere, so the caller can drop the job.
 pub(crate) const TICKET_REFUSED: u8 = 77;
-/// The ticket has run out: the lock may be acquired afresh.
+/// The ticket has expired or its command failed. The caller can acquire the lock again.
 pub(crate) const TICKET_EXPIRED: u8 = 78;
 /// The lock was lost while the command ran.
 pub(crate) const LOST: u8 = 80;
@@ -20,5 +23,5 @@ pub(crate) const LOST: u8 = 80;
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// The command was not found.
 pub(crate) const NOT_FOUND: u8 = 127;
-/// A signal ended it: this and the signal's number.
+/// The base of the code for termination by a signal. The signal's number is added to it.
 pub(crate) const SIGNALLED: u8 = 128;

@@ -1,4 +1,7 @@
-//! What ends the command early: a message that names the flag or the node, and an exit code.
+//! The error type of the command: an exit code and an optional message for standard error.
+//!
+//! Errors of the `quorlock` crate name Rust options such as `node_timeout`. The conversion to [`Failure`] replaces
+//! these names with flags. Messages must never contain a password or a ticket, which is a secret that transfers a lock.
 
 use std::io;
 
@@ -8,7 +11,7 @@ use quorlock::{Error, ErrorKind, TicketState};
 use crate::exit;
 use crate::output;
 
-/// Why the command ends, and how.
+/// An error that makes the command exit.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
@@ -16,7 +19,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// With a message for people.
+    /// Creates a failure that prints `message`.
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Failure {
         Failure {
             code,
@@ -24,7 +27,7 @@ impl Failure {
         }
     }
 
-    /// Without one: there is nothing to say, or the user wants to hear nothing.
+    /// Creates a failure that prints nothing.
     pub(crate) fn silent(code: u8) -> Failure {
         Failure {
             code,
@@ -32,13 +35,14 @@ impl Failure {
         }
     }
 
-    /// The exit code.
+    /// Returns the exit code.
     pub(crate) fn code(&self) -> u8 {
         self.code
     }
 
-    /// The same without its message where that is about the lock alone. What stands in the way of every lock is said
-    /// all the same: a job of cron would else never run again, and nobody would hear of it.
+    /// Removes the message if `quiet` is set and the failure concerns only this lock, such as contention.
+    ///
+    /// Configuration, quorum and internal errors keep their message. Otherwise a cron job could fail forever unnoticed.
     pub(crate) fn hushed(self, quiet: bool) -> Failure {
         let is_trouble = matches!(self.code, exit::USAGE | exit::NO_QUORUM | exit::INTERNAL);
         if quiet && !is_trouble {
@@ -48,7 +52,7 @@ impl Failure {
         }
     }
 
-    /// The same about another flag than the one that its message begins with.
+    /// Replaces `flag` with `other` if the message starts with that flag.
     pub(crate) fn instead_of(self, flag: &str, other: &str) -> Failure {
         let message = self
             .message
@@ -59,7 +63,7 @@ impl Failure {
         Failure { message, ..self }
     }
 
-    /// The operating system refused something. A reader that has gone away is no failure.
+    /// Converts an operating system error. A closed output pipe, as with `| head`, becomes a silent exit with code 0.
     pub(crate) fn system(error: io::Error) -> Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Failure::silent(exit::OK);
@@ -67,7 +71,7 @@ impl Failure {
         Failure::new(exit::INTERNAL, error.to_string())
     }
 
-    /// Says it, and gives the exit code.
+    /// Prints the message, if any, and returns the exit code.
     pub(crate) fn report(self) -> u8 {
         if let Some(message) = self.message {
             output::tell(&message);
@@ -136,9 +140,9 @@ pub(crate) fn flag(field: &str) -> String {
     flag.to_owned()
 }
 
-/// Help that was asked for, or what is wrong with the arguments.
+/// Prints a usage error, or the requested help or version, and returns the exit code.
 ///
-/// A text that may hold a password or a ticket is not repeated, wherever it was misplaced.
+/// clap quotes the offending argument. It is redacted if it could be a URL with a password, or a ticket.
 pub(crate) fn usage(mut error: clap::Error) -> u8 {
     let suspect: Vec<ContextKind> = error
         .context()
@@ -160,7 +164,7 @@ pub(crate) fn usage(mut error: clap::Error) -> u8 {
     for kind in suspect {
         let hidden = ContextValue::String("(a URL or ticket, not shown)".to_owned());
         error.insert(kind, hidden);
-        // Suggestions repeat what they correct.
+        // A tip would quote the argument again.
         error.remove(ContextKind::Suggested);
     }
     let code = if error.use_stderr() {
@@ -168,11 +172,12 @@ pub(crate) fn usage(mut error: clap::Error) -> u8 {
     } else {
         exit::OK
     };
-    // A reader that has gone away wants no help.
+    // Ignore a closed pipe, as with `--help | head`.
     let _ = error.print();
     code
 }
 
+/// Returns true if `text` resembles a URL, `user:password@host` or a ticket (`qlt1:...`).
 fn may_be_secret(text: &str) -> bool {
     text.contains("://") || text.contains('@') || text.contains("qlt")
 }

@@ -1,4 +1,7 @@
-//! `quorlock health`: are the nodes fit to keep locks?
+//! Implements `quorlock health`, which checks that the nodes are reachable and safely configured for locking.
+//!
+//! The check passes if a quorum of nodes votes, or every node with `--all`. A node votes if it responds and is not
+//! excluded after a restart without its data. Warnings do not affect the exit code. The JSON field names are stable.
 
 use std::time::Duration;
 
@@ -61,7 +64,9 @@ fn not_voting(health: &quorlock::Health, waited: Duration) -> Failure {
     Failure::new(exit::NO_QUORUM, message)
 }
 
-/// Each warning once, with all the nodes that it is about, in the words of this command.
+/// Merges warnings that differ only in the node and in numbers, and replaces option names with flags.
+///
+/// A warning about one node has the form `URL verb ...`. Merged warnings read `each of URL and URL verb ...`.
 pub(crate) fn together<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<String> {
     let mut found: Vec<(String, Vec<&str>)> = Vec::new();
     for warning in warnings {
@@ -75,7 +80,7 @@ pub(crate) fn together<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<St
             continue;
         };
         let rest = in_words(rest);
-        // Times differ from node to node.
+        // Ignore digits when comparing, because measured times differ between nodes.
         let words = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
         let same = found
             .iter_mut()
@@ -93,6 +98,7 @@ pub(crate) fn together<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<St
     shown.collect()
 }
 
+/// Formats the report as a summary line, a table of nodes and a list of warnings.
 fn shown(health: &quorlock::Health) -> String {
     let mut rows = vec![row([
         "node",
@@ -121,7 +127,7 @@ fn shown(health: &quorlock::Health) -> String {
             keeps.to_owned(),
             known(&node.eviction),
             match (&node.fault, node.not_voting()) {
-                // The warnings below say more.
+                // The details are in the warnings below the table.
                 (Some(fault), _) => format!("! {}", fault.class.name()),
                 (None, Some(left)) => format!("! does not vote for {}", short(left)),
                 (None, None) => format!("{:.1}ms", ms(node)),
@@ -155,6 +161,7 @@ fn ms(node: &NodeHealth) -> f64 {
     node.round_trip.as_secs_f64() * 1e3
 }
 
+/// The output of `health --json`.
 #[derive(Serialize)]
 struct Report<'a> {
     has_quorum: bool,
@@ -176,7 +183,7 @@ struct NodeJson<'a> {
     eviction: Option<&'a str>,
     replicas: Option<u64>,
     not_voting_ms: Option<u64>,
-    /// The older name of `not_voting_ms`.
+    /// A deprecated alias of `not_voting_ms`.
     guarded_ms: Option<u64>,
     fault: Option<FaultJson<'a>>,
 }

@@ -1,4 +1,7 @@
-//! The lock that a command runs under: when the command has to end, and why.
+//! The parts of running a command under a lock that Unix and Windows share.
+//!
+//! [`prepare`] builds the command and its environment. [`HeldLock`] tells the supervisor in `os` when the command must
+//! be terminated, and provides the reason for the message. [`Outcome`] is the supervisor's result.
 
 use std::time::Duration;
 
@@ -11,16 +14,16 @@ use crate::failure::flag;
 use crate::output;
 use crate::span::short;
 
-/// The lock for as long as one command runs.
+/// The lock that a command runs under, together with the options of `run`.
 pub(crate) struct Hold<'a> {
     pub(crate) guard: &'a Guard,
     pub(crate) arguments: &'a Run,
-    /// When `--hold-max` is reached.
+    /// The time at which `--hold-max` is reached.
     held_until: Instant,
 }
 
 impl<'a> Hold<'a> {
-    /// Begins now.
+    /// Wraps a lock that was just acquired. `--hold-max` counts from now.
     pub(crate) fn begin(guard: &'a Guard, arguments: &'a Run) -> Hold<'a> {
         Hold {
             guard,
@@ -29,22 +32,23 @@ impl<'a> Hold<'a> {
         }
     }
 
-    /// When `--end-before` is reached, if nothing changes.
+    /// Returns the time at which to terminate the command for `--end-before`, unless the lock is renewed first.
+    /// Returns `None` if the option is off or the lock has already expired.
     pub(crate) fn end_early_at(&self, now: Instant) -> Option<Instant> {
         let ahead = self.arguments.end_before;
         let left = self.left(now);
-        // Where nothing is left the loss is about to be told.
+        // If the lock has expired, `Guard::lost` is about to report that.
         let is_open = !ahead.is_zero() && !left.is_zero();
         is_open.then(|| now + left.saturating_sub(ahead))
     }
 
-    /// How long the lock can be used unless it is renewed.
+    /// Returns the time until the lock expires or reaches `--hold-max`, whichever is sooner.
     fn left(&self, now: Instant) -> Duration {
         let held = self.held_until.saturating_duration_since(now);
         held.min(self.guard.remaining())
     }
 
-    /// Why the command has to end though the lock is still ours.
+    /// Explains why `--end-before` terminates the command. The result continues the phrase `the lock on "KEY"`.
     pub(crate) fn why_early(&self, now: Instant) -> String {
         let left = self.left(now);
         let why = if left < self.guard.remaining() {
@@ -55,7 +59,7 @@ impl<'a> Hold<'a> {
         format!("{why} in {}", short(left))
     }
 
-    /// Why the lock is lost, with what was wrong with the nodes.
+    /// Explains why the lock was lost, including node errors. The result continues the phrase `the lock on "KEY"`.
     pub(crate) fn why_lost(&self, loss: Loss) -> String {
         format!("is lost ({loss}{})", self.causes())
     }
@@ -74,20 +78,20 @@ impl<'a> Hold<'a> {
         error.renamed(flag).rename(&faults.collect::<String>())
     }
 
-    /// Says it, unless the user wants to hear nothing.
+    /// Prints `message` to standard error unless `--quiet` is set.
     pub(crate) fn tell(&self, message: &str) {
         if !self.arguments.taking.quiet {
             output::tell(message);
         }
     }
 
-    /// Whether a command that ended with `code` may have done work that nobody should do again.
+    /// Returns true if exit code `code` would mark the job as completed, provided that the command was not interrupted.
     pub(crate) fn may_be_done(&self, code: u8) -> bool {
         code == exit::OK && tells_what_is_done(self.guard)
     }
 }
 
-/// Whether the end of the lock says that work is done, so that nobody does it again.
+/// Returns true if releasing `guard` records its job as completed, which applies to `--ticket` and `--once`.
 pub(crate) fn tells_what_is_done(guard: &Guard) -> bool {
     guard.is_adopted() || guard.is_once()
 }

@@ -1,4 +1,8 @@
-//! `quorlock inspect`: who holds a lock, node by node.
+//! Implements `quorlock inspect`, which shows the holders and waiters of a lock as each node reports them.
+//!
+//! A mutex, a read/write lock, a semaphore and a run-once job can share one name, and the output covers all of them.
+//! A sharer is a holder of the read/write lock, and a slot is a semaphore permit. The JSON types are also used by
+//! `watch`, and their field names are stable.
 
 use quorlock::{Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeView, SharerView};
 use serde::Serialize;
@@ -27,7 +31,7 @@ pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
     })
 }
 
-/// The current holder's fencing token.
+/// Returns the mutex holder's fencing token, which is the highest counter on any node. Returns `None` without a holder.
 pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
     inspection.holder.as_ref()?;
     let counters = inspection
@@ -37,6 +41,7 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
     counters.map(FencingToken::get).max()
 }
 
+/// Formats the inspection as a summary line and a table of nodes.
 fn shown(all: &FullInspection) -> String {
     let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
     let dash = || "-".to_owned();
@@ -98,7 +103,7 @@ fn owners(node: &NodeView, slots: &[HeldSlot]) -> Option<String> {
     (!owners.is_empty()).then(|| owners.join("; "))
 }
 
-/// An inspection as JSON.
+/// The output of `inspect --json`.
 #[derive(Serialize)]
 pub(crate) struct View<'a> {
     resource: &'a str,
@@ -121,7 +126,7 @@ struct Slot<'a> {
     holder: &'a str,
 }
 
-/// A holder of the read/write lock of the name.
+/// A holder of the read/write lock.
 #[derive(Serialize)]
 struct Sharer<'a> {
     owner: &'a str,
@@ -136,12 +141,12 @@ struct NodeJson<'a> {
     fencing_counter: Option<u64>,
     waiters: Option<u64>,
     not_voting_ms: Option<u64>,
-    /// The older name of `not_voting_ms`.
+    /// A deprecated alias of `not_voting_ms`.
     guarded_ms: Option<u64>,
     fault: Option<FaultJson<'a>>,
 }
 
-/// A fault as JSON.
+/// A node's error in the JSON output.
 #[derive(Serialize)]
 pub(crate) struct FaultJson<'a> {
     class: &'static str,

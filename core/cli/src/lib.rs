@@ -1,7 +1,11 @@
-//! The `quorlock` command: run a command under a distributed lock, and look at locks and nodes.
+//! The `quorlock` command: runs a command under a distributed lock, and inspects locks and nodes (Redis servers).
 //!
-//! Only translation: arguments to calls of the `quorlock` crate, results to text and exit codes. The packages for Python
-//! and Node.js have the command inside their native modules, which is why this is a library.
+//! All locking logic is in the `quorlock` crate. This crate turns arguments into calls, turns results into output and
+//! exit codes, and supervises the child process. It is a library because the Python and Node.js packages embed the
+//! command in their native modules.
+//!
+//! `settings` combines flags, environment and `--nodes-file` into the types of `arguments`. [`execute`] then calls the
+//! module that is named after the subcommand. `os` has the code that differs between Unix and Windows.
 
 mod admit;
 mod arguments;
@@ -56,14 +60,15 @@ use crate::failure::Failure;
 use crate::settings::Settings;
 use crate::signals::Signals;
 
-/// Runs the command with these arguments, of which the first is its name, and gives its exit code. To be called on the
-/// main thread.
+/// Runs the `quorlock` command and returns its exit code. The first argument is the program name.
+///
+/// Call this on the main thread. On Linux, the child process is killed when the thread that spawned it exits.
 pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     let Settings { command, origins } = match settings::load(arguments.into_iter().collect()) {
         Ok(settings) => settings,
         Err(failure) => return failure.report(),
     };
-    // One thread, the main one: the child's life is tied to the thread that starts it.
+    // A single-threaded runtime ensures that the child process is spawned on the main thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -87,15 +92,18 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-/// The same in the process of an interpreter, which is to do nothing else any more. What it has made of signals and
-/// streams is set back.
+/// Like [`execute`], but for a Python or Node.js process, which must exit afterwards.
+///
+/// First undoes the interpreter's changes to signal handlers and standard streams, which would affect the child.
 pub fn take_over(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     signals::forget_handlers();
     child::share_streams();
     execute(arguments)
 }
 
-/// Lets signals end us also as the first process of a container, which gets none that it does not listen to.
+/// Runs `work`. If this process is PID 1, also returns when a terminating signal arrives.
+///
+/// The kernel does not apply default signal actions to PID 1, so Ctrl+C and `docker stop` would otherwise be ignored.
 async fn until_ended(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     if std::process::id() != 1 {
         return work.await;

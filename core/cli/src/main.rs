@@ -1,4 +1,4 @@
-//! The `quorlock` command as a program of its own.
+//! The standalone `quorlock` executable. The implementation is in the library, which the bindings also embed.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,7 @@
-//! The nodes to talk to, as every subcommand takes them.
+//! The connection flags that all subcommands share, and the code that creates a client from them.
+//!
+//! A node is a Redis or Valkey server, or a Sentinel or cluster deployment, with one vote in the quorum. A flag that is
+//! not set is not passed to the builder, so the default of the `quorlock` crate applies.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::password_command;
 use crate::span;
 use crate::text;
 
-/// Options that say which servers keep the locks.
+/// The nodes and the options for connecting to them.
 #[derive(Args, Debug, Clone)]
 #[command(next_help_heading = "Nodes")]
 pub(crate) struct Nodes {
@@ -109,7 +112,7 @@ impl Nodes {
         let mut urls = Vec::new();
         for text in &self.nodes {
             let listed = split_nodes(text)?;
-            // Not passed over: it may be a variable without a value.
+            // Keep an empty value, so that it is rejected. It may be an unset shell variable, as in `--nodes "$A"`.
             urls.extend(listed.is_empty().then(String::new));
             urls.extend(listed);
         }
@@ -122,7 +125,7 @@ impl Nodes {
             return Err(wrong(format!("--nodes, URL {}: {message}", index + 1)));
         }
         if text::bare(&self.key_prefix) != self.key_prefix {
-            // Not taken off: others who share these locks may have them, too.
+            // Warn instead of trimming, because other clients of these locks may use exactly this prefix.
             output::tell(
                 "warning: --key-prefix has quotation marks or blanks around it, which are part of every key: \
                  who writes it without them does not share these locks",

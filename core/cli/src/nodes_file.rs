@@ -1,4 +1,7 @@
-//! Reads `--nodes-file`, which is a list of URLs or a `.env` file.
+//! Reads `--nodes-file`, which is either a list of server URLs or a `.env` file that sets `QUORLOCK_NODES`.
+//!
+//! `env_file` parses the syntax, and `settings` applies the other variables. Errors name the file and never quote a
+//! value, because URLs can contain passwords.
 
 use std::collections::BTreeMap;
 use std::path::Path;

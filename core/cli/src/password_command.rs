@@ -1,4 +1,7 @@
-//! A password that a command prints: `--password-command`.
+//! Implements `--password-command`, a shell command that prints the Redis password.
+//!
+//! The client calls [`fetch`] on a blocking thread for each new connection, so short-lived tokens work. Running shells
+//! are tracked globally, so that a command that hangs can be terminated when quorlock exits.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -12,11 +15,14 @@ use crate::shell::{Group, shell};
 /// The maximum length of the line with the password.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The shells that are at work, by their numbers.
+/// The running shells, each with its process ID.
 static GROUPS: Mutex<Vec<(u32, Group)>> = Mutex::new(Vec::new());
 
-/// The first line that the shell prints for `command`. It finds the node's address in `QUORLOCK_NODE`, and
-/// `QUORLOCK_REFUSED` is set where the server refused the password before. What it complains of is seen as it is.
+/// Runs `command` and returns its first line of output as the password. Returns `None` if the command fails, or if the
+/// line is empty or too long.
+///
+/// The command gets the node's address in `QUORLOCK_NODE`, and `QUORLOCK_REFUSED=1` if the server rejected the previous
+/// password. It inherits standard error.
 pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credentials> {
     let mut shell = shell(command);
     shell
@@ -39,7 +45,7 @@ pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credent
             "--password-command: the first line of output is longer than {limit} KiB"
         ));
     }
-    // Whoever waits for the locked command may have heard of its end first.
+    // On Unix, the supervisor reaps all children and may reap this shell first. An error from `wait` is then harmless.
     let failed = child.wait().is_ok_and(|status| !status.success());
     let mut groups = groups();
     if let Some(index) = groups.iter().position(|(id, _)| *id == child.id()) {
@@ -55,7 +61,7 @@ fn groups() -> MutexGuard<'static, Vec<(u32, Group)>> {
     GROUPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ends the commands that have not answered.
+/// Terminates the password commands that are still running.
 pub(crate) fn end_all() {
     for (_, group) in groups().drain(..) {
         group.end();

@@ -1,36 +1,40 @@
-//! Which signals are passed on to the command, and when.
+//! Decides which signals quorlock forwards to its command, and when.
+//!
+//! systemd stops a service with a broadcast: it signals every process of the service, including the command. Forwarding
+//! that signal would deliver it twice, and many programs abort their graceful shutdown on a second SIGTERM.
+//!
+//! A received signal is therefore queued briefly. If the same signal kills the watchdog, a helper process that only a
+//! broadcast reaches, the queued signal is dropped. The two events can arrive in either order. This module does no I/O.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 
-/// How long a signal is held back to see whether the command got it as well. Whoever signals all processes
-/// of a service does so within a few milliseconds; a person does not notice the delay.
+/// The maximum time between receiving a signal and detecting its broadcast. A broadcast takes a few milliseconds, and
+/// users do not notice this delay.
 const HELD_BACK: Duration = Duration::from_millis(100);
 
+/// The additional delay while the watchdog is dying.
 const A_LITTLE: Duration = Duration::from_millis(10);
 
-/// Signals on their way to the command.
-///
-/// systemd ends a service by a signal to all its processes. The command has got that one already, and a
-/// second SIGTERM makes many programs break off.
+/// The queue of signals to forward to the command.
 #[derive(Default)]
 pub(crate) struct Relay {
-    /// What is to be passed on, and when.
+    /// The signals to forward, each with the time at which it is due.
     due: Vec<(Signal, Instant)>,
-    /// What went to all processes, ours still to come.
+    /// The broadcasts that quorlock itself has not received yet, each with the time at which the entry expires.
     seen: Vec<(Signal, Instant)>,
 }
 
 impl Relay {
-    /// We got this one. Where nobody could tell that it went to all, it is passed on at once.
+    /// Queues a signal that quorlock received. Without a watchdog to detect a broadcast, it is due immediately.
     pub(crate) fn came(&mut self, signal: Signal, now: Instant, is_watched: bool) {
         self.seen.retain(|(_, until)| now < *until);
         if remove(&mut self.seen, signal) {
             return;
         }
-        // As in the kernel, one that waits is not there twice.
+        // Coalesce identical pending signals, as the kernel does.
         if self.due.iter().all(|(waiting, _)| *waiting != signal) {
             let at = if is_watched && goes_to_all(signal) {
                 now + HELD_BACK
@@ -41,36 +45,37 @@ impl Relay {
         }
     }
 
-    /// This one went to all processes, and so to the command.
+    /// Records that `signal` was broadcast, so the copy that quorlock receives is not forwarded.
     pub(crate) fn went_to_all(&mut self, signal: Signal, now: Instant) {
         if !remove(&mut self.due, signal) {
             self.seen.push((signal, now + HELD_BACK));
         }
     }
 
-    /// Holds one that was due back a little longer: whether it went to all is about to be known.
+    /// Queues a due signal again for a short time, because the watchdog is about to reveal whether it was broadcast.
     pub(crate) fn wait(&mut self, signal: Signal, now: Instant) {
         self.due.push((signal, now + A_LITTLE));
     }
 
-    /// When the next one is due.
+    /// Returns the time at which the next signal is due.
     pub(crate) fn next_at(&self) -> Option<Instant> {
         self.due.iter().map(|(_, at)| *at).min()
     }
 
-    /// The next one that is due at `now`.
+    /// Removes and returns a signal that is due at `now`.
     pub(crate) fn take(&mut self, now: Instant) -> Option<Signal> {
         let index = self.due.iter().position(|(_, at)| *at <= now)?;
         Some(self.due.remove(index).0)
     }
 }
 
+/// Removes the first entry for `signal`. Returns true if there was an entry.
 fn remove(signals: &mut Vec<(Signal, Instant)>, signal: Signal) -> bool {
     let index = signals.iter().position(|(known, _)| *known == signal);
     index.is_some_and(|index| signals.remove(index).0 == signal)
 }
 
-/// Those of the terminal go to the group that has it, and to nobody else.
+/// Returns false for job control and resize signals, which the terminal and the shell send to one process group only.
 fn goes_to_all(signal: Signal) -> bool {
     !matches!(signal, Signal::SIGTSTP | Signal::SIGCONT | Signal::SIGWINCH)
 }
@@ -81,7 +86,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// What is passed on within a second, and after how many milliseconds.
+    /// Returns the signals that are forwarded within one second, each with its delay in milliseconds.
     fn passed_on(relay: &mut Relay, from: Instant) -> Vec<(Signal, u32)> {
         let each = (0..1000).filter_map(|ms| Some((relay.take(from + MS * ms)?, ms)));
         each.collect()
@@ -106,7 +111,7 @@ mod tests {
         relay.came(Signal::SIGTERM, now, true);
         relay.came(Signal::SIGTERM, now, true);
         assert_eq!(passed_on(&mut relay, now), [(Signal::SIGTERM, 100)]);
-        // Somebody signalled the children alone, and a while later us.
+        // Only the children were signalled. A later signal to quorlock is unrelated and must be forwarded.
         relay.went_to_all(Signal::SIGTERM, now);
         relay.came(Signal::SIGTERM, now + MS * 100, true);
         assert_eq!(passed_on(&mut relay, now), [(Signal::SIGTERM, 200)]);

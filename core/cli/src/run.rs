@@ -1,4 +1,16 @@
-//! `quorlock run`: a command under a lock.
+//! Implements `quorlock run` and `quorlock ticket`: acquires the lock, runs the command, and releases the lock.
+//!
+//! The lock is obtained in one of three ways:
+//!
+//! * By default, `run` acquires a mutex.
+//! * With `--once`, it begins a run-once job. The nodes record its completion, so that other machines skip the job.
+//! * With `--ticket`, it adopts a lock that another process acquired. A ticket is a secret string that transfers a held
+//!   lock. `quorlock ticket` prints one instead of running a command, which is called detaching.
+//!
+//! Releasing a run-once or adopted lock records the job as completed. If the command failed or was interrupted, the
+//! lock is abandoned instead: it is freed without that record, so the job can run again.
+//!
+//! `os::supervisor` handles signals and the loss of the lock while the command runs.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -23,21 +35,21 @@ use crate::summary::obstacle;
 use crate::terminal::Terminal;
 use crate::text::bare;
 
-/// How long the lock outlives its holder, as the library has it.
+/// The default of `--ttl`.
 const TTL: Duration = Duration::from_secs(10);
 
-/// How long to wait for the lock, and for servers that do not answer.
+/// The default of `--wait`.
 const WAIT: Duration = Duration::from_secs(30);
 
-/// How long the end may wait for servers that are slow to take the lock back; it expires anyhow.
+/// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
 const CLOSE_MAX: Duration = Duration::from_millis(250);
 
-/// What is wrong with the nodes, as far as it was told.
+/// Problems with the nodes, collected from the client's events and printed after the command exits.
 #[derive(Default)]
 struct Troubles {
-    /// What weakens the lock on them.
+    /// Warnings about server settings that weaken the lock, such as key eviction.
     weaknesses: Vec<String>,
-    /// Those that are lost or slow, and what that means.
+    /// The warning for each node that is currently unreachable or slow, by the node's URL.
     lost: BTreeMap<String, String>,
 }
 
@@ -55,7 +67,7 @@ impl Troubles {
     }
 }
 
-/// Takes the lock, runs the command, gives the lock back.
+/// Runs the subcommand and returns the exit code.
 pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     let quiet = arguments.taking.quiet;
     check_end_before(&arguments)?;
@@ -63,10 +75,10 @@ pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     let troubles = Arc::default();
     let client = connect(&arguments, &troubles)?;
     let ended = locked(&client, &arguments, ticket).await;
-    // What was begun and not finished is undone meanwhile.
+    // Closing also removes the keys of an interrupted acquire.
     let _ = client.close(CLOSE_MAX).await;
     if !quiet && io::stderr().is_terminal() {
-        // Earlier it would be written into what the command shows there.
+        // Warnings are printed last, so that they do not mix with the command's output.
         if let Ok(troubles) = troubles.lock() {
             let weaknesses = together(troubles.weaknesses.iter());
             for trouble in weaknesses.iter().chain(troubles.lost.values()) {
@@ -81,6 +93,7 @@ pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     Ok(ended.code)
 }
 
+/// Acquires the lock, runs the command or prints a ticket, and then releases, completes or abandons the lock.
 async fn locked(
     client: &Client,
     arguments: &Run,
@@ -99,7 +112,7 @@ async fn locked(
         }
     };
     let Some(guard) = guard else {
-        // Not under cron, which sends mail for any output.
+        // Print only on a terminal, because cron sends mail for any output.
         if !arguments.taking.quiet && io::stderr().is_terminal() {
             output::tell("skipped: the run-once job is already done");
         }
@@ -111,7 +124,7 @@ async fn locked(
     }
     let ended = attend(&guard, arguments, &mut signals).await;
     let had_run_out = if tells_what_is_done(&guard) && !is_done(&ended, arguments) {
-        // The work is not done: whoever comes next may go on.
+        // Free the lock without recording completion, so that the job can run again.
         let is_held = guard.is_held();
         guard.abandon();
         !is_held
@@ -123,7 +136,7 @@ async fn locked(
     };
     let ended = ended?;
     let code = ended.code;
-    // The loss may come to light only now, if this process did not run meanwhile.
+    // If this process was suspended, the release can be the first to detect that the lock expired.
     if code != exit::LOST && had_run_out {
         let message = format!(
             "the lock on {:?} had run out before the command ended (with {code})",
@@ -134,7 +147,8 @@ async fn locked(
     Ok(ended)
 }
 
-/// Whether the command has done its work. One that was asked to end may have broken off: many end with 0 then.
+/// Returns true if the command exited with 0 and was not interrupted. Many programs exit with 0 on SIGTERM although
+/// their work is unfinished, so this prints a notice in that case.
 fn is_done(ended: &Result<Ended, Failure>, arguments: &Run) -> bool {
     let Ok(Ended {
         code: exit::OK,
@@ -159,21 +173,23 @@ fn is_done(ended: &Result<Ended, Failure>, arguments: &Run) -> bool {
     false
 }
 
-/// How much is left of `--once` for a job that ends now. It counts from the start, so that the next run is due
-/// however long this one took; whoever waits for a job that took longer still has to hear that it is done.
+/// Returns how long the nodes should remember a `--once` job that completes after `elapsed`.
+///
+/// The period counts from the start, so a slow run does not delay the next scheduled run. A minimum applies, so that
+/// the processes that waited for a very slow run still see that it completed.
 fn left_of(once: Duration, elapsed: Duration) -> Duration {
     let least = (once / 10).clamp(Duration::from_secs(1), Duration::from_secs(60));
     once.saturating_sub(elapsed).max(least)
 }
 
-/// Gives the right to the lock away, on standard output.
+/// Converts the lock to a ticket and prints the ticket.
 async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result<u8, Failure> {
     let ticket = match ttl {
         Some(ttl) => guard.detach_for(ttl).await?,
         None => guard.detach().await?,
     };
     if let Err(error) = output::print(&format!("{}\n", ticket.encode())) {
-        // Nobody has it: the lock would be taken for as long as it lives.
+        // No process received the ticket. Free the lock, which would otherwise stay held until the ticket expires.
         client.adopt(&ticket).await?.abandon();
         return Err(Failure::new(
             exit::INTERNAL,
@@ -183,7 +199,7 @@ async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result
     Ok(exit::OK)
 }
 
-/// The ticket to adopt, which has to be for the resource that is named.
+/// Decodes `--ticket`. If KEY is also given, checks that the ticket is for that lock.
 fn ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
     let Some(text) = &arguments.taking.ticket else {
         return Ok(None);
@@ -201,7 +217,8 @@ fn ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
     }
 }
 
-/// A healthy lock has more than half of its ttl left at any time: that much must not be too little.
+/// Rejects an `--end-before` of more than half the TTL. A lock that is renewed on time always has more than half of
+/// its TTL left, so only a larger value could terminate a command whose lock is healthy.
 fn check_end_before(arguments: &Run) -> Result<(), Failure> {
     let longest = arguments.taking.ttl.unwrap_or(TTL) / 2;
     if arguments.end_before <= longest {
@@ -212,6 +229,7 @@ fn check_end_before(arguments: &Run) -> Result<(), Failure> {
     Err(Failure::new(exit::USAGE, message))
 }
 
+/// Creates the client. Its label defaults to the file name of the command.
 fn connect(arguments: &Run, troubles: &Arc<Mutex<Troubles>>) -> Result<Client, Failure> {
     let program = arguments.command.first();
     let program = program.map(|program| {
@@ -243,12 +261,12 @@ fn connect(arguments: &Run, troubles: &Arc<Mutex<Troubles>>) -> Result<Client, F
             Some(ttl) => builder.ttl(ttl),
             None => builder,
         };
-        // Last: a longer ttl would raise it silently.
+        // Set last, because setting a longer TTL afterwards would silently raise this limit.
         builder.hold_max(arguments.hold_max)
     })
 }
 
-/// The lock, or nothing where its work is done already.
+/// Acquires or adopts the lock. Returns `None` if the `--once` job is already completed.
 async fn take(
     client: &Client,
     arguments: &Run,
@@ -307,8 +325,9 @@ async fn reject_permanent_data_key(client: &Client, key: &str) -> Result<(), Fai
     Err(Failure::new(exit::NOT_ACQUIRED, message))
 }
 
-/// Begins a job as soon as that is settled: here if it is left undone, nowhere once it is done. Somebody
-/// else who is at it is waited for; servers that do not answer are not, for longer than usual.
+/// Retries `begin` without a time limit while another client runs the job. `kind` classifies an error.
+///
+/// A quorum failure is retried only if the previous attempt found the job running.
 async fn as_long_as_somebody_works<T, E>(
     begin: impl AsyncFn() -> Result<T, E>,
     kind: impl Fn(&E) -> ErrorKind,
@@ -319,7 +338,7 @@ async fn as_long_as_somebody_works<T, E>(
             Err(error) if matches!(kind(&error), ErrorKind::Timeout | ErrorKind::Contended) => {
                 is_worked_on = true;
             }
-            // They may have been away for no more than a moment.
+            // The outage may have begun just before this attempt timed out, so allow one more attempt.
             Err(error) if kind(&error) == ErrorKind::QuorumUnavailable && is_worked_on => {
                 is_worked_on = false;
             }
@@ -334,7 +353,7 @@ mod tests {
 
     use super::*;
 
-    /// How it ends if the tries end like this one after the other, and how many there were.
+    /// Returns the final result and the number of attempts, given the result of each attempt.
     async fn settled(ends: &[Result<(), ErrorKind>]) -> (Result<(), ErrorKind>, usize) {
         let tries = RefCell::new(ends.iter());
         let begin = async || {

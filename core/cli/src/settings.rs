@@ -1,4 +1,8 @@
 //! Combines the three sources of settings. A flag overrides the environment, which overrides `--nodes-file`.
+//!
+//! clap handles flags and the environment. The arguments are parsed once to find the nodes file, which can be a `.env`
+//! file. Each of its variables that is not overridden is then inserted as a flag, so that clap validates it like any
+//! other value. The variables are never exported, so the child process does not inherit them.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

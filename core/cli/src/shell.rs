@@ -1,4 +1,5 @@
-//! A shell that runs a command for us, with all that it starts.
+//! Runs `--password-command` with `/bin/sh` in a separate process group, so that it can be terminated together with
+//! its children if it hangs.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -10,18 +11,18 @@ use nix::unistd::Pid;
 #[cfg(target_os = "linux")]
 use crate::child::end_with_us;
 
-/// The shell, before it runs `command`.
+/// Builds a shell invocation that runs `command`.
 pub(crate) fn shell(command: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", command]);
     shell
 }
 
-/// Its process group.
+/// The process group of a running shell.
 pub(crate) struct Group(Pid);
 
 impl Group {
-    /// Starts the shell in a group of its own.
+    /// Spawns `shell` as the leader of a new process group.
     pub(crate) fn start(shell: &mut Command) -> io::Result<(Child, Group)> {
         #[cfg(target_os = "linux")]
         end_with_us(shell);
@@ -30,12 +31,12 @@ impl Group {
         Ok((child, Group(Pid::from_raw(pid))))
     }
 
-    /// Asks all of it to end.
+    /// Sends SIGTERM to the group.
     pub(crate) fn end(&self) {
-        // It may have ended by itself.
+        // The group may already have exited.
         let _ = killpg(self.0, Signal::SIGTERM);
     }
 
-    /// The shell has ended; what it left behind goes on.
+    /// Leaves the shell's background processes running. This needs no action on Unix.
     pub(crate) fn let_go(self) {}
 }

@@ -1,4 +1,6 @@
-//! The signals that quorlock gets and passes on.
+//! Receives the Unix signals that quorlock handles, and restores their default actions when needed.
+//!
+//! While quorlock waits for a lock, these signals cancel the wait. While the command runs, `supervisor` forwards them.
 
 use std::future::poll_fn;
 use std::io;
@@ -10,7 +12,7 @@ use nix::sys::signal::{SigHandler, SigSet, raise, signal};
 
 use crate::unix;
 
-/// What a user or a supervisor sends to end or to steer a program.
+/// The signals that users and service managers send to terminate or control a program.
 const PASSED_ON: [Signal; 8] = [
     Signal::SIGHUP,
     Signal::SIGINT,
@@ -22,14 +24,14 @@ const PASSED_ON: [Signal; 8] = [
     Signal::SIGWINCH,
 ];
 
-/// The signals that came.
+/// A stream of the signals that quorlock receives.
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
 }
 
 impl Signals {
-    /// Listens from now on. A signal that whoever started us ignores stays ignored, by the command
-    /// too: that is how `nohup` works.
+    /// Installs handlers for the forwarded signals. A signal that was ignored at startup stays ignored, and the command
+    /// inherits that setting. `nohup` depends on this.
     pub(crate) fn listen() -> io::Result<Signals> {
         let mut signals = Signals {
             streams: Vec::new(),
@@ -42,7 +44,7 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Listens for the stop key and for `fg` as well, once there is a command to stop.
+    /// Also handles SIGTSTP (Ctrl+Z) and SIGCONT (`fg`). Until there is a command to stop, their default actions apply.
     pub(crate) fn listen_for_job_control(&mut self) -> io::Result<()> {
         self.add(Signal::SIGCONT)?;
         if is_ignored(Signal::SIGTSTP)? {
@@ -51,7 +53,7 @@ impl Signals {
         self.add(Signal::SIGTSTP)
     }
 
-    /// The next one. Dropping the future loses none.
+    /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             for (signal, stream) in &mut self.streams {
@@ -64,7 +66,7 @@ impl Signals {
         .await
     }
 
-    /// The next one that would end us if nobody listened.
+    /// Waits for the next signal whose default action is termination. Call this only before job control is enabled.
     pub(crate) async fn next_to_end_us(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
@@ -81,8 +83,8 @@ impl Signals {
     }
 }
 
-/// Sets back what an interpreter has made of our process: it handles some signals, and ignores others, which the
-/// command would inherit.
+/// Removes the signal handlers of an embedding Python or Node.js interpreter. Also resets SIGXFSZ, which the
+/// interpreters ignore and the command would otherwise ignore too.
 pub(crate) fn forget_handlers() {
     for signal in PASSED_ON {
         if is_ignored(signal).is_ok_and(|is_ignored| !is_ignored) {
@@ -93,11 +95,11 @@ pub(crate) fn forget_handlers() {
 }
 
 fn set_default(of: Signal) -> bool {
-    // SAFETY: the default action runs no code of this process.
+    // SAFETY: `SigDfl` installs no handler, so no code runs in a signal context.
     unsafe { signal(of, SigHandler::SigDfl) }.is_ok()
 }
 
-/// Whether a signal asks a program to end, where the others steer it.
+/// Returns true for the signals that conventionally request termination.
 pub(crate) fn asks_to_end(signal: Signal) -> bool {
     matches!(
         signal,
@@ -105,11 +107,11 @@ pub(crate) fn asks_to_end(signal: Signal) -> bool {
     )
 }
 
-/// Ends us by the signal that ended the command: a shell goes on with its script after any exit code, and ends it
-/// only where it sees that a key of the terminal has ended what it called. Returns where no signal can
-/// end us, as the first process of a container.
+/// Terminates quorlock with the signal of a terminal key. Returns if the signal has no effect, as for PID 1.
+///
+/// bash aborts a script on Ctrl+C only if the foreground program died from SIGINT. Exit code 130 is not enough.
 pub(crate) fn end_by(key: Signal) {
-    // The command has left its core, if any.
+    // For SIGQUIT, do not overwrite the command's core dump with a dump of quorlock.
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_dumpable(false);
     if set_default(key) && SigSet::from(key).thread_unblock().is_ok() {
@@ -119,12 +121,12 @@ pub(crate) fn end_by(key: Signal) {
 
 fn is_ignored(signal: Signal) -> io::Result<bool> {
     let mut action = std::mem::MaybeUninit::<libc::sigaction>::uninit();
-    // SAFETY: with a null new action this only writes the present one to `action`.
+    // SAFETY: with a null new action, `sigaction` only writes the current action to `action`.
     let asked =
         unsafe { libc::sigaction(signal as libc::c_int, std::ptr::null(), action.as_mut_ptr()) };
     if asked != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call succeeded, so it has filled `action` in.
+    // SAFETY: the call succeeded, so `action` is initialized.
     Ok(unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN)
 }

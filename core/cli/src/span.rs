@@ -1,16 +1,16 @@
-//! Spans of time as people write and read them.
+//! Parses the durations in flags, and formats durations for text and JSON output.
 
 use std::time::Duration;
 
 use crate::text::bare;
 
-/// Reads `10s`, `1m30s`, `250ms`, or a bare `0`. The text is not repeated in the error.
+/// Parses a duration such as `10s`, `1m30s`, `250ms` or `0`. The error omits the input, which could be a secret.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let wrong = || "a time with its unit is needed, such as 250ms, 10s or 5m".to_owned();
     humantime::parse_duration(bare(text)).map_err(|_| wrong())
 }
 
-/// Short, to two or three digits: `950ms`, `8.2s`, `12m05s`, `3h07m`.
+/// Formats a duration compactly, rounding down: `950ms`, `8.2s`, `12m05s`, `3h07m`.
 pub(crate) fn short(span: Duration) -> String {
     let (secs, ms) = (span.as_secs(), span.as_millis());
     match secs {
@@ -21,7 +21,7 @@ pub(crate) fn short(span: Duration) -> String {
     }
 }
 
-/// A span in whole milliseconds, as JSON has it.
+/// Returns a duration in whole milliseconds, the unit of the JSON output.
 pub(crate) fn whole_ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

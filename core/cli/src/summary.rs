@@ -1,4 +1,8 @@
-//! Describes in one line what a name is used for. `inspect`, `watch` and `run` print this line.
+//! Describes the state of a lock name in one line, for `inspect`, `watch` and the errors of `run`.
+//!
+//! A mutex, a read/write lock, a semaphore and a run-once job can share one name. A holder is reported only if a quorum
+//! of voting nodes confirms it. A node does not vote if it failed to respond or recently restarted without its data.
+//! Scripts search this text for phrases such as `held by` and `free`, so keep them.
 
 use quorlock::{FaultClass, FullInspection, Inspection, LockState, Mode, NodeView, SharerView};
 

@@ -1,6 +1,6 @@
 //! Columns of text that line up.
 
-/// Rows as lines, each column as wide as its widest cell; the last one is not padded.
+/// Formats `rows` as left-aligned columns. Each column is as wide as its widest cell.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -20,7 +20,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// One row of these cells.
+/// Converts string slices to a row for [`table`].
 pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.map(str::to_owned).to_vec()
 }

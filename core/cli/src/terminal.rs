@@ -1,9 +1,11 @@
-//! The terminal, which belongs to one process group at a time.
+//! Moves the controlling terminal between quorlock's process group and the command's, as a shell does for its jobs.
 //!
-//! The command runs in a group of its own, so that signals reach all of it. Where nobody but us reads from
-//! the terminal and writes to it, the command has it from its start, as if a shell had started it. A
-//! pipeline that we are part of keeps it as long as nobody asks for it: a group that wants to read from the
-//! terminal without having it is stopped by the system, and then it gets it.
+//! Only the foreground process group can read from the terminal and receives keys such as Ctrl+C. The command runs in a
+//! separate group, so quorlock has to hand the terminal over.
+//!
+//! If standard input and output are both the terminal, the command starts in the foreground. In a pipeline, another
+//! program such as `less` may need the terminal. The command then gets it only after the kernel has stopped the command
+//! for accessing the terminal from the background (SIGTTIN or SIGTTOU).
 
 use std::fs::File;
 use std::io::{IsTerminal, stdin, stdout};
@@ -11,14 +13,15 @@ use std::io::{IsTerminal, stdin, stdout};
 use nix::sys::signal::{SigSet, Signal, killpg, raise};
 use nix::unistd::{Pid, getpgrp, getpid, tcgetpgrp, tcsetpgrp};
 
-/// Our controlling terminal, if there is one.
+/// The controlling terminal, if any. Dropping this value returns the terminal to quorlock's process group.
 pub(crate) struct Terminal {
     device: Option<File>,
+    /// True while the terminal is handed over to the command's group.
     handed: bool,
 }
 
 impl Terminal {
-    /// Opens it.
+    /// Opens `/dev/tty`. It is not an error if there is no controlling terminal.
     pub(crate) fn open() -> Terminal {
         Terminal {
             device: File::open("/dev/tty").ok(),
@@ -26,7 +29,7 @@ impl Terminal {
         }
     }
 
-    /// Gives it to `group`; false where it is not ours to give.
+    /// Makes `group` the foreground group. Returns false if there is no terminal or quorlock runs in the background.
     pub(crate) fn hand_to(&mut self, group: Pid) -> bool {
         let Some(device) = &self.device else {
             return false;
@@ -37,8 +40,8 @@ impl Terminal {
         self.handed
     }
 
-    /// What a new process, the first of its group, needs to take it. `None` where it is not ours, or another
-    /// part of a pipeline may want it.
+    /// Returns a handle with which a new child can move itself to the foreground, and records the handover. Returns
+    /// `None` if quorlock runs in the background, or if its standard input or output is redirected.
     pub(crate) fn for_a_new_group(&mut self) -> Option<File> {
         let is_free = stdin().is_terminal() && stdout().is_terminal() && self.is_with(getpgrp());
         let device = self.device.as_ref().filter(|_| is_free)?;
@@ -47,42 +50,40 @@ impl Terminal {
         Some(own)
     }
 
-    /// Whether `group` has it.
+    /// Returns true if `group` is the foreground group.
     pub(crate) fn is_with(&self, group: Pid) -> bool {
         let owner = self.device.as_ref().and_then(|file| tcgetpgrp(file).ok());
         owner == Some(group)
     }
 
-    /// Takes it back, if it was given away.
+    /// Moves quorlock's group back to the foreground if the terminal was handed over.
     pub(crate) fn take_back(&mut self) {
         if let (true, Some(device)) = (self.handed, &self.device) {
             self.handed = !give(device, getpgrp());
         }
     }
 
-    /// Stops us as the user's stop key would; returns when the shell lets us go on.
+    /// Stops quorlock after Ctrl+Z has stopped the command's `group`. Returns when the shell resumes quorlock.
     pub(crate) fn stop_ourselves(&mut self, group: Pid) {
         if !self.handed {
-            // The key has stopped the rest of our group.
-            // It cannot fail: the signal exists and the receiver is this process.
+            // The rest of quorlock's group received Ctrl+Z directly. Raising a valid signal cannot fail.
             let _ = raise(Signal::SIGSTOP);
             return;
         }
         self.take_back();
-        // The key went to the command alone; a script that waits for us has to stop as well.
+        // Only the command received Ctrl+Z. Stop quorlock's whole group, which includes a calling script.
         let _ = killpg(getpgrp(), Signal::SIGSTOP);
-        // Only if we go on in the foreground.
+        // This succeeds after `fg`, and does nothing after `bg`.
         self.hand_to(group);
     }
 
-    /// The key that `signal` stands for, where that may have been pressed at our terminal.
+    /// Returns `signal` if it may have come from Ctrl+C or Ctrl+\ on this terminal.
     pub(crate) fn key(&self, signal: Signal) -> Option<Signal> {
         let is_ours = || self.handed || self.is_with(getpgrp());
         (is_key(signal) && is_ours()).then_some(signal)
     }
 
-    /// Lets the rest of our group know of a key that went to the command alone, and ended it: a script that
-    /// called us ends with it.
+    /// Sends a Ctrl+C or Ctrl+\ that only the command received to quorlock's group, so that a calling script exits too.
     pub(crate) fn share_key(&mut self, signal: Signal) {
         if self.handed && is_key(signal) && getpgrp() != getpid() {
             let _ = killpg(getpgrp(), signal);
@@ -100,14 +101,15 @@ fn is_key(signal: Signal) -> bool {
     matches!(signal, Signal::SIGINT | Signal::SIGQUIT)
 }
 
-/// A group in the background may hand the terminal over only with SIGTTOU out of the way.
+/// Makes `group` the foreground group, and returns true on success. Blocks SIGTTOU during the call, because that
+/// signal would stop a caller in the background.
 pub(crate) fn give(device: &File, group: Pid) -> bool {
     let signals: SigSet = [Signal::SIGTTOU].into_iter().collect();
     let Ok(before) = signals.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK) else {
         return false;
     };
     let given = tcsetpgrp(device, group).is_ok();
-    // Setting back what was read a moment ago cannot fail.
+    // Restoring the previous mask cannot fail.
     let _ = before.thread_set_mask();
     given
 }

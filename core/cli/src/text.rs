@@ -1,4 +1,7 @@
-//! Texts as people save them in files and environment variables.
+//! Reads files and option values, tolerating the artifacts of editors and deployment tools.
+//!
+//! Windows tools write UTF-16, byte-order marks and CRLF. `docker run --env-file` keeps the quotes around a value,
+//! which a shell would remove.
 
 use std::fs::File;
 use std::io::Read;
@@ -46,22 +49,21 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// What was meant by a value that has kept its quotation marks or its carriage return, as variables from a file
-/// do that no shell has read.
+/// Removes surrounding whitespace, including a carriage return, and one pair of matching quotes.
 pub(crate) fn bare(text: &str) -> &str {
     let text = text.trim();
     let within = |mark: char| text.strip_prefix(mark)?.strip_suffix(mark);
     within('"').or_else(|| within('\'')).unwrap_or(text).trim()
 }
 
-/// Reads a word of the library's lists, such as `auto`.
+/// Parses one of the `quorlock` crate's enum values, such as `auto`.
 pub(crate) fn word<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
     bare(text)
         .parse()
         .map_err(|error: Error| error.message().to_owned())
 }
 
-/// Reads yes or no.
+/// Parses `yes`, `true`, `on` or `1` and their opposites, ignoring case.
 pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
     match bare(text).to_ascii_lowercase().as_str() {
         "yes" | "true" | "on" | "1" => Ok(true),
@@ -70,7 +72,7 @@ pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The file that is meant by a path, which may be such a value.
+/// Returns `path` without surrounding quotes and whitespace if only that form exists. Otherwise returns it unchanged.
 pub(crate) fn meant(path: &Path) -> PathBuf {
     match path.to_str().map(bare) {
         Some(bare) if !path.exists() && Path::new(bare).exists() => bare.into(),

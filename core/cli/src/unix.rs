@@ -1,8 +1,8 @@
-//! Signals as streams for a task, by a socket of their own.
+//! Delivers a Unix signal to an async task through a socket pair (the self-pipe technique).
 //!
-//! Not by tokio's feature `signal`: cargo builds one tokio for all that is built together, and with that feature
-//! every runtime keeps sockets for signals that outlive a fork. The C library, built beside this command, would
-//! then read from whatever a daemon has opened under their numbers.
+//! This replaces Tokio's `signal` feature. Cargo unifies features across the workspace, so enabling it here would also
+//! enable it in the C library. Every Tokio runtime would then use process-wide signal sockets that survive `fork`. If a
+//! daemon closed those descriptors and reused their numbers, the C library would read from the daemon's files.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,12 +13,12 @@ use nix::sys::signal;
 use signal_hook::low_level::pipe;
 use tokio::net::UnixStream;
 
-/// Tells when a signal came, once for several that came together.
+/// Notifications of one signal. Deliveries between two polls are coalesced into one notification.
 pub(crate) struct Signal {
     socket: UnixStream,
 }
 
-/// Listens for `signal` from now on, instead of its default action.
+/// Installs a handler that replaces the default action of `signal` for the rest of the process's life.
 pub(crate) fn signal(signal: signal::Signal) -> io::Result<Signal> {
     let (ours, handler) = net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
@@ -29,14 +29,14 @@ pub(crate) fn signal(signal: signal::Signal) -> io::Result<Signal> {
 }
 
 impl Signal {
-    /// Ready once the signal came again.
+    /// Polls for a delivery since the last notification. Yields `None` if the socket has failed.
     pub(crate) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
         loop {
             if ready!(self.socket.poll_read_ready(context)).is_err() {
                 return Poll::Ready(None);
             }
             let mut came = false;
-            // Until it is empty: only then does the socket tell of the next one.
+            // Read until `WouldBlock`, which clears Tokio's readiness flag.
             while let Ok(1..) = self.socket.try_read(&mut [0; 64]) {
                 came = true;
             }
@@ -46,7 +46,7 @@ impl Signal {
         }
     }
 
-    /// Ends when the signal came. Dropping the future loses none.
+    /// Waits for the next notification. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<()> {
         poll_fn(|context| self.poll_recv(context)).await
     }

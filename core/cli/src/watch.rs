@@ -1,4 +1,7 @@
-//! `quorlock watch`: who holds and who waits, as it changes.
+//! Implements `quorlock watch`, which polls locks and prints their holders and waiters.
+//!
+//! On a terminal, it redraws one table in place. Otherwise it prints one line of text or JSON per lock and poll. Nodes
+//! do not record when a lock was acquired, so "seen for" counts from the first poll that saw the current holder.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -18,7 +21,7 @@ use crate::table::{row, table};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// Looks again and again.
+/// Polls until `--count` is reached or the process is interrupted.
 pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
     if arguments.interval < INTERVAL_MIN {
         let message = format!("--interval: must be at least {}", short(INTERVAL_MIN));
@@ -49,15 +52,15 @@ pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
     Ok(exit::OK)
 }
 
-/// One resource and what is known of it.
+/// A watched lock and the result of its latest poll.
 struct Subject {
     key: String,
     seen: Option<FullInspection>,
-    /// The holder, and since when it is seen.
+    /// The current holder and the time at which it was first seen.
     holding: Option<(Holding, Instant)>,
 }
 
-/// Tells a holder from the next one, also where both are one process.
+/// One acquisition of a mutex. The fencing token distinguishes consecutive acquisitions by the same process.
 #[derive(PartialEq)]
 struct Holding {
     holder: String,
@@ -99,7 +102,7 @@ impl Subject {
     }
 }
 
-/// Asks for all resources at once: a node that hangs costs its timeout once.
+/// Inspects all locks concurrently, so that an unresponsive node delays the poll by only one timeout.
 async fn look(client: &Client, subjects: &mut [Subject]) -> Result<(), Failure> {
     let asked: Vec<_> = subjects
         .iter()
@@ -116,6 +119,7 @@ async fn look(client: &Client, subjects: &mut [Subject]) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Formats the table for a terminal, preceded by escape codes that erase the previous `lines_to_erase` lines.
 fn screen(subjects: &[Subject], back: usize) -> String {
     let mut rows = vec![row(["resource", "seen for", "waiting", "state"])];
     for subject in subjects {
@@ -156,6 +160,7 @@ fn lines(begun: Instant, subjects: &[Subject]) -> String {
     subjects.iter().map(line).collect()
 }
 
+/// One line of `watch --json`.
 #[derive(Serialize)]
 struct Line<'a> {
     elapsed_ms: u128,

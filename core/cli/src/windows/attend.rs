@@ -1,7 +1,10 @@
-//! A command under its lock, from its start to its end.
+//! Supervises the command of `quorlock run` on Windows, from spawn to exit.
 //!
-//! What has to end is ended at once, since nobody can be asked to, and `--kill-after` has no effect. The keys of the
-//! console reach the command without our help.
+//! The command and its descendants run in a job object. If the lock is lost or `--end-before` is reached, the job is
+//! killed immediately. Windows has no equivalent of SIGTERM, so `--kill-after` has no effect.
+//!
+//! The console sends Ctrl+C directly to the command, so nothing is forwarded. quorlock only records the event, and then
+//! holds the lock until every process of the job has exited.
 
 use std::time::Duration;
 
@@ -17,13 +20,13 @@ use crate::hold::Hold;
 use crate::job::Job;
 use crate::signals::Signals;
 
-/// How often a job is looked at whose command has ended.
+/// The interval for polling whether the job still has processes.
 const JOB_POLL: Duration = Duration::from_millis(20);
 
-/// How long what was ended may take to be gone.
+/// The maximum time to wait for the processes of a killed job to exit.
 const GONE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Runs the command to its end, whoever brings that about.
+/// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn attend(
     guard: &Guard,
     arguments: &Run,
@@ -37,10 +40,10 @@ pub(crate) async fn attend(
     let why = loop {
         if let Some(code) = code {
             if asked_by.is_none() && (hold.may_be_done(code) || child.job.is_running()) {
-                // What ended the command may be on its way to us as well.
+                // The command may have exited because of a console event that has not reached quorlock yet.
                 asked_by = timeout(JOB_POLL, signals.next_to_end_us()).await.ok();
             }
-            // What was asked to end may take longer than the command itself, and keeps the lock.
+            // After a console event, hold the lock while descendants of the command are still shutting down.
             if asked_by.is_none() || !child.job.is_running() {
                 child.job.let_go();
                 return Ok(Ended {
@@ -55,7 +58,7 @@ pub(crate) async fn attend(
             loss = &mut lost => break hold.why_lost(loss),
             () = sleep_until(early_at.unwrap_or_else(Instant::now)), if early_at.is_some() => {
                 let now = Instant::now();
-                // The lock may have been renewed meanwhile.
+                // The lock may have been renewed during the sleep.
                 if hold.end_early_at(now).is_some_and(|at| at <= now) {
                     break hold.why_early(now);
                 }
@@ -70,7 +73,7 @@ pub(crate) async fn attend(
         "the lock on {resource:?} {why}; ending the command"
     ));
     child.job.end();
-    // The next holder is not to begin beside it.
+    // Wait before the lock is released, so that the next holder does not overlap with these processes.
     let _ = timeout(GONE_WITHIN, gone(&child.job)).await;
     Ok(Ended::with(exit::LOST))
 }

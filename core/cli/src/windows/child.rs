@@ -1,4 +1,4 @@
-//! The command under the lock: one job, watched until it ends.
+//! Spawns the command of `quorlock run` in a Windows job object, and converts its exit status to an exit code.
 
 use std::ffi::OsString;
 
@@ -19,7 +19,7 @@ pub(crate) struct Child {
 }
 
 impl Child {
-    /// Starts `command`, which can find out what it holds.
+    /// Spawns `command` in a new job object.
     pub(crate) fn start(command: &[OsString], guard: &Guard) -> Result<Child, Failure> {
         let mut command = under(guard, command)?;
         let (mut process, job) =
@@ -30,7 +30,7 @@ impl Child {
         })
     }
 
-    /// Waits until it has ended, for its exit code. Dropping the future loses nothing.
+    /// Waits for the command to exit and returns its exit code. Cancel safe.
     pub(crate) async fn ended(&mut self) -> Result<u8, Failure> {
         let status = (&mut self.status).await;
         let status = status.map_err(|error| Failure::system(error.into()))?;
@@ -38,16 +38,16 @@ impl Child {
         Ok(if code == STATUS_CONTROL_C_EXIT {
             signalled(Signal::Interrupt)
         } else {
-            // A larger one would lose its upper bits, and 256 would be a success.
+            // Do not truncate a larger code: 256 would become 0, which means success.
             u8::try_from(code).unwrap_or(1)
         })
     }
 }
 
-/// Does nothing: whoever starts a program here says which streams it gets.
+/// Does nothing. On Windows, `Command` passes the standard streams to the child explicitly.
 pub(crate) fn share_streams() {}
 
-/// What a shell says of a program that a signal ended.
+/// Returns the exit code that a Unix shell reports for `signal`: 128 plus the signal's number.
 pub(crate) fn signalled(signal: Signal) -> u8 {
     exit::SIGNALLED + signal as u8
 }

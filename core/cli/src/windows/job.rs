@@ -1,4 +1,7 @@
-//! Job objects: a program with all that it starts. The system ends them with us, however we end.
+//! Wraps a Windows job object, which groups a process with all of its descendants, like a Unix process group.
+//!
+//! The job has the kill-on-close limit. If quorlock exits or is killed, Windows closes the handle and kills the job, so
+//! the command cannot continue after its lock is no longer renewed.
 
 use std::io;
 use std::os::windows::io::{AsRawHandle, FromRawHandle, OwnedHandle};
@@ -21,16 +24,16 @@ use windows_sys::Win32::System::Threading::{
 
 use crate::exit;
 
-/// A program that runs, and all that it has started.
+/// A job object. Dropping it kills its processes, unless [`Job::detach`] was called.
 pub(crate) struct Job(OwnedHandle);
 
 impl Job {
-    /// Starts `command`. It stands still until it is in the job, so that all it starts is there, too.
+    /// Spawns `command` in a new job. The process is suspended until it is in the job, so no descendant can escape.
     pub(crate) fn start(command: &mut Command) -> io::Result<(Child, Job)> {
         let job = Job::new()?;
         let mut child = command.creation_flags(CREATE_SUSPENDED).spawn()?;
         if let Err(error) = job.take(&child).and_then(|()| resume(child.id())) {
-            // It has not begun.
+            // The process is still suspended and has not run any code.
             let _ = child.kill();
             return Err(error);
         }
@@ -38,7 +41,7 @@ impl Job {
     }
 
     fn new() -> io::Result<Job> {
-        // SAFETY: both arguments may be null; what it returns is ours, or null.
+        // SAFETY: both arguments may be null. A non-null result is a new handle with no other owner.
         let job = unsafe {
             let handle = CreateJobObjectW(std::ptr::null(), std::ptr::null());
             if handle.is_null() {
@@ -50,11 +53,11 @@ impl Job {
         Ok(job)
     }
 
-    /// Whether something of it is left.
+    /// Returns true if the job has any active process.
     pub(crate) fn is_running(&self) -> bool {
         let mut counts = JOBOBJECT_BASIC_ACCOUNTING_INFORMATION::default();
         let size = size_of_val(&counts) as u32;
-        // SAFETY: `counts` is what this class of information is, and `size` bytes long.
+        // SAFETY: `counts` has the type that this information class requires, and is `size` bytes long.
         let told = done(unsafe {
             QueryInformationJobObject(
                 self.handle(),
@@ -67,15 +70,15 @@ impl Job {
         told.is_ok() && counts.ActiveProcesses > 0
     }
 
-    /// Ends all of it at once: there is no way to ask a program that shares our console, and no other one.
+    /// Kills all processes of the job. A graceful Ctrl+C would also reach every other program on the console.
     pub(crate) fn end(&self) {
-        // SAFETY: the handle is that of a job and open.
+        // SAFETY: the handle is an open job handle.
         unsafe { TerminateJobObject(self.handle(), u32::from(exit::LOST)) };
     }
 
-    /// What is left of it does not end with us.
+    /// Removes the kill-on-close limit, so that the remaining processes outlive quorlock.
     pub(crate) fn let_go(&self) {
-        // It is valid without any limit, so it cannot fail.
+        // An empty set of limits is always valid.
         let _ = self.limit(0);
     }
 
@@ -83,7 +86,7 @@ impl Job {
         let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
         limits.BasicLimitInformation.LimitFlags = flags;
         let size = size_of_val(&limits) as u32;
-        // SAFETY: `limits` is what this class of information is, and `size` bytes long.
+        // SAFETY: `limits` has the type that this information class requires, and is `size` bytes long.
         done(unsafe {
             SetInformationJobObject(
                 self.handle(),
@@ -104,14 +107,14 @@ impl Job {
     }
 }
 
-/// Lets the one thread of a process begin that was started suspended. The standard library closes that thread's
-/// handle, so it is looked for.
+/// Resumes the only thread of a process that was created suspended. The standard library does not expose the thread's
+/// handle, so this searches a snapshot of all threads.
 fn resume(process: u32) -> io::Result<()> {
     let mut entry = THREADENTRY32 {
         dwSize: size_of::<THREADENTRY32>() as u32,
         ..Default::default()
     };
-    // SAFETY: each handle is checked before it is owned or used, and `entry` knows its size.
+    // SAFETY: each handle is checked before it is owned or used, and `entry.dwSize` is initialized.
     unsafe {
         let threads = CreateToolhelp32Snapshot(TH32CS_SNAPTHREAD, 0);
         if threads == INVALID_HANDLE_VALUE {
@@ -134,6 +137,7 @@ fn resume(process: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Converts the `BOOL` result of a Win32 call, for which zero means failure.
 fn done(answer: i32) -> io::Result<()> {
     if answer == 0 {
         return Err(io::Error::last_os_error());

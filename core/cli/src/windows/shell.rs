@@ -1,4 +1,5 @@
-//! A shell that runs a command for us, with all that it starts.
+//! Runs `--password-command` with `cmd.exe` in a job object, so that it can be killed together with its children if it
+//! hangs.
 
 use std::io;
 use std::os::windows::process::CommandExt;
@@ -6,30 +7,30 @@ use std::process::{Child, Command};
 
 use crate::job::Job;
 
-/// The shell, before it runs `command`.
+/// Builds a shell invocation that runs `command`.
 pub(crate) fn shell(command: &str) -> Command {
     let mut shell = Command::new("cmd");
-    // It takes away the outer quotation marks, and nothing else.
+    // With `/S`, `cmd` removes only the outer quotes. `/D` skips the AutoRun commands in the registry.
     shell.raw_arg(format!("/D /S /C \"{command}\""));
     shell
 }
 
-/// Its job.
+/// The job object of a running shell.
 pub(crate) struct Group(Job);
 
 impl Group {
-    /// Starts the shell in a job of its own.
+    /// Spawns `shell` in a new job object.
     pub(crate) fn start(shell: &mut Command) -> io::Result<(Child, Group)> {
         let (child, job) = Job::start(shell)?;
         Ok((child, Group(job)))
     }
 
-    /// Ends all of it.
+    /// Kills the shell and its descendants.
     pub(crate) fn end(&self) {
         self.0.end();
     }
 
-    /// The shell has ended; what it left behind goes on.
+    /// Leaves the shell's background processes running.
     pub(crate) fn let_go(self) {
         self.0.let_go();
     }

@@ -1,4 +1,7 @@
-//! What Windows has for signals: the events of a console, which reach the command without our help.
+//! Receives Windows console events through the same interface as Unix signals.
+//!
+//! The console sends each event to all of its processes, so quorlock never forwards an event. It handles them in order
+//! to release the lock before it exits.
 
 use std::fmt::{self, Display, Formatter};
 use std::future::poll_fn;
@@ -7,10 +10,10 @@ use std::task::Poll;
 
 use tokio::signal::windows::{CtrlBreak, CtrlC, CtrlClose, ctrl_break, ctrl_c, ctrl_close};
 
-/// An event, with the number that C programs on Windows know it by.
+/// A console event. The value is the number of the corresponding signal, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// The console's window is closed.
+    /// The console window was closed.
     Close = 1,
     /// Ctrl+C.
     Interrupt = 2,
@@ -28,7 +31,7 @@ impl Display for Signal {
     }
 }
 
-/// The events that came.
+/// A stream of the console events that quorlock receives.
 pub(crate) struct Signals {
     interrupts: CtrlC,
     breaks: CtrlBreak,
@@ -36,7 +39,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Listens from now on: from here an event ends us no more.
+    /// Installs handlers that replace the default action, which is to exit immediately.
     pub(crate) fn listen() -> io::Result<Signals> {
         Ok(Signals {
             interrupts: ctrl_c()?,
@@ -45,7 +48,7 @@ impl Signals {
         })
     }
 
-    /// The next one; each of them would end us if nobody listened. Dropping the future loses none.
+    /// Waits for the next event. Every console event requests termination. Cancel safe.
     pub(crate) async fn next_to_end_us(&mut self) -> Signal {
         poll_fn(|context| {
             if let Poll::Ready(Some(())) = self.interrupts.poll_recv(context) {
@@ -63,8 +66,8 @@ impl Signals {
     }
 }
 
-/// Does nothing: our events are heard besides the interpreter's.
+/// Does nothing. Windows chains console handlers, so the interpreter's handlers do not interfere.
 pub(crate) fn forget_handlers() {}
 
-/// Does nothing: whoever called us goes by the exit code alone.
+/// Does nothing. On Windows, the caller sees only the exit code.
 pub(crate) fn end_by(_: Signal) {}

@@ -1,17 +1,17 @@
-//! The console, which all programs in it have at once.
+//! The Windows counterpart of the Unix terminal handover. It does nothing, because all processes share the console.
 
 use crate::signals::Signal;
 
-/// Our console.
+/// The console of this process.
 pub(crate) struct Terminal;
 
 impl Terminal {
-    /// Opens it.
+    /// Returns the console.
     pub(crate) fn open() -> Terminal {
         Terminal
     }
 
-    /// The key that we have to end by, as a shell on Unix wants it: none.
+    /// Returns `None`. Only Unix shells need quorlock to raise the signal of a key again.
     pub(crate) fn key(&self, _: Signal) -> Option<Signal> {
         None
     }
