@@ -9,11 +9,11 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use quorlock::Fencing;
 
+use crate::duration;
 use crate::exit;
 use crate::failure::Failure;
+use crate::input;
 use crate::nodes::Nodes;
-use crate::span;
-use crate::text;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -103,8 +103,8 @@ impl Command {
     /// Returns the node options, which every subcommand has.
     pub(crate) fn nodes_mut(&mut self) -> &mut Nodes {
         match self {
-            Command::Run(Run { taking, .. }) | Command::Ticket(Ticket { taking, .. }) => {
-                &mut taking.nodes
+            Command::Run(Run { lock, .. }) | Command::Ticket(Ticket { lock, .. }) => {
+                &mut lock.nodes
             }
             Command::Inspect(Inspect { nodes, .. })
             | Command::Health(Health { nodes, .. })
@@ -117,15 +117,15 @@ impl Command {
 
 /// The arguments that `run` and `ticket` share.
 #[derive(Args, Debug)]
-pub(crate) struct Taking {
+pub(crate) struct LockArguments {
     /// The resource to lock; with --ticket, what the ticket has to be for
     #[arg(required_unless_present = "ticket")]
     pub(crate) key: Option<String>,
     /// How long the lock would outlive its holder [default: 10s]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", hide_env_values = true, value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", hide_env_values = true, value_parser = duration::parse)]
     pub(crate) ttl: Option<Duration>,
     /// How long to wait for the lock; 0 tries once [default: 30s; with --once, for as long as somebody is at it]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", hide_env_values = true, value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", hide_env_values = true, value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
     /// Go on with the lock that this ticket stands for; the environment hides it from others
     #[arg(
@@ -136,7 +136,7 @@ pub(crate) struct Taking {
     )]
     pub(crate) ticket: Option<String>,
     /// Whether the lock has a fencing token: auto (where the nodes can count), required, off [default: auto]
-    #[arg(long, value_name = "WORD", env = "QUORLOCK_FENCING", hide_env_values = true, value_parser = text::word::<Fencing>)]
+    #[arg(long, value_name = "WORD", env = "QUORLOCK_FENCING", hide_env_values = true, value_parser = input::choice::<Fencing>)]
     pub(crate) fencing: Option<Fencing>,
     /// What `quorlock inspect` shows of the holder beside host and process [default: the command's name]
     #[arg(
@@ -161,7 +161,7 @@ pub(crate) struct Taking {
     pub(crate) nodes: Nodes,
 }
 
-impl Taking {
+impl LockArguments {
     /// Returns the value of `--label` or its deprecated alias `--owner`. Fails if both are set.
     pub(crate) fn label(&self) -> Result<Option<String>, Failure> {
         match (&self.owner, &self.label) {
@@ -179,27 +179,27 @@ impl Taking {
 #[command(after_help = RUN_EXAMPLES, override_usage = RUN_USAGE)]
 pub(crate) struct Run {
     #[command(flatten)]
-    pub(crate) taking: Taking,
+    pub(crate) lock: LockArguments,
     /// How long the lock may be held in all
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_HOLD_MAX", hide_env_values = true, value_parser = span::parse, default_value = "24h")]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_HOLD_MAX", hide_env_values = true, value_parser = duration::parse, default_value = "24h")]
     pub(crate) hold_max: Duration,
     /// Do nothing, with exit code 0, if a command under this lock was started within so long and ended with 0
-    #[arg(long, value_name = "TIME", value_parser = span::parse, conflicts_with_all = ["ticket", "detach"])]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["ticket", "detach"])]
     pub(crate) once: Option<Duration>,
     /// Send SIGTERM so long before the lock would run out, and SIGKILL when it does; 0 waits for the loss
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_END_BEFORE", hide_env_values = true, value_parser = span::parse, default_value = "0")]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_END_BEFORE", hide_env_values = true, value_parser = duration::parse, default_value = "0")]
     pub(crate) end_before: Duration,
     /// Between SIGTERM and SIGKILL, when the lock is lost
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_KILL_AFTER", hide_env_values = true, value_parser = span::parse, default_value = "5s")]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_KILL_AFTER", hide_env_values = true, value_parser = duration::parse, default_value = "5s")]
     pub(crate) kill_after: Duration,
     /// The older name of `quorlock ticket KEY`: run nothing, and print a ticket
     #[arg(long, conflicts_with = "command")]
     pub(crate) detach: bool,
     /// How long the ticket is good for; never less than the ttl [default: the ttl]
-    #[arg(long, value_name = "TIME", value_parser = span::parse, conflicts_with = "command")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "command")]
     pub(crate) ticket_ttl: Option<Duration>,
     /// How long the nodes remember that a ticket's work is done [default: 1h]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_RETENTION", hide_env_values = true, value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_RETENTION", hide_env_values = true, value_parser = duration::parse)]
     pub(crate) ticket_retention: Option<Duration>,
     /// How often the lock may be renewed [default: as often as it takes]
     #[arg(
@@ -223,16 +223,16 @@ pub(crate) struct Run {
 #[command(after_help = TICKET_HELP)]
 pub(crate) struct Ticket {
     #[command(flatten)]
-    pub(crate) taking: Taking,
+    pub(crate) lock: LockArguments,
     /// How long the ticket is good for; never less than the ttl [default: the ttl]
-    #[arg(long, value_name = "TIME", value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     pub(crate) ticket_ttl: Option<Duration>,
 }
 
 impl From<Ticket> for Run {
-    fn from(Ticket { taking, ticket_ttl }: Ticket) -> Run {
+    fn from(Ticket { lock, ticket_ttl }: Ticket) -> Run {
         Run {
-            taking,
+            lock,
             ticket_ttl,
             detach: true,
             hold_max: Duration::from_secs(24 * 60 * 60),
@@ -266,7 +266,7 @@ pub(crate) struct Health {
     #[arg(long)]
     pub(crate) all: bool,
     /// Repeat the check until it passes, for at most this long
-    #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "0")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0")]
     pub(crate) wait: Duration,
     /// As JSON
     #[arg(long)]
@@ -292,7 +292,7 @@ pub(crate) struct Watch {
     #[arg(required = true, value_name = "KEY")]
     pub(crate) keys: Vec<String>,
     /// Between two looks
-    #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "1s")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1s")]
     pub(crate) interval: Duration,
     /// End after so many looks [default: go on until interrupted]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     /// The builder methods whose flag has a different name.
-    const NAMED: &[(&str, &str)] = &[
+    const RENAMED: &[(&str, &str)] = &[
         ("connect", "nodes"),
         ("tls_ca_pem", "tls-ca-file"),
         ("tls_cert_pem", "tls-cert-file"),
@@ -339,7 +339,7 @@ mod tests {
     ];
 
     /// The builder methods that have no flag, each with the reason.
-    const NOT_HERE: &[(&str, &str)] = &[
+    const WITHOUT_FLAG: &[(&str, &str)] = &[
         (
             "local_handover",
             "a command is the only one that waits in its process",
@@ -377,10 +377,10 @@ mod tests {
             })
             .collect();
         for method in methods {
-            if NOT_HERE.iter().any(|(name, _)| *name == method) {
+            if WITHOUT_FLAG.iter().any(|(name, _)| *name == method) {
                 continue;
             }
-            let named = NAMED.iter().find(|(name, _)| *name == method);
+            let named = RENAMED.iter().find(|(name, _)| *name == method);
             let flag = named.map_or_else(|| method.replace('_', "-"), |(_, flag)| (*flag).into());
             let variable = variables.get(&flag);
             let variable = variable.unwrap_or_else(|| panic!("{method} is no option: --{flag}"));

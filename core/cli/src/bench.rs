@@ -12,8 +12,7 @@ use tokio::time::Instant;
 use crate::arguments::Bench;
 use crate::exit;
 use crate::failure::Failure;
-use crate::output;
-use crate::table::{row, table};
+use crate::output::{self, row, table};
 
 /// The acquire timeout. The locks are uncontended, so it only limits the wait for unavailable nodes.
 const WAIT: Duration = Duration::from_secs(2);
@@ -23,29 +22,29 @@ pub(crate) async fn run(arguments: Bench) -> Result<u8, Failure> {
     let client = arguments
         .nodes
         .connect(|builder| builder.owner("quorlock bench").wait(WAIT))?;
-    let span = Duration::from_secs(arguments.seconds);
+    let duration = Duration::from_secs(arguments.seconds);
     // A unique name keeps concurrent benchmarks from contending.
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let name = format!("quorlock-bench:{}:{}", std::process::id(), now.as_micros());
-    let mut parts = Vec::new();
+    let mut phases = Vec::new();
     for workers in [1, arguments.concurrency] {
-        parts.push(part(&client, &name, workers, span).await?);
+        phases.push(run_phase(&client, &name, workers, duration).await?);
     }
     // Closing removes the keys that failed calls left behind.
     client.close(Duration::from_secs(1)).await?;
     if arguments.json {
-        output::write_json(&parts, false)?;
+        output::write_json(&phases, false)?;
     } else {
-        output::write(&shown(&parts))?;
+        output::write(&render(&phases))?;
     }
     Ok(exit::OK)
 }
 
 /// The results of one phase. The field names are part of the JSON output.
 #[derive(Serialize)]
-struct Part {
+struct Phase {
     workers: u64,
     locks: usize,
     locks_per_second: f64,
@@ -64,7 +63,7 @@ struct Percentiles {
 
 /// The latencies and failures of one worker, or of all workers combined.
 #[derive(Default)]
-struct Tally {
+struct Samples {
     acquire: Vec<Duration>,
     release: Vec<Duration>,
     failed: u64,
@@ -72,43 +71,48 @@ struct Tally {
 }
 
 /// Runs `workers` concurrent workers for `duration`. Fails only if no lock was both acquired and released.
-async fn part(client: &Client, name: &str, workers: u64, span: Duration) -> Result<Part, Failure> {
-    let begun = Instant::now();
+async fn run_phase(
+    client: &Client,
+    name: &str,
+    workers: u64,
+    duration: Duration,
+) -> Result<Phase, Failure> {
+    let started = Instant::now();
     let running: Vec<_> = (0..workers)
         .map(|worker| {
             let mutex = client.mutex(format!("{name}:{worker}"));
-            tokio::spawn(work(mutex, begun + span))
+            tokio::spawn(run_worker(mutex, started + duration))
         })
         .collect();
-    let mut sum = Tally::default();
+    let mut sum = Samples::default();
     for worker in running {
-        let tally = worker
+        let samples = worker
             .await
             .map_err(|error| Failure::system(error.into()))?;
-        sum.acquire.extend(tally.acquire);
-        sum.release.extend(tally.release);
-        sum.failed += tally.failed;
-        sum.last_error = tally.last_error.or(sum.last_error);
+        sum.acquire.extend(samples.acquire);
+        sum.release.extend(samples.release);
+        sum.failed += samples.failed;
+        sum.last_error = samples.last_error.or(sum.last_error);
     }
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     if let (true, Some(error)) = (sum.release.is_empty(), sum.last_error) {
         return Err(error.into());
     }
-    Ok(Part {
+    Ok(Phase {
         workers,
         locks: sum.release.len(),
-        locks_per_second: sum.release.len() as f64 / took.as_secs_f64(),
+        locks_per_second: sum.release.len() as f64 / elapsed.as_secs_f64(),
         failed: sum.failed,
         acquire_ms: percentiles(sum.acquire),
         release_ms: percentiles(sum.release),
     })
 }
 
-async fn work(mutex: quorlock::Mutex, until: Instant) -> Tally {
-    let mut tally = Tally::default();
+async fn run_worker(mutex: quorlock::Mutex, until: Instant) -> Samples {
+    let mut samples = Samples::default();
     // Make at least one attempt, so that there is a result or an error to report.
-    while tally.acquire.is_empty() && tally.failed == 0 || Instant::now() < until {
-        let begun = Instant::now();
+    while samples.acquire.is_empty() && samples.failed == 0 || Instant::now() < until {
+        let started = Instant::now();
         let acquired = mutex.acquire(()).await;
         let acquired_at = Instant::now();
         let released = match &acquired {
@@ -117,24 +121,24 @@ async fn work(mutex: quorlock::Mutex, until: Instant) -> Tally {
         };
         match released {
             Ok(()) => {
-                tally.acquire.push(acquired_at - begun);
-                tally.release.push(acquired_at.elapsed());
+                samples.acquire.push(acquired_at - started);
+                samples.release.push(acquired_at.elapsed());
             }
             Err(error) => {
-                tally.failed += 1;
-                tally.last_error = Some(error);
+                samples.failed += 1;
+                samples.last_error = Some(error);
             }
         }
     }
-    tally
+    samples
 }
 
-fn percentiles(mut spans: Vec<Duration>) -> Percentiles {
-    spans.sort_unstable();
-    let at = |share: f64| {
-        let index = (spans.len() as f64 * share).ceil() as usize;
-        let span = spans.get(index.clamp(1, spans.len().max(1)) - 1);
-        span.map_or(0.0, |span| span.as_secs_f64() * 1e3)
+fn percentiles(mut latencies: Vec<Duration>) -> Percentiles {
+    latencies.sort_unstable();
+    let at = |fraction: f64| {
+        let index = (latencies.len() as f64 * fraction).ceil() as usize;
+        let duration = latencies.get(index.clamp(1, latencies.len().max(1)) - 1);
+        duration.map_or(0.0, |duration| duration.as_secs_f64() * 1e3)
     };
     Percentiles {
         p50: at(0.5),
@@ -144,18 +148,21 @@ fn percentiles(mut spans: Vec<Duration>) -> Percentiles {
     }
 }
 
-fn shown(parts: &[Part]) -> String {
-    let head = [
+fn render(phases: &[Phase]) -> String {
+    let header = [
         "at once", "locks", "locks/s", "failed", "", "p50", "p90", "p99", "max",
     ];
-    let mut rows = vec![row(head)];
-    for part in parts {
-        for (call, spans) in [("acquire", &part.acquire_ms), ("release", &part.release_ms)] {
+    let mut rows = vec![row(header)];
+    for phase in phases {
+        for (call, latencies) in [
+            ("acquire", &phase.acquire_ms),
+            ("release", &phase.release_ms),
+        ] {
             let numbers = [
-                part.workers.to_string(),
-                part.locks.to_string(),
-                format!("{:.0}", part.locks_per_second),
-                part.failed.to_string(),
+                phase.workers.to_string(),
+                phase.locks.to_string(),
+                format!("{:.0}", phase.locks_per_second),
+                phase.failed.to_string(),
             ];
             // Show the totals only in the first row of each phase.
             let numbers = numbers.map(|number| {
@@ -165,8 +172,12 @@ fn shown(parts: &[Part]) -> String {
                     String::new()
                 }
             });
-            let spans = [spans.p50, spans.p90, spans.p99, spans.max].map(|ms| format!("{ms:.2}ms"));
-            let cells = numbers.into_iter().chain([call.to_owned()]).chain(spans);
+            let latencies = [latencies.p50, latencies.p90, latencies.p99, latencies.max]
+                .map(|ms| format!("{ms:.2}ms"));
+            let cells = numbers
+                .into_iter()
+                .chain([call.to_owned()])
+                .chain(latencies);
             rows.push(cells.collect());
         }
     }
@@ -179,8 +190,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_measured_values() {
-        let spans = (1..=100).rev().map(Duration::from_millis).collect();
-        let Percentiles { p50, p90, p99, max } = percentiles(spans);
+        let latencies = (1..=100).rev().map(Duration::from_millis).collect();
+        let Percentiles { p50, p90, p99, max } = percentiles(latencies);
         assert_eq!((p50, p90, p99, max), (50.0, 90.0, 99.0, 100.0));
         assert_eq!(percentiles(vec![Duration::from_millis(7)]).p50, 7.0);
         assert_eq!(percentiles(Vec::new()).max, 0.0);

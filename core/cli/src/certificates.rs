@@ -9,7 +9,7 @@ use quorlock::ClientBuilder;
 
 use crate::exit;
 use crate::failure::Failure;
-use crate::text;
+use crate::input;
 
 /// The paths of the TLS certificate and key files.
 #[derive(Args, Debug, Clone)]
@@ -52,9 +52,9 @@ pub(crate) struct Certificates {
 impl Certificates {
     /// Sets the files on `builder`. Fails if both a flag and its deprecated alias are set.
     pub(crate) fn set(&self, mut builder: ClientBuilder) -> Result<ClientBuilder, Failure> {
-        type Sets = fn(ClientBuilder, PathBuf) -> ClientBuilder;
-        type Given<'a> = (&'a str, &'a Option<PathBuf>);
-        let files: [(Given<'_>, Given<'_>, Sets); 3] = [
+        type Setter = fn(ClientBuilder, PathBuf) -> ClientBuilder;
+        type Flag<'a> = (&'a str, &'a Option<PathBuf>);
+        let files: [(Flag<'_>, Flag<'_>, Setter); 3] = [
             (
                 ("--tls-ca-file", &self.tls_ca_file),
                 ("--ca-file", &self.ca_file),
@@ -71,14 +71,14 @@ impl Certificates {
                 ClientBuilder::tls_key_file,
             ),
         ];
-        for ((name, present), (older_name, older), set) in files {
-            if present.is_some() && older.is_some() {
+        for ((name, current), (alias_name, alias), set) in files {
+            if current.is_some() && alias.is_some() {
                 let message =
-                    format!("{older_name}: is the older name of {name}: give only one of them");
+                    format!("{alias_name}: is the older name of {name}: give only one of them");
                 return Err(Failure::new(exit::USAGE, message));
             }
-            if let Some(path) = present.as_ref().or(older.as_ref()) {
-                builder = set(builder, text::meant(path));
+            if let Some(path) = current.as_ref().or(alias.as_ref()) {
+                builder = set(builder, input::existing_path(path));
             }
         }
         Ok(builder)

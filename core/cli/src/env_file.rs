@@ -34,7 +34,8 @@ pub(crate) struct EnvFile {
 impl Assignment {
     /// Returns true if a shell would expand a variable or run a command in the value.
     pub(crate) fn has_expansion(&self) -> bool {
-        let starts_name = |letter: char| letter.is_ascii_alphanumeric() || "_{(".contains(letter);
+        let starts_name =
+            |character: char| character.is_ascii_alphanumeric() || "_{(".contains(character);
         let mut after_dollars = self.value.split('$').skip(1);
         self.quote != Some('\'')
             && (self.value.contains('`') || after_dollars.any(|rest| rest.starts_with(starts_name)))
@@ -55,7 +56,8 @@ impl Assignment {
 
     /// Returns true if shells and dotenv libraries disagree about the exact characters of the value.
     pub(crate) fn is_ambiguous(&self) -> bool {
-        let is_special = |letter: char| letter.is_whitespace() || "\\;\"'".contains(letter);
+        let is_special =
+            |character: char| character.is_whitespace() || "\\;\"'".contains(character);
         match self.quote {
             Some('\'') => false,
             Some(_) => self.value.contains('\\'),
@@ -98,7 +100,7 @@ impl EnvFile {
                 .split_whitespace()
                 .all(|word| name_length(word) == word.len());
             let assigns_nothing = only_names && before_url.is_none() && name != "unset";
-            if let Some(name) = mentioned(words).filter(|_| !assigns_nothing) {
+            if let Some(name) = first_quorlock_name(words).filter(|_| !assigns_nothing) {
                 return unreadable(name);
             }
             if before_url.is_some_and(|(before, _)| is_node_scheme(before)) {
@@ -114,7 +116,7 @@ impl EnvFile {
         };
         // As in `export A=1 QUORLOCK_TTL=5s`, or systemd's `Environment="QUORLOCK_TTL=5s"`.
         if (quote.is_none() || name == "Environment")
-            && let Some(name) = value.split_whitespace().find_map(assigned)
+            && let Some(name) = value.split_whitespace().find_map(assigned_name)
         {
             return unreadable(name);
         }
@@ -132,8 +134,8 @@ impl EnvFile {
 }
 
 /// Concatenated files have a byte-order mark in the middle.
-fn is_blank(letter: char) -> bool {
-    letter.is_whitespace() || matches!(letter, '\u{feff}' | '\u{200b}')
+fn is_blank(character: char) -> bool {
+    character.is_whitespace() || matches!(character, '\u{feff}' | '\u{200b}')
 }
 
 fn first_line(text: &str) -> &str {
@@ -154,19 +156,20 @@ fn without_comment(text: &str) -> &str {
 }
 
 fn name_length(text: &str) -> usize {
-    let end = text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     end.unwrap_or(text.len())
 }
 
 /// Returns the first `QUORLOCK_` name in `text` that is not the end of a longer name.
-fn mentioned(text: &str) -> Option<&str> {
-    let mut names = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+fn first_quorlock_name(text: &str) -> Option<&str> {
+    let mut names =
+        text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     names.find(|name| name.starts_with(PREFIX))
 }
 
 /// Returns the `QUORLOCK_` variable that `word` assigns, if any.
-fn assigned(word: &str) -> Option<&str> {
-    mentioned(word).filter(|name| word.contains(&format!("{name}=")))
+fn assigned_name(word: &str) -> Option<&str> {
+    first_quorlock_name(word).filter(|name| word.contains(&format!("{name}=")))
 }
 
 /// Returns true if `text`, which precedes `://` on a line, starts the URL of a node.
@@ -181,22 +184,22 @@ fn is_node_scheme(text: &str) -> bool {
 /// Reads the quoted value at the start of `text`, which may span lines. Returns the value, its quotation mark and the
 /// length up to the end of its last line. Returns `None` unless only a comment follows the closing mark.
 fn quoted(text: &str) -> Option<(String, char, usize)> {
-    let mut letters = text.char_indices().peekable();
-    let (_, quote) = letters
+    let mut characters = text.char_indices().peekable();
+    let (_, quote) = characters
         .next()
         .filter(|(_, mark)| matches!(mark, '"' | '\''))?;
     let mut value = String::new();
-    while let Some((at, letter)) = letters.next() {
-        if letter == quote {
+    while let Some((at, character)) = characters.next() {
+        if character == quote {
             let after = first_line(&text[at + 1..]);
             let ends = matches!(without_comment(after).trim(), "" | ";");
             return ends.then_some((value, quote, at + 1 + after.len()));
         }
-        let is_escape = letter == '\\' && quote == '"';
-        match letters.next_if(|(_, next)| is_escape && "\"\\$`\n".contains(*next)) {
+        let is_escape = character == '\\' && quote == '"';
+        match characters.next_if(|(_, next)| is_escape && "\"\\$`\n".contains(*next)) {
             Some((_, '\n')) => {}
             Some((_, escaped)) => value.push(escaped),
-            None => value.push(letter),
+            None => value.push(character),
         }
     }
     None

@@ -43,9 +43,9 @@ impl Failure {
     /// Removes the message if `quiet` is set and the failure concerns only this lock, such as contention.
     ///
     /// Configuration, quorum and internal errors keep their message. Otherwise a cron job could fail forever unnoticed.
-    pub(crate) fn hushed(self, quiet: bool) -> Failure {
-        let is_trouble = matches!(self.code, exit::USAGE | exit::NO_QUORUM | exit::INTERNAL);
-        if quiet && !is_trouble {
+    pub(crate) fn silenced_if(self, quiet: bool) -> Failure {
+        let needs_attention = matches!(self.code, exit::USAGE | exit::NO_QUORUM | exit::INTERNAL);
+        if quiet && !needs_attention {
             Failure::silent(self.code)
         } else {
             self
@@ -53,7 +53,7 @@ impl Failure {
     }
 
     /// Replaces `flag` with `other` if the message starts with that flag.
-    pub(crate) fn instead_of(self, flag: &str, other: &str) -> Failure {
+    pub(crate) fn replace_flag(self, flag: &str, other: &str) -> Failure {
         let message = self
             .message
             .map(|message| match message.strip_prefix(flag) {
@@ -74,7 +74,7 @@ impl Failure {
     /// Prints the message, if any, and returns the exit code.
     pub(crate) fn report(self) -> u8 {
         if let Some(message) = self.message {
-            output::tell(&message);
+            output::log(&message);
         }
         self.code
     }
@@ -144,7 +144,7 @@ pub(crate) fn flag(field: &str) -> String {
 ///
 /// clap quotes the offending argument. It is redacted if it could be a URL with a password, or a ticket.
 pub(crate) fn usage(mut error: clap::Error) -> u8 {
-    let suspect: Vec<ContextKind> = error
+    let to_redact: Vec<ContextKind> = error
         .context()
         .filter(|(_, value)| match value {
             ContextValue::String(text) => may_be_secret(text),
@@ -161,7 +161,7 @@ pub(crate) fn usage(mut error: clap::Error) -> u8 {
             )
         })
         .collect();
-    for kind in suspect {
+    for kind in to_redact {
         let hidden = ContextValue::String("(a URL or ticket, not shown)".to_owned());
         error.insert(kind, hidden);
         // A tip would quote the argument again.

@@ -10,12 +10,11 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::arguments::Health;
+use crate::duration::{as_millis, format_short};
 use crate::exit;
 use crate::failure::Failure;
 use crate::inspect::FaultJson;
-use crate::output;
-use crate::span::{short, whole_ms};
-use crate::table::{row, table};
+use crate::output::{self, row, table};
 
 /// The interval between checks with `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,9 +31,9 @@ pub(crate) async fn run(arguments: Health) -> Result<u8, Failure> {
         health = client.health().await?;
     }
     let written = if arguments.json {
-        output::write_json(&Report::from(&health), false)
+        output::write_json(&HealthJson::from(&health), false)
     } else {
-        output::write(&shown(&health))
+        output::write(&render(&health))
     };
     // A closed pipe, as with `| head -1`, must not turn a failed check into exit code 0.
     if passes(&health) {
@@ -67,39 +66,39 @@ fn not_voting(health: &quorlock::Health, waited: Duration) -> Failure {
 /// Merges warnings that differ only in the node and in numbers, and replaces option names with flags.
 ///
 /// A warning about one node has the form `URL verb ...`. Merged warnings read `each of URL and URL verb ...`.
-pub(crate) fn together<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<String> {
-    let mut found: Vec<(String, Vec<&str>)> = Vec::new();
+pub(crate) fn merge_warnings<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for warning in warnings {
-        let in_words = |text: &str| {
+        let with_flags = |text: &str| {
             let text = text.replace("node_timeout", "--node-timeout");
             text.replace("restart_guard", "--restart-guard")
         };
-        let about = warning.split_once(' ');
-        let Some((node, rest)) = about.filter(|(node, _)| node.contains("://")) else {
-            found.push((in_words(warning), Vec::new()));
+        let split = warning.split_once(' ');
+        let Some((node, rest)) = split.filter(|(node, _)| node.contains("://")) else {
+            groups.push((with_flags(warning), Vec::new()));
             continue;
         };
-        let rest = in_words(rest);
+        let rest = with_flags(rest);
         // Ignore digits when comparing, because measured times differ between nodes.
-        let words = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
-        let same = found
-            .iter_mut()
-            .find(|(text, nodes)| !nodes.is_empty() && words(text) == words(&rest));
+        let without_digits = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+        let same = groups.iter_mut().find(|(text, nodes)| {
+            !nodes.is_empty() && without_digits(text) == without_digits(&rest)
+        });
         match same {
             Some((_, nodes)) => nodes.push(node),
-            None => found.push((rest, vec![node])),
+            None => groups.push((rest, vec![node])),
         }
     }
-    let shown = found.into_iter().map(|(text, nodes)| match &nodes[..] {
+    let merged = groups.into_iter().map(|(text, nodes)| match &nodes[..] {
         [] => text,
         [node] => format!("{node} {text}"),
         [others @ .., last] => format!("each of {} and {last} {text}", others.join(", ")),
     });
-    shown.collect()
+    merged.collect()
 }
 
 /// Formats the report as a summary line, a table of nodes and a list of warnings.
-fn shown(health: &quorlock::Health) -> String {
+fn render(health: &quorlock::Health) -> String {
     let mut rows = vec![row([
         "node",
         "server",
@@ -108,10 +107,10 @@ fn shown(health: &quorlock::Health) -> String {
         "eviction",
         "answer",
     ])];
-    let known = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+    let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     for node in &health.nodes {
         let server = [&node.server, &node.version].map(|text| text.clone().unwrap_or_default());
-        let keeps = match node.append_only {
+        let append_only = match node.append_only {
             Some(true) => "yes",
             Some(false) => "no",
             None => "-",
@@ -123,14 +122,14 @@ fn shown(health: &quorlock::Health) -> String {
             } else {
                 "-".to_owned()
             },
-            known(&node.role),
-            keeps.to_owned(),
-            known(&node.eviction),
+            or_dash(&node.role),
+            append_only.to_owned(),
+            or_dash(&node.eviction),
             match (&node.fault, node.not_voting()) {
                 // The details are in the warnings below the table.
                 (Some(fault), _) => format!("! {}", fault.class.name()),
-                (None, Some(left)) => format!("! does not vote for {}", short(left)),
-                (None, None) => format!("{:.1}ms", ms(node)),
+                (None, Some(left)) => format!("! does not vote for {}", format_short(left)),
+                (None, None) => format!("{:.1}ms", round_trip_ms(node)),
             },
         ]);
     }
@@ -150,20 +149,20 @@ fn shown(health: &quorlock::Health) -> String {
         table(&rows)
     );
     let warnings: Vec<String> = health.warnings.iter().map(ToString::to_string).collect();
-    for (index, warning) in together(warnings.iter()).iter().enumerate() {
+    for (index, warning) in merge_warnings(warnings.iter()).iter().enumerate() {
         let gap = if index == 0 { "\n" } else { "" };
         text.push_str(&format!("{gap}warning: {warning}\n"));
     }
     text
 }
 
-fn ms(node: &NodeHealth) -> f64 {
+fn round_trip_ms(node: &NodeHealth) -> f64 {
     node.round_trip.as_secs_f64() * 1e3
 }
 
 /// The output of `health --json`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct HealthJson<'a> {
     has_quorum: bool,
     all_voting: bool,
     quorum: usize,
@@ -188,9 +187,9 @@ struct NodeJson<'a> {
     fault: Option<FaultJson<'a>>,
 }
 
-impl<'a> From<&'a quorlock::Health> for Report<'a> {
-    fn from(health: &'a quorlock::Health) -> Report<'a> {
-        Report {
+impl<'a> From<&'a quorlock::Health> for HealthJson<'a> {
+    fn from(health: &'a quorlock::Health) -> HealthJson<'a> {
+        HealthJson {
             has_quorum: health.has_quorum(),
             all_voting: all_vote(health),
             quorum: health.quorum,
@@ -204,7 +203,7 @@ impl<'a> From<&'a NodeHealth> for NodeJson<'a> {
     fn from(node: &'a NodeHealth) -> NodeJson<'a> {
         NodeJson {
             node: &node.node,
-            round_trip_ms: ms(node),
+            round_trip_ms: round_trip_ms(node),
             server: node.server.as_deref(),
             version: node.version.as_deref(),
             mode: node.mode.as_deref(),
@@ -212,8 +211,8 @@ impl<'a> From<&'a NodeHealth> for NodeJson<'a> {
             append_only: node.append_only,
             eviction: node.eviction.as_deref(),
             replicas: node.replicas,
-            not_voting_ms: node.not_voting().map(whole_ms),
-            guarded_ms: node.not_voting().map(whole_ms),
+            not_voting_ms: node.not_voting().map(as_millis),
+            guarded_ms: node.not_voting().map(as_millis),
             fault: node.fault.as_ref().map(FaultJson::from),
         }
     }

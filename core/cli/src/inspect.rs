@@ -8,21 +8,20 @@ use quorlock::{Fault, FencingToken, FullInspection, HeldSlot, Inspection, NodeVi
 use serde::Serialize;
 
 use crate::arguments::Inspect;
+use crate::duration::{as_millis, format_short};
 use crate::exit;
 use crate::failure::Failure;
-use crate::output;
-use crate::span::{short, whole_ms};
+use crate::output::{self, row, table};
 use crate::summary::{sharers, state, summary, voters, waiters, waiting_suffix};
-use crate::table::{row, table};
 
 /// Prints the inspection. Exits with 69 if fewer than a quorum of nodes responded.
 pub(crate) async fn run(arguments: Inspect) -> Result<u8, Failure> {
     let client = arguments.nodes.connect(|builder| builder)?;
     let all = client.inspect_all(&arguments.key).await?;
     if arguments.json {
-        output::write_json(&View::from(&all), false)?;
+        output::write_json(&InspectionJson::from(&all), false)?;
     } else {
-        output::write(&shown(&all))?;
+        output::write(&render(&all))?;
     }
     Ok(if voters(&all.lock) < all.lock.quorum {
         exit::NO_QUORUM
@@ -42,7 +41,7 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
 }
 
 /// Formats the inspection as a summary line and a table of nodes.
-fn shown(all: &FullInspection) -> String {
+fn render(all: &FullInspection) -> String {
     let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
     let dash = || "-".to_owned();
     for (node, semaphore) in all.lock.nodes.iter().zip(&all.semaphore.nodes) {
@@ -58,7 +57,9 @@ fn shown(all: &FullInspection) -> String {
         rows.push(vec![
             node.node.clone(),
             owners(node, slots).unwrap_or_else(dash),
-            node.remaining.or(shared_for).map_or_else(dash, short),
+            node.remaining
+                .or(shared_for)
+                .map_or_else(dash, format_short),
             counter.map_or_else(dash, |counter| counter.get().to_string()),
             waiters.map_or_else(dash, |waiters| waiters.to_string()),
         ]);
@@ -105,30 +106,30 @@ fn owners(node: &NodeView, slots: &[HeldSlot]) -> Option<String> {
 
 /// The output of `inspect --json`.
 #[derive(Serialize)]
-pub(crate) struct View<'a> {
+pub(crate) struct InspectionJson<'a> {
     resource: &'a str,
     state: &'static str,
     holder: Option<&'a str>,
     fencing_token: Option<u64>,
-    sharers: Vec<Sharer<'a>>,
+    sharers: Vec<SharerJson<'a>>,
     waiters: u64,
     quorum: usize,
     nodes: Vec<NodeJson<'a>>,
-    slots: Vec<Slot<'a>>,
+    slots: Vec<SlotJson<'a>>,
     semaphore_waiters: u64,
     done_for_ms: Option<u64>,
 }
 
 /// A held permit of the semaphore.
 #[derive(Serialize)]
-struct Slot<'a> {
+struct SlotJson<'a> {
     slot: u32,
     holder: &'a str,
 }
 
 /// A holder of the read/write lock.
 #[derive(Serialize)]
-struct Sharer<'a> {
+struct SharerJson<'a> {
     owner: &'a str,
     mode: &'static str,
 }
@@ -153,31 +154,34 @@ pub(crate) struct FaultJson<'a> {
     detail: &'a str,
 }
 
-impl<'a> From<&'a SharerView> for Sharer<'a> {
-    fn from(sharer: &'a SharerView) -> Sharer<'a> {
-        Sharer {
+impl<'a> From<&'a SharerView> for SharerJson<'a> {
+    fn from(sharer: &'a SharerView) -> SharerJson<'a> {
+        SharerJson {
             owner: &sharer.owner,
             mode: sharer.mode.name(),
         }
     }
 }
 
-impl<'a> From<&'a FullInspection> for View<'a> {
-    fn from(all: &'a FullInspection) -> View<'a> {
+impl<'a> From<&'a FullInspection> for InspectionJson<'a> {
+    fn from(all: &'a FullInspection) -> InspectionJson<'a> {
         let inspection = &all.lock;
-        let slots = all.semaphore.slots.iter().map(|held| Slot {
+        let slots = all.semaphore.slots.iter().map(|held| SlotJson {
             slot: held.slot,
             holder: &held.holder,
         });
-        View {
+        InspectionJson {
             state: state(all),
             slots: slots.collect(),
             semaphore_waiters: waiters(&all.semaphore),
-            done_for_ms: all.done_for.map(whole_ms),
+            done_for_ms: all.done_for.map(as_millis),
             resource: &inspection.resource,
             holder: inspection.holder.as_deref(),
             fencing_token: fencing_token(inspection),
-            sharers: sharers(inspection).into_iter().map(Sharer::from).collect(),
+            sharers: sharers(inspection)
+                .into_iter()
+                .map(SharerJson::from)
+                .collect(),
             waiters: waiters(inspection),
             quorum: inspection.quorum,
             nodes: inspection.nodes.iter().map(NodeJson::from).collect(),
@@ -190,11 +194,11 @@ impl<'a> From<&'a NodeView> for NodeJson<'a> {
         NodeJson {
             node: &node.node,
             owner: node.owner.as_deref(),
-            remaining_ms: node.remaining.map(whole_ms),
+            remaining_ms: node.remaining.map(as_millis),
             fencing_counter: node.fencing_counter.map(FencingToken::get),
             waiters: node.waiters,
-            not_voting_ms: node.not_voting().map(whole_ms),
-            guarded_ms: node.not_voting().map(whole_ms),
+            not_voting_ms: node.not_voting().map(as_millis),
+            guarded_ms: node.not_voting().map(as_millis),
             fault: node.fault.as_ref().map(FaultJson::from),
         }
     }

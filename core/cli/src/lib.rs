@@ -11,54 +11,34 @@ mod admit;
 mod arguments;
 mod bench;
 mod certificates;
-mod command;
-mod ended;
+mod duration;
 mod env_file;
 mod exit;
 mod failure;
 mod health;
-mod hold;
+mod input;
 mod inspect;
+mod locked_command;
 mod nodes;
 mod nodes_file;
 mod output;
 mod password_command;
 mod run;
 mod settings;
-mod span;
 mod summary;
-mod table;
-mod text;
 mod watch;
 
-// Processes, signals and the terminal: each kind of system has them in its own way.
-#[cfg_attr(windows, path = "windows/attend.rs")]
-mod attend;
-#[cfg_attr(windows, path = "windows/child.rs")]
-mod child;
-#[cfg(unix)]
-mod companion;
-#[cfg(windows)]
-#[path = "windows/job.rs"]
-mod job;
-#[cfg(unix)]
-mod relay;
-#[cfg_attr(windows, path = "windows/shell.rs")]
-mod shell;
-#[cfg_attr(windows, path = "windows/signals.rs")]
-mod signals;
-#[cfg_attr(windows, path = "windows/terminal.rs")]
-mod terminal;
-#[cfg(unix)]
-mod unix;
+#[cfg_attr(unix, path = "unix/mod.rs")]
+#[cfg_attr(windows, path = "windows/mod.rs")]
+mod os;
 
 use std::ffi::OsString;
 
 use crate::arguments::Command;
-use crate::child::signalled;
 use crate::failure::Failure;
+use crate::os::child::exit_code_for;
+use crate::os::signals::Signals;
 use crate::settings::Settings;
-use crate::signals::Signals;
 
 /// Runs the `quorlock` command and returns its exit code. The first argument is the program name.
 ///
@@ -72,21 +52,21 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let done = runtime.map_err(Failure::system).and_then(|runtime| {
+    let result = runtime.map_err(Failure::system).and_then(|runtime| {
         runtime.block_on(async {
             match command {
                 Command::Run(arguments) => run::run(arguments).await,
                 Command::Ticket(arguments) => run::run(arguments.into()).await,
-                Command::Inspect(arguments) => until_ended(inspect::run(arguments)).await,
-                Command::Health(arguments) => until_ended(health::run(arguments)).await,
-                Command::Admit(arguments) => until_ended(admit::run(arguments)).await,
-                Command::Watch(arguments) => until_ended(watch::run(arguments)).await,
-                Command::Bench(arguments) => until_ended(bench::run(arguments)).await,
+                Command::Inspect(arguments) => interruptible(inspect::run(arguments)).await,
+                Command::Health(arguments) => interruptible(health::run(arguments)).await,
+                Command::Admit(arguments) => interruptible(admit::run(arguments)).await,
+                Command::Watch(arguments) => interruptible(watch::run(arguments)).await,
+                Command::Bench(arguments) => interruptible(bench::run(arguments)).await,
             }
         })
     });
-    password_command::end_all();
-    match done {
+    password_command::terminate_all();
+    match result {
         Ok(code) => code,
         Err(failure) => origins.locate(failure).report(),
     }
@@ -96,21 +76,21 @@ pub fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
 ///
 /// First undoes the interpreter's changes to signal handlers and standard streams, which would affect the child.
 pub fn take_over(arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    signals::forget_handlers();
-    child::share_streams();
+    os::signals::reset_handlers();
+    os::child::inherit_standard_streams();
     execute(arguments)
 }
 
 /// Runs `work`. If this process is PID 1, also returns when a terminating signal arrives.
 ///
 /// The kernel does not apply default signal actions to PID 1, so Ctrl+C and `docker stop` would otherwise be ignored.
-async fn until_ended(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
+async fn interruptible(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     if std::process::id() != 1 {
         return work.await;
     }
     let mut signals = Signals::listen().map_err(Failure::system)?;
     tokio::select! {
-        done = work => done,
-        signal = signals.next_to_end_us() => Ok(signalled(signal)),
+        result = work => result,
+        signal = signals.next_terminating() => Ok(exit_code_for(signal)),
     }
 }

@@ -10,13 +10,13 @@ use clap::Args;
 use quorlock::{Client, ClientBuilder, RestartGuard, split_nodes};
 
 use crate::certificates::Certificates;
+use crate::duration;
 use crate::exit;
 use crate::failure::Failure;
+use crate::input;
 use crate::nodes_file;
 use crate::output;
 use crate::password_command;
-use crate::span;
-use crate::text;
 
 /// The nodes and the options for connecting to them.
 #[derive(Args, Debug, Clone)]
@@ -40,19 +40,19 @@ pub(crate) struct Nodes {
     )]
     key_prefix: String,
     /// How long to wait for a node that the majority needs [default: half of the ttl, 5s at most]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", hide_env_values = true, value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", hide_env_values = true, value_parser = duration::parse)]
     node_timeout: Option<Duration>,
     /// How long making a connection may take, each phase [default: 1s]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", hide_env_values = true, value_parser = span::parse)]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", hide_env_values = true, value_parser = duration::parse)]
     connect_timeout: Option<Duration>,
     /// Keep nodes that came back without their data from voting: auto (with three or more), on, off [default: auto]
-    #[arg(long, value_name = "WORD", env = "QUORLOCK_RESTART_GUARD", hide_env_values = true, value_parser = text::word::<RestartGuard>)]
+    #[arg(long, value_name = "WORD", env = "QUORLOCK_RESTART_GUARD", hide_env_values = true, value_parser = input::choice::<RestartGuard>)]
     restart_guard: Option<RestartGuard>,
     /// Use a cluster at once of which no node knows anything; no waits for one ttl [default: yes]
-    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", hide_env_values = true, value_parser = text::yes_or_no)]
+    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", hide_env_values = true, value_parser = input::yes_or_no)]
     assume_fresh: Option<bool>,
     /// Check the servers' certificates; with no, whoever is in between can read and change everything [default: yes]
-    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_TLS_VERIFY", hide_env_values = true, value_parser = text::yes_or_no)]
+    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_TLS_VERIFY", hide_env_values = true, value_parser = input::yes_or_no)]
     tls_verify: Option<bool>,
     #[command(flatten)]
     certificates: Certificates,
@@ -96,19 +96,23 @@ impl Nodes {
         self.nodes = urls;
     }
 
-    /// Creates a client for these nodes. `with` adds the options of the subcommand.
+    /// Creates a client for these nodes. `configure` adds the options of the subcommand.
     pub(crate) fn connect(
         &self,
-        with: impl FnOnce(ClientBuilder) -> ClientBuilder,
+        configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<Client, Failure> {
-        self.build(with).map_err(|failure| match &self.nodes_file {
-            Some(path) => nodes_file::of_file(failure, path),
-            None => failure,
-        })
+        self.build(configure)
+            .map_err(|failure| match &self.nodes_file {
+                Some(path) => nodes_file::attribute_to_file(failure, path),
+                None => failure,
+            })
     }
 
-    fn build(&self, with: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Result<Client, Failure> {
-        let wrong = |message: String| Failure::new(exit::USAGE, message);
+    fn build(
+        &self,
+        configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
+    ) -> Result<Client, Failure> {
+        let invalid = |message: String| Failure::new(exit::USAGE, message);
         let mut urls = Vec::new();
         for text in &self.nodes {
             let listed = split_nodes(text)?;
@@ -118,15 +122,15 @@ impl Nodes {
         }
         if urls.iter().all(String::is_empty) {
             let message = "no nodes are named: give --nodes URL,URL,URL or --nodes-file FILE, or set QUORLOCK_NODES or QUORLOCK_NODES_FILE";
-            return Err(wrong(message.to_owned()));
+            return Err(invalid(message.to_owned()));
         }
         if let Some(index) = urls.iter().position(|url| is_memory(url)) {
             let message = "memory:// lives inside one process and cannot be shared by commands";
-            return Err(wrong(format!("--nodes, URL {}: {message}", index + 1)));
+            return Err(invalid(format!("--nodes, URL {}: {message}", index + 1)));
         }
-        if text::bare(&self.key_prefix) != self.key_prefix {
+        if input::unquote(&self.key_prefix) != self.key_prefix {
             // Warn instead of trimming, because other clients of these locks may use exactly this prefix.
-            output::tell(
+            output::log(
                 "warning: --key-prefix has quotation marks or blanks around it, which are part of every key: \
                  who writes it without them does not share these locks",
             );
@@ -137,7 +141,7 @@ impl Nodes {
         }
         if let Some(command) = self.password_command.clone() {
             builder =
-                builder.credentials_blocking(move |node| password_command::ask(&command, &node));
+                builder.credentials_blocking(move |node| password_command::fetch(&command, &node));
         }
         if let Some(timeout) = self.connect_timeout {
             builder = builder.connect_timeout(timeout);
@@ -152,17 +156,17 @@ impl Nodes {
             builder = builder.tls_verify(verify);
         }
         builder = self.certificates.set(builder)?;
-        type Sets = fn(ClientBuilder, PathBuf) -> ClientBuilder;
-        let files: [(&Option<PathBuf>, Sets); 2] = [
+        type Setter = fn(ClientBuilder, PathBuf) -> ClientBuilder;
+        let files: [(&Option<PathBuf>, Setter); 2] = [
             (&self.user_file, ClientBuilder::user_file),
             (&self.password_file, ClientBuilder::password_file),
         ];
         for (path, set) in files {
             if let Some(path) = path {
-                builder = set(builder, text::meant(path));
+                builder = set(builder, input::existing_path(path));
             }
         }
-        Ok(with(builder).connect(urls)?)
+        Ok(configure(builder).connect(urls)?)
     }
 }
 

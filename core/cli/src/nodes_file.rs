@@ -11,8 +11,8 @@ use quorlock::split_nodes;
 use crate::env_file::{self, Assignment};
 use crate::exit;
 use crate::failure::Failure;
+use crate::input;
 use crate::output;
-use crate::text;
 
 /// The variable that lists the nodes.
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
@@ -28,7 +28,7 @@ pub(crate) struct NodesFile {
 
 /// Reads the file exactly once, because it may be a pipe.
 pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
-    let text = text::read("--nodes-file", path)?;
+    let text = input::read("--nodes-file", path)?;
     let file = env_file::parse(&text).map_err(|message| invalid(path, &message))?;
     let mut settings = file.variables;
     let nodes = settings.remove(NODES);
@@ -54,13 +54,13 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
     if let Some(nodes) = &nodes {
         check_nodes(path, nodes, urls.as_deref().unwrap_or_default())?;
     }
-    let urls = urls.map_err(|error| of_file(error.into(), path))?;
+    let urls = urls.map_err(|error| attribute_to_file(error.into(), path))?;
     if let Some(index) = urls
         .iter()
         .position(|url| url.contains(char::REPLACEMENT_CHARACTER))
     {
         let message = format!("--nodes, URL {}: is not UTF-8", index + 1);
-        return Err(of_file(Failure::new(exit::USAGE, message), path));
+        return Err(attribute_to_file(Failure::new(exit::USAGE, message), path));
     }
     if urls.iter().all(String::is_empty) {
         let is_commented_out = nodes.is_none() && text.contains(NODES);
@@ -95,7 +95,7 @@ fn check_nodes(path: &Path, nodes: &Assignment, urls: &[String]) -> Result<(), F
         let problem = at_line(
             "variables are not expanded, so ${...} is literal text. Use single quotes if that is intended",
         );
-        output::tell(&format!("warning: {}: {problem}", place(path)));
+        output::log(&format!("warning: {}: {problem}", place(path)));
     }
     Ok(())
 }
@@ -120,8 +120,8 @@ pub(crate) fn invalid(path: &Path, message: &str) -> Failure {
 }
 
 /// Makes an error about `--nodes` name the file instead.
-pub(crate) fn of_file(failure: Failure, path: &Path) -> Failure {
-    failure.instead_of("--nodes", &place(path))
+pub(crate) fn attribute_to_file(failure: Failure, path: &Path) -> Failure {
+    failure.replace_flag("--nodes", &place(path))
 }
 
 #[cfg(test)]
@@ -131,8 +131,8 @@ mod tests {
     use super::*;
 
     fn read_from(bytes: &[u8]) -> Result<NodesFile, Failure> {
-        let folder = TempDir::new().expect("a folder");
-        let path = folder.path().join("nodes");
+        let directory = TempDir::new().expect("a folder");
+        let path = directory.path().join("nodes");
         std::fs::write(&path, bytes).expect("written");
         read(&path)
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_read_as_people_save_them() {
+    fn nodes_are_read_in_every_common_format() {
         let files = [
             b"redis://a\nredis://b\n".to_vec(),
             b"\xef\xbb\xbf# ours\r\n\r\nredis://a\r\n  redis://b  \r\n".to_vec(),

@@ -9,8 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorlock::{Credentials, CredentialsRequest};
 
+use crate::os::shell::{Group, shell};
 use crate::output;
-use crate::shell::{Group, shell};
 
 /// The maximum length of the line with the password.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
@@ -23,7 +23,7 @@ static GROUPS: Mutex<Vec<(u32, Group)>> = Mutex::new(Vec::new());
 ///
 /// The command gets the node's address in `QUORLOCK_NODE`, and `QUORLOCK_REFUSED=1` if the server rejected the previous
 /// password. It inherits standard error.
-pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credentials> {
+pub(crate) fn fetch(command: &str, request: &CredentialsRequest) -> Option<Credentials> {
     let mut shell = shell(command);
     shell
         .env("QUORLOCK_NODE", request.node())
@@ -41,7 +41,7 @@ pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credent
     let is_too_long = line.len() as u64 > LINE_BYTES_MAX;
     if is_too_long {
         let limit = LINE_BYTES_MAX / 1024;
-        output::tell(&format!(
+        output::log(&format!(
             "--password-command: the first line of output is longer than {limit} KiB"
         ));
     }
@@ -49,12 +49,12 @@ pub(crate) fn ask(command: &str, request: &CredentialsRequest) -> Option<Credent
     let failed = child.wait().is_ok_and(|status| !status.success());
     let mut groups = groups();
     if let Some(index) = groups.iter().position(|(id, _)| *id == child.id()) {
-        groups.swap_remove(index).1.let_go();
+        groups.swap_remove(index).1.detach();
     }
     drop(groups);
     let password = line.trim_end_matches(['\r', '\n']);
-    let is_there = read.is_ok() && !is_too_long && !failed && !password.is_empty();
-    is_there.then(|| Credentials::new().password(password))
+    let is_valid = read.is_ok() && !is_too_long && !failed && !password.is_empty();
+    is_valid.then(|| Credentials::new().password(password))
 }
 
 fn groups() -> MutexGuard<'static, Vec<(u32, Group)>> {
@@ -62,9 +62,9 @@ fn groups() -> MutexGuard<'static, Vec<(u32, Group)>> {
 }
 
 /// Terminates the password commands that are still running.
-pub(crate) fn end_all() {
+pub(crate) fn terminate_all() {
     for (_, group) in groups().drain(..) {
-        group.end();
+        group.terminate();
     }
 }
 
@@ -84,14 +84,14 @@ mod tests {
             ("echo wrong", false),
             ("exit 3", false),
         ];
-        for (command, is_right) in cases {
+        for (command, is_correct) in cases {
             let builder = Client::builder()
-                .credentials_blocking(move |request| ask(command, &request))
+                .credentials_blocking(move |request| fetch(command, &request))
                 .connect([server.url()]);
             let client = quorlock::blocking::Client::from(builder.expect("valid"));
-            let wait = std::time::Duration::from_secs(if is_right { 10 } else { 1 });
+            let wait = std::time::Duration::from_secs(if is_correct { 10 } else { 1 });
             let locked = client.mutex("a").acquire(AcquireOptions::new().wait(wait));
-            assert_eq!(locked.is_ok(), is_right, "{command}: {locked:?}");
+            assert_eq!(locked.is_ok(), is_correct, "{command}: {locked:?}");
         }
     }
 }

@@ -22,18 +22,17 @@ use quorlock::{
 };
 
 use crate::arguments::Run;
-use crate::attend::attend;
-use crate::child::signalled;
-use crate::ended::Ended;
 use crate::exit;
 use crate::failure::Failure;
-use crate::health::together;
-use crate::hold::tells_what_is_done;
+use crate::health::merge_warnings;
+use crate::input::unquote;
+use crate::locked_command::{Outcome, release_marks_completion};
+use crate::os::child::exit_code_for;
+use crate::os::signals::{Signals, reraise};
+use crate::os::supervisor::supervise;
+use crate::os::terminal::Terminal;
 use crate::output;
-use crate::signals::{Signals, end_by};
-use crate::summary::obstacle;
-use crate::terminal::Terminal;
-use crate::text::bare;
+use crate::summary::contention_reason;
 
 /// The default of `--ttl`.
 const TTL: Duration = Duration::from_secs(10);
@@ -42,26 +41,26 @@ const TTL: Duration = Duration::from_secs(10);
 const WAIT: Duration = Duration::from_secs(30);
 
 /// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
-const CLOSE_MAX: Duration = Duration::from_millis(250);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Problems with the nodes, collected from the client's events and printed after the command exits.
 #[derive(Default)]
-struct Troubles {
+struct NodeWarnings {
     /// Warnings about server settings that weaken the lock, such as key eviction.
-    weaknesses: Vec<String>,
+    configuration: Vec<String>,
     /// The warning for each node that is currently unreachable or slow, by the node's URL.
-    lost: BTreeMap<String, String>,
+    unavailable: BTreeMap<String, String>,
 }
 
-impl Troubles {
-    fn hear(&mut self, event: &Event) {
+impl NodeWarnings {
+    fn record(&mut self, event: &Event) {
         let node = || event.detail.clone().into_owned();
         match event.kind {
-            EventKind::Warned => self.weaknesses.push(event.cause.clone()),
+            EventKind::Warned => self.configuration.push(event.cause.clone()),
             EventKind::NodeLost | EventKind::NodeSlow => {
-                self.lost.insert(node(), event.cause.clone());
+                self.unavailable.insert(node(), event.cause.clone());
             }
-            EventKind::NodeBack => drop(self.lost.remove(&node())),
+            EventKind::NodeBack => drop(self.unavailable.remove(&node())),
             _ => {}
         }
     }
@@ -69,105 +68,107 @@ impl Troubles {
 
 /// Runs the subcommand and returns the exit code.
 pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
-    let quiet = arguments.taking.quiet;
+    let quiet = arguments.lock.quiet;
     check_end_before(&arguments)?;
-    let ticket = ticket(&arguments)?;
-    let troubles = Arc::default();
-    let client = connect(&arguments, &troubles)?;
-    let ended = locked(&client, &arguments, ticket).await;
+    let ticket = decode_ticket(&arguments)?;
+    let warnings = Arc::default();
+    let client = connect(&arguments, &warnings)?;
+    let outcome = run_locked(&client, &arguments, ticket).await;
     // Closing also removes the keys of an interrupted acquire.
-    let _ = client.close(CLOSE_MAX).await;
+    let _ = client.close(CLOSE_TIMEOUT).await;
     if !quiet && io::stderr().is_terminal() {
         // Warnings are printed last, so that they do not mix with the command's output.
-        if let Ok(troubles) = troubles.lock() {
-            let weaknesses = together(troubles.weaknesses.iter());
-            for trouble in weaknesses.iter().chain(troubles.lost.values()) {
-                output::tell(&format!("warning: {trouble}"));
+        if let Ok(warnings) = warnings.lock() {
+            let configuration = merge_warnings(warnings.configuration.iter());
+            for warning in configuration.iter().chain(warnings.unavailable.values()) {
+                output::log(&format!("warning: {warning}"));
             }
         }
     }
-    let ended = ended.map_err(|failure| failure.hushed(quiet))?;
-    if let Some(key) = ended.key {
-        end_by(key);
+    let outcome = outcome.map_err(|failure| failure.silenced_if(quiet))?;
+    if let Some(signal) = outcome.key_signal {
+        reraise(signal);
     }
-    Ok(ended.code)
+    Ok(outcome.code)
 }
 
 /// Acquires the lock, runs the command or prints a ticket, and then releases, completes or abandons the lock.
-async fn locked(
+async fn run_locked(
     client: &Client,
     arguments: &Run,
     ticket: Option<Ticket>,
-) -> Result<Ended, Failure> {
+) -> Result<Outcome, Failure> {
     let started = Instant::now();
     let mut signals = Signals::listen().map_err(Failure::system)?;
     let guard = {
-        let taking = std::pin::pin!(take(client, arguments, ticket.as_ref()));
+        let acquiring = std::pin::pin!(acquire(client, arguments, ticket.as_ref()));
         tokio::select! {
-            guard = taking => guard?,
-            signal = signals.next_to_end_us() => {
-                let key = Terminal::open().key(signal);
-                return Ok(Ended { key, ..Ended::with(signalled(signal)) });
+            guard = acquiring => guard?,
+            signal = signals.next_terminating() => {
+                let key_signal = Terminal::open().key_signal(signal);
+                return Ok(Outcome { key_signal, ..Outcome::from_code(exit_code_for(signal)) });
             }
         }
     };
     let Some(guard) = guard else {
         // Print only on a terminal, because cron sends mail for any output.
-        if !arguments.taking.quiet && io::stderr().is_terminal() {
-            output::tell("skipped: the run-once job is already done");
+        if !arguments.lock.quiet && io::stderr().is_terminal() {
+            output::log("skipped: the run-once job is already done");
         }
-        return Ok(Ended::with(exit::OK));
+        return Ok(Outcome::from_code(exit::OK));
     };
     if arguments.detach {
         let code = detach(client, &guard, arguments.ticket_ttl).await?;
-        return Ok(Ended::with(code));
+        return Ok(Outcome::from_code(code));
     }
-    let ended = attend(&guard, arguments, &mut signals).await;
-    let had_run_out = if tells_what_is_done(&guard) && !is_done(&ended, arguments) {
+    let outcome = supervise(&guard, arguments, &mut signals).await;
+    let had_expired = if release_marks_completion(&guard) && !has_completed(&outcome, arguments) {
         // Free the lock without recording completion, so that the job can run again.
         let is_held = guard.is_held();
         guard.abandon();
         !is_held
     } else if let Some(once) = arguments.once {
-        guard.complete_for(left_of(once, started.elapsed())).await?;
+        guard
+            .complete_for(remaining_retention(once, started.elapsed()))
+            .await?;
         false
     } else {
         matches!(guard.release().await, Ok(Released::AlreadyExpired))
     };
-    let ended = ended?;
-    let code = ended.code;
+    let outcome = outcome?;
+    let code = outcome.code;
     // If this process was suspended, the release can be the first to detect that the lock expired.
-    if code != exit::LOST && had_run_out {
+    if code != exit::LOST && had_expired {
         let message = format!(
             "the lock on {:?} had run out before the command ended (with {code})",
             guard.resource()
         );
         return Err(Failure::new(exit::LOST, message));
     }
-    Ok(ended)
+    Ok(outcome)
 }
 
 /// Returns true if the command exited with 0 and was not interrupted. Many programs exit with 0 on SIGTERM although
 /// their work is unfinished, so this prints a notice in that case.
-fn is_done(ended: &Result<Ended, Failure>, arguments: &Run) -> bool {
-    let Ok(Ended {
+fn has_completed(outcome: &Result<Outcome, Failure>, arguments: &Run) -> bool {
+    let Ok(Outcome {
         code: exit::OK,
-        asked_by,
+        interrupted_by,
         ..
-    }) = ended
+    }) = outcome
     else {
         return false;
     };
-    let Some(signal) = asked_by else {
+    let Some(signal) = interrupted_by else {
         return true;
     };
-    if !arguments.taking.quiet {
-        let open = match arguments.once {
+    if !arguments.lock.quiet {
+        let consequence = match arguments.once {
             Some(_) => "the next run does the job again",
             None => "the ticket is not used up",
         };
-        output::tell(&format!(
-            "the command ended with 0 after {signal}, which does not count as done: {open}"
+        output::log(&format!(
+            "the command ended with 0 after {signal}, which does not count as done: {consequence}"
         ));
     }
     false
@@ -177,9 +178,9 @@ fn is_done(ended: &Result<Ended, Failure>, arguments: &Run) -> bool {
 ///
 /// The period counts from the start, so a slow run does not delay the next scheduled run. A minimum applies, so that
 /// the processes that waited for a very slow run still see that it completed.
-fn left_of(once: Duration, elapsed: Duration) -> Duration {
-    let least = (once / 10).clamp(Duration::from_secs(1), Duration::from_secs(60));
-    once.saturating_sub(elapsed).max(least)
+fn remaining_retention(once: Duration, elapsed: Duration) -> Duration {
+    let minimum = (once / 10).clamp(Duration::from_secs(1), Duration::from_secs(60));
+    once.saturating_sub(elapsed).max(minimum)
 }
 
 /// Converts the lock to a ticket and prints the ticket.
@@ -188,7 +189,7 @@ async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result
         Some(ttl) => guard.detach_for(ttl).await?,
         None => guard.detach().await?,
     };
-    if let Err(error) = output::print(&format!("{}\n", ticket.encode())) {
+    if let Err(error) = output::try_write(&format!("{}\n", ticket.encode())) {
         // No process received the ticket. Free the lock, which would otherwise stay held until the ticket expires.
         client.adopt(&ticket).await?.abandon();
         return Err(Failure::new(
@@ -200,12 +201,12 @@ async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result
 }
 
 /// Decodes `--ticket`. If KEY is also given, checks that the ticket is for that lock.
-fn ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
-    let Some(text) = &arguments.taking.ticket else {
+fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
+    let Some(text) = &arguments.lock.ticket else {
         return Ok(None);
     };
-    let ticket = Ticket::decode(bare(text))?;
-    match &arguments.taking.key {
+    let ticket = Ticket::decode(unquote(text))?;
+    match &arguments.lock.key {
         Some(key) if key != ticket.resource() => {
             let message = format!(
                 "--ticket: it is for {:?}, not for {key:?}",
@@ -220,17 +221,17 @@ fn ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
 /// Rejects an `--end-before` of more than half the TTL. A lock that is renewed on time always has more than half of
 /// its TTL left, so only a larger value could terminate a command whose lock is healthy.
 fn check_end_before(arguments: &Run) -> Result<(), Failure> {
-    let longest = arguments.taking.ttl.unwrap_or(TTL) / 2;
-    if arguments.end_before <= longest {
+    let maximum = arguments.lock.ttl.unwrap_or(TTL) / 2;
+    if arguments.end_before <= maximum {
         return Ok(());
     }
-    let longest = humantime::format_duration(longest);
-    let message = format!("--end-before: must be at most half of the ttl, {longest}");
+    let maximum = humantime::format_duration(maximum);
+    let message = format!("--end-before: must be at most half of the ttl, {maximum}");
     Err(Failure::new(exit::USAGE, message))
 }
 
 /// Creates the client. Its label defaults to the file name of the command.
-fn connect(arguments: &Run, troubles: &Arc<Mutex<Troubles>>) -> Result<Client, Failure> {
+fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Client, Failure> {
     let program = arguments.command.first();
     let program = program.map(|program| {
         let path = std::path::Path::new(program);
@@ -239,25 +240,25 @@ fn connect(arguments: &Run, troubles: &Arc<Mutex<Troubles>>) -> Result<Client, F
             .to_string_lossy()
             .into_owned()
     });
-    let label = arguments.taking.label()?.or(program);
+    let label = arguments.lock.label()?.or(program);
     let label = label.unwrap_or_else(|| "quorlock ticket".to_owned());
-    let troubles = Arc::clone(troubles);
-    arguments.taking.nodes.connect(|builder| {
+    let warnings = Arc::clone(warnings);
+    arguments.lock.nodes.connect(|builder| {
         let builder = builder
             .label(label)
-            .wait(arguments.taking.wait.unwrap_or(WAIT))
+            .wait(arguments.lock.wait.unwrap_or(WAIT))
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
-            .fencing(arguments.taking.fencing.unwrap_or_default())
+            .fencing(arguments.lock.fencing.unwrap_or_default())
             .on_event(move |event| {
-                if let Ok(mut troubles) = troubles.lock() {
-                    troubles.hear(event);
+                if let Ok(mut warnings) = warnings.lock() {
+                    warnings.record(event);
                 }
             });
         let builder = match arguments.ticket_retention {
             Some(retention) => builder.ticket_retention(retention),
             None => builder,
         };
-        let builder = match arguments.taking.ttl {
+        let builder = match arguments.lock.ttl {
             Some(ttl) => builder.ttl(ttl),
             None => builder,
         };
@@ -267,33 +268,33 @@ fn connect(arguments: &Run, troubles: &Arc<Mutex<Troubles>>) -> Result<Client, F
 }
 
 /// Acquires or adopts the lock. Returns `None` if the `--once` job is already completed.
-async fn take(
+async fn acquire(
     client: &Client,
     arguments: &Run,
     ticket: Option<&Ticket>,
 ) -> Result<Option<Guard>, Failure> {
     if let Some(ticket) = ticket {
         let mut options = AcquireOptions::new();
-        if let Some(ttl) = arguments.taking.ttl {
+        if let Some(ttl) = arguments.lock.ttl {
             options = options.ttl(ttl);
         }
         return Ok(Some(client.adopt_with(ticket, options).await?));
     }
-    let key = arguments.taking.key.as_deref().unwrap_or_default();
-    let taken = match arguments.once {
+    let key = arguments.lock.key.as_deref().unwrap_or_default();
+    let acquired = match arguments.once {
         Some(retention) => {
             let job = client.once(key, retention);
-            match arguments.taking.wait {
+            match arguments.lock.wait {
                 Some(_) => job.begin(()).await,
                 None => {
                     reject_permanent_data_key(client, key).await?;
-                    as_long_as_somebody_works(async || job.begin(()).await, Error::kind).await
+                    retry_while_contended(async || job.begin(()).await, Error::kind).await
                 }
             }
         }
         None => client.mutex(key).acquire(()).await.map(Some),
     };
-    match taken {
+    match acquired {
         Ok(guard) => Ok(guard),
         Err(error) => {
             let failure = Failure::from(error);
@@ -301,8 +302,9 @@ async fn take(
                 return Err(failure);
             }
             let reason = client.inspect_all(key).await;
-            let reason = reason.map_or_else(|_| "it is in use".to_owned(), |all| obstacle(&all));
-            let message = match arguments.taking.wait.unwrap_or(WAIT) {
+            let reason =
+                reason.map_or_else(|_| "it is in use".to_owned(), |all| contention_reason(&all));
+            let message = match arguments.lock.wait.unwrap_or(WAIT) {
                 Duration::ZERO => format!("could not acquire lock {key:?}; {reason}"),
                 waited => {
                     let waited = humantime::format_duration(waited);
@@ -321,28 +323,31 @@ async fn reject_permanent_data_key(client: &Client, key: &str) -> Result<(), Fai
     if !all.is_other_type || expires || all.done_for.is_some() {
         return Ok(());
     }
-    let message = format!("could not acquire lock {key:?}; {}", obstacle(&all));
+    let message = format!(
+        "could not acquire lock {key:?}; {}",
+        contention_reason(&all)
+    );
     Err(Failure::new(exit::NOT_ACQUIRED, message))
 }
 
 /// Retries `begin` without a time limit while another client runs the job. `kind` classifies an error.
 ///
 /// A quorum failure is retried only if the previous attempt found the job running.
-async fn as_long_as_somebody_works<T, E>(
+async fn retry_while_contended<T, E>(
     begin: impl AsyncFn() -> Result<T, E>,
     kind: impl Fn(&E) -> ErrorKind,
 ) -> Result<T, E> {
-    let mut is_worked_on = false;
+    let mut was_contended = false;
     loop {
         match begin().await {
             Err(error) if matches!(kind(&error), ErrorKind::Timeout | ErrorKind::Contended) => {
-                is_worked_on = true;
+                was_contended = true;
             }
             // The outage may have begun just before this attempt timed out, so allow one more attempt.
-            Err(error) if kind(&error) == ErrorKind::QuorumUnavailable && is_worked_on => {
-                is_worked_on = false;
+            Err(error) if kind(&error) == ErrorKind::QuorumUnavailable && was_contended => {
+                was_contended = false;
             }
-            settled => return settled,
+            result => return result,
         }
     }
 }
@@ -354,22 +359,23 @@ mod tests {
     use super::*;
 
     /// Returns the final result and the number of attempts, given the result of each attempt.
-    async fn settled(ends: &[Result<(), ErrorKind>]) -> (Result<(), ErrorKind>, usize) {
-        let tries = RefCell::new(ends.iter());
+    async fn final_result(results: &[Result<(), ErrorKind>]) -> (Result<(), ErrorKind>, usize) {
+        let attempts = RefCell::new(results.iter());
         let begin = async || {
-            let end = tries.borrow_mut().next().copied();
-            end.expect("it was settled before")
+            let result = attempts.borrow_mut().next().copied();
+            result.expect("it was settled before")
         };
-        let end = as_long_as_somebody_works(begin, |kind| *kind).await;
-        let left = tries.borrow().len();
-        (end, ends.len() - left)
+        let result = retry_while_contended(begin, |kind| *kind).await;
+        let left = attempts.borrow().len();
+        (result, results.len() - left)
     }
 
     #[test]
-    fn a_job_is_due_again_so_long_after_its_start_however_long_it_took() {
+    fn once_period_counts_from_the_start_of_the_job() {
         let left = |once, elapsed| {
-            let [once, elapsed] = [once, elapsed].map(|text| crate::span::parse(text).expect(text));
-            humantime::format_duration(left_of(once, elapsed)).to_string()
+            let [once, elapsed] =
+                [once, elapsed].map(|text| crate::duration::parse(text).expect(text));
+            humantime::format_duration(remaining_retention(once, elapsed)).to_string()
         };
         assert_eq!(left("20h", "0"), "20h");
         assert_eq!(left("20h", "7h"), "13h");
@@ -380,18 +386,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_that_somebody_does_is_waited_for_however_long_it_takes() {
+    async fn a_running_job_is_awaited_without_a_time_limit() {
         const BUSY: Result<(), ErrorKind> = Err(ErrorKind::Timeout);
-        const AWAY: Result<(), ErrorKind> = Err(ErrorKind::QuorumUnavailable);
+        const NO_QUORUM: Result<(), ErrorKind> = Err(ErrorKind::QuorumUnavailable);
         let hours = [&[BUSY; 500][..], &[Ok(())]].concat();
-        assert_eq!(settled(&hours).await, (Ok(()), 501));
+        assert_eq!(final_result(&hours).await, (Ok(()), 501));
         assert_eq!(
-            settled(&[BUSY, AWAY, BUSY, AWAY, Ok(())]).await,
+            final_result(&[BUSY, NO_QUORUM, BUSY, NO_QUORUM, Ok(())]).await,
             (Ok(()), 5)
         );
-        assert_eq!(settled(&[AWAY, BUSY]).await, (AWAY, 1));
-        assert_eq!(settled(&[BUSY, AWAY, AWAY, BUSY]).await, (AWAY, 3));
+        assert_eq!(final_result(&[NO_QUORUM, BUSY]).await, (NO_QUORUM, 1));
+        assert_eq!(
+            final_result(&[BUSY, NO_QUORUM, NO_QUORUM, BUSY]).await,
+            (NO_QUORUM, 3)
+        );
         let closed = Err(ErrorKind::Closed);
-        assert_eq!(settled(&[BUSY, closed, BUSY]).await, (closed, 2));
+        assert_eq!(final_result(&[BUSY, closed, BUSY]).await, (closed, 2));
     }
 }

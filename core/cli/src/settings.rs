@@ -17,9 +17,9 @@ use crate::arguments::{Arguments, Command};
 use crate::env_file::Assignment;
 use crate::exit;
 use crate::failure::{Failure, usage};
+use crate::input::unquote;
 use crate::nodes_file::{self, NODES, NodesFile};
 use crate::output;
-use crate::text::bare;
 
 const KEY_PREFIX: &str = "QUORLOCK_KEY_PREFIX";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
@@ -55,13 +55,13 @@ impl Origins {
     pub(crate) fn locate(&self, failure: Failure) -> Failure {
         let origins = self.0.iter();
         origins.fold(failure, |failure, (flag, place)| {
-            failure.instead_of(flag, place)
+            failure.replace_flag(flag, place)
         })
     }
 }
 
 /// Parses the arguments, the environment and the nodes file. Prints help and usage errors itself.
-pub(crate) fn load(mut words: Vec<OsString>) -> Result<Settings, Failure> {
+pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let strict = without_empty(Arguments::command());
     let printed = |error| Failure::silent(usage(error));
     // KEY is optional with a ticket, and the ticket may be in the file.
@@ -69,9 +69,9 @@ pub(crate) fn load(mut words: Vec<OsString>) -> Result<Settings, Failure> {
         arg.required_unless_present(Resettable::Reset)
     });
     let (mut urls, mut origins) = (None, Origins::default());
-    if let Ok(matches) = matches_of(&lenient, &words)
-        && let Some((subcommand, given)) = matches.subcommand()
-        && let Some(path) = file_to_read(given)?
+    if let Ok(matches) = matches_of(&lenient, &argv)
+        && let Some((subcommand, parsed)) = matches.subcommand()
+        && let Some(path) = file_to_read(parsed)?
     {
         let file = nodes_file::read(path)?;
         warn_if_other_nodes(path, &file);
@@ -81,19 +81,19 @@ pub(crate) fn load(mut words: Vec<OsString>) -> Result<Settings, Failure> {
                 name,
                 assignment,
             };
-            let Some(flag) = setting.flag_to_set(subcommand, given)? else {
+            let Some(flag) = setting.flag_to_set(subcommand, parsed)? else {
                 continue;
             };
             // The subcommand is always the first argument.
-            words.insert(2, format!("{flag}={}", assignment.value).into());
-            if let Err(error) = matches_of(&lenient, &words) {
+            argv.insert(2, format!("{flag}={}", assignment.value).into());
+            if let Err(error) = matches_of(&lenient, &argv) {
                 return Err(setting.rejected(&error));
             }
             origins.0.push((flag, setting.place()));
         }
         urls = Some(file.urls);
     }
-    let matches = matches_of(&strict, &words).map_err(printed)?;
+    let matches = matches_of(&strict, &argv).map_err(printed)?;
     let mut command = Arguments::from_arg_matches(&matches)
         .map_err(printed)?
         .command;
@@ -104,15 +104,15 @@ pub(crate) fn load(mut words: Vec<OsString>) -> Result<Settings, Failure> {
 }
 
 /// Returns the path of the nodes file, if there is one.
-fn file_to_read(given: &ArgMatches) -> Result<Option<&Path>, Failure> {
-    let path = given.get_one::<PathBuf>("nodes_file");
-    if path.is_some() && given.contains_id("nodes") {
+fn file_to_read(parsed: &ArgMatches) -> Result<Option<&Path>, Failure> {
+    let path = parsed.get_one::<PathBuf>("nodes_file");
+    if path.is_some() && parsed.contains_id("nodes") {
         let message =
             "--nodes-file: give it or --nodes (QUORLOCK_NODES_FILE or QUORLOCK_NODES), not both";
         return Err(Failure::new(exit::USAGE, message));
     }
     if path.is_none() && std::env::var_os(NODES_FILE).is_some_and(|path| !path.is_empty()) {
-        output::tell(&format!(
+        output::log(&format!(
             "warning: --nodes overrides {NODES_FILE}, so no setting in that file is used"
         ));
     }
@@ -124,7 +124,7 @@ fn warn_if_other_nodes(path: &Path, file: &NodesFile) {
     let listed = std::env::var(NODES).unwrap_or_default();
     let urls = split_nodes(&listed).unwrap_or_default();
     if !listed.is_empty() && BTreeSet::from_iter(&urls) != BTreeSet::from_iter(&file.urls) {
-        output::tell(&format!(
+        output::log(&format!(
             "warning: {} overrides {NODES} in the environment, which lists different nodes",
             nodes_file::place(path)
         ));
@@ -141,7 +141,11 @@ struct Setting<'a> {
 impl Setting<'_> {
     /// Returns the flag that gets the value. Returns `None` if the variable is overridden or `subcommand` has no such
     /// option.
-    fn flag_to_set(&self, subcommand: &str, given: &ArgMatches) -> Result<Option<String>, Failure> {
+    fn flag_to_set(
+        &self,
+        subcommand: &str,
+        parsed: &ArgMatches,
+    ) -> Result<Option<String>, Failure> {
         if self.name == NODES_FILE {
             return Err(self.invalid("a nodes file cannot include another file"));
         }
@@ -157,7 +161,7 @@ impl Setting<'_> {
         let Some(option) = options.flat_map(clap::Command::get_arguments).find(is_this) else {
             return Ok(None);
         };
-        if self.is_overridden(option.get_id().as_str(), given) {
+        if self.is_overridden(option.get_id().as_str(), parsed) {
             return Ok(None);
         }
         self.check_value()?;
@@ -165,12 +169,12 @@ impl Setting<'_> {
     }
 
     /// Returns true if a flag or the environment sets the option `id`. Prints a warning if the values differ.
-    fn is_overridden(&self, id: &str, given: &ArgMatches) -> bool {
+    fn is_overridden(&self, id: &str, parsed: &ArgMatches) -> bool {
         let pair = ALTERNATIVES.iter().find(|pair| pair.contains(&id));
         let ids = pair.map_or(vec![id], |pair| pair.to_vec());
         let winner = ids
             .into_iter()
-            .find_map(|id| match given.value_source(id)? {
+            .find_map(|id| match parsed.value_source(id)? {
                 ValueSource::CommandLine => Some((id, format!("--{}", id.replace('_', "-")))),
                 ValueSource::EnvVariable => Some((id, "the environment".to_owned())),
                 _ => None,
@@ -178,19 +182,19 @@ impl Setting<'_> {
         let Some((id, source)) = winner else {
             return false;
         };
-        let value = given.get_raw(id).and_then(|mut values| values.next());
+        let value = parsed.get_raw(id).and_then(|mut values| values.next());
         let value = value.unwrap_or_default().to_string_lossy();
         let (is_same, effect) = match self.name {
             KEY_PREFIX => (
                 value == self.assignment.value,
                 ". This command does not share locks with programs that use the file's prefix",
             ),
-            _ => (bare(&value) == self.assignment.value, ""),
+            _ => (unquote(&value) == self.assignment.value, ""),
         };
-        let is_quiet = matches!(given.try_get_one::<bool>("quiet"), Ok(Some(true)));
+        let is_quiet = matches!(parsed.try_get_one::<bool>("quiet"), Ok(Some(true)));
         if !is_same && (!is_quiet || self.name == KEY_PREFIX) {
             let place = self.place();
-            output::tell(&format!(
+            output::log(&format!(
                 "warning: {place}: {source} overrides it with a different value{effect}"
             ));
         }
@@ -240,14 +244,14 @@ impl Setting<'_> {
     }
 }
 
-/// Parses `words`. A flag also overrides the environment variable of its alternative.
-fn matches_of(command: &clap::Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+/// Parses `argv`. A flag also overrides the environment variable of its alternative.
+fn matches_of(command: &clap::Command, argv: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let mut command = command.clone();
-    let mut matches = command.clone().try_get_matches_from(words)?;
+    let mut matches = command.clone().try_get_matches_from(argv)?;
     for ids in [["nodes", "nodes_file"], ["label", "owner"]] {
         if let Some(id) = overridden_variable(&matches, ids) {
             command = with_arg(command, id, |arg| arg.env(Resettable::Reset));
-            matches = command.clone().try_get_matches_from(words)?;
+            matches = command.clone().try_get_matches_from(argv)?;
         }
     }
     Ok(matches)

@@ -6,7 +6,7 @@
 
 use quorlock::{FaultClass, FullInspection, Inspection, LockState, Mode, NodeView, SharerView};
 
-use crate::span::short;
+use crate::duration::format_short;
 
 /// The maximum number of owners in one list. The JSON output has all of them.
 const OWNERS_MAX: usize = 5;
@@ -49,7 +49,7 @@ pub(crate) fn summary(all: &FullInspection) -> String {
 }
 
 /// Explains why the mutex could not be acquired. Locks of other kinds do not block it.
-pub(crate) fn obstacle(all: &FullInspection) -> String {
+pub(crate) fn contention_reason(all: &FullInspection) -> String {
     let lock = &all.lock;
     match (mutex(all), job(all)) {
         (Some(mutex), _) => format!("it is {mutex}"),
@@ -166,7 +166,7 @@ fn semaphore(all: &FullInspection) -> Option<String> {
 }
 
 fn job(all: &FullInspection) -> Option<String> {
-    let left = short(all.done_for?);
+    let left = format_short(all.done_for?);
     Some(format!(
         "done: the run-once job completed and is skipped for another {left}"
     ))
@@ -216,5 +216,5 @@ fn left(inspection: &Inspection) -> String {
         .collect();
     left.sort_unstable_by(|a, b| b.cmp(a));
     let deciding = left.get(inspection.quorum - 1).or(left.last());
-    deciding.map_or_else(|| "an unknown time".to_owned(), |left| short(*left))
+    deciding.map_or_else(|| "an unknown time".to_owned(), |left| format_short(*left))
 }

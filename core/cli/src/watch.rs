@@ -11,170 +11,179 @@ use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::arguments::Watch;
+use crate::duration::format_short;
 use crate::exit;
 use crate::failure::Failure;
-use crate::inspect::{View, fencing_token};
-use crate::output;
-use crate::span::short;
+use crate::inspect::{InspectionJson, fencing_token};
+use crate::output::{self, row, table};
 use crate::summary::{all_waiters, summary, waiting_suffix};
-use crate::table::{row, table};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Polls until `--count` is reached or the process is interrupted.
 pub(crate) async fn run(arguments: Watch) -> Result<u8, Failure> {
     if arguments.interval < INTERVAL_MIN {
-        let message = format!("--interval: must be at least {}", short(INTERVAL_MIN));
+        let message = format!(
+            "--interval: must be at least {}",
+            format_short(INTERVAL_MIN)
+        );
         return Err(Failure::new(exit::USAGE, message));
     }
     let client = arguments.nodes.connect(|builder| builder)?;
-    let mut subjects: Vec<Subject> = arguments.keys.iter().map(|key| Subject::new(key)).collect();
-    let live = std::io::stdout().is_terminal() && !arguments.json;
-    let begun = Instant::now();
+    let mut locks: Vec<WatchedLock> = arguments
+        .keys
+        .iter()
+        .map(|key| WatchedLock::new(key))
+        .collect();
+    let redraw = std::io::stdout().is_terminal() && !arguments.json;
+    let started = Instant::now();
     let mut ticks = interval(arguments.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut looks = 0;
-    while arguments.count.is_none_or(|count| looks < count) {
+    let mut polls = 0;
+    while arguments.count.is_none_or(|count| polls < count) {
         ticks.tick().await;
-        look(&client, &mut subjects).await?;
+        poll(&client, &mut locks).await?;
         if arguments.json {
-            for subject in &subjects {
-                output::write_json(&Line::new(begun, subject), true)?;
+            for watched in &locks {
+                output::write_json(&PollJson::new(started, watched), true)?;
             }
-        } else if live {
-            let back = if looks == 0 { 0 } else { subjects.len() + 1 };
-            output::write(&screen(&subjects, back))?;
+        } else if redraw {
+            let lines_to_erase = if polls == 0 { 0 } else { locks.len() + 1 };
+            output::write(&render_table(&locks, lines_to_erase))?;
         } else {
-            output::write(&lines(begun, &subjects))?;
+            output::write(&render_lines(started, &locks))?;
         }
-        looks += 1;
+        polls += 1;
     }
     Ok(exit::OK)
 }
 
 /// A watched lock and the result of its latest poll.
-struct Subject {
+struct WatchedLock {
     key: String,
-    seen: Option<FullInspection>,
+    latest: Option<FullInspection>,
     /// The current holder and the time at which it was first seen.
-    holding: Option<(Holding, Instant)>,
+    acquisition: Option<(Acquisition, Instant)>,
 }
 
 /// One acquisition of a mutex. The fencing token distinguishes consecutive acquisitions by the same process.
 #[derive(PartialEq)]
-struct Holding {
+struct Acquisition {
     holder: String,
     fencing_token: Option<u64>,
 }
 
-impl Subject {
-    fn new(key: &str) -> Subject {
-        Subject {
+impl WatchedLock {
+    fn new(key: &str) -> WatchedLock {
+        WatchedLock {
             key: key.to_owned(),
-            seen: None,
-            holding: None,
+            latest: None,
+            acquisition: None,
         }
     }
 
-    fn see(&mut self, inspection: FullInspection, at: Instant) {
-        let holding = inspection.lock.holder.clone().map(|holder| Holding {
+    fn update(&mut self, inspection: FullInspection, at: Instant) {
+        let acquisition = inspection.lock.holder.clone().map(|holder| Acquisition {
             holder,
             fencing_token: fencing_token(&inspection.lock),
         });
-        self.holding = holding.map(|holding| match self.holding.take() {
-            Some((before, since)) if before == holding => (before, since),
-            _ => (holding, at),
+        self.acquisition = acquisition.map(|acquisition| match self.acquisition.take() {
+            Some((before, since)) if before == acquisition => (before, since),
+            _ => (acquisition, at),
         });
-        self.seen = Some(inspection);
+        self.latest = Some(inspection);
     }
 
     fn state(&self) -> String {
-        self.seen.as_ref().map_or_else(String::new, summary)
+        self.latest.as_ref().map_or_else(String::new, summary)
     }
 
-    fn since(&self) -> String {
-        let held = self.holding.as_ref();
-        held.map_or_else(|| "-".to_owned(), |(_, since)| short(since.elapsed()))
+    fn seen_for(&self) -> String {
+        let held = self.acquisition.as_ref();
+        held.map_or_else(
+            || "-".to_owned(),
+            |(_, since)| format_short(since.elapsed()),
+        )
     }
 
     fn waiters(&self) -> u64 {
-        self.seen.as_ref().map_or(0, all_waiters)
+        self.latest.as_ref().map_or(0, all_waiters)
     }
 }
 
 /// Inspects all locks concurrently, so that an unresponsive node delays the poll by only one timeout.
-async fn look(client: &Client, subjects: &mut [Subject]) -> Result<(), Failure> {
-    let asked: Vec<_> = subjects
+async fn poll(client: &Client, locks: &mut [WatchedLock]) -> Result<(), Failure> {
+    let tasks: Vec<_> = locks
         .iter()
-        .map(|subject| {
-            let (client, key) = (client.clone(), subject.key.clone());
+        .map(|watched| {
+            let (client, key) = (client.clone(), watched.key.clone());
             tokio::spawn(async move { client.inspect_all(&key).await })
         })
         .collect();
     let at = Instant::now();
-    for (subject, asked) in subjects.iter_mut().zip(asked) {
-        let inspection = asked.await.map_err(|error| Failure::system(error.into()))?;
-        subject.see(inspection?, at);
+    for (watched, task) in locks.iter_mut().zip(tasks) {
+        let inspection = task.await.map_err(|error| Failure::system(error.into()))?;
+        watched.update(inspection?, at);
     }
     Ok(())
 }
 
 /// Formats the table for a terminal, preceded by escape codes that erase the previous `lines_to_erase` lines.
-fn screen(subjects: &[Subject], back: usize) -> String {
+fn render_table(locks: &[WatchedLock], lines_to_erase: usize) -> String {
     let mut rows = vec![row(["resource", "seen for", "waiting", "state"])];
-    for subject in subjects {
+    for watched in locks {
         rows.push(vec![
-            subject.key.clone(),
-            subject.since(),
-            subject.waiters().to_string(),
-            subject.state(),
+            watched.key.clone(),
+            watched.seen_for(),
+            watched.waiters().to_string(),
+            watched.state(),
         ]);
     }
-    let up = if back == 0 {
+    let erase = if lines_to_erase == 0 {
         String::new()
     } else {
-        format!("\x1b[{back}A\x1b[J")
+        format!("\x1b[{lines_to_erase}A\x1b[J")
     };
-    format!("{up}{}", table(&rows))
+    format!("{erase}{}", table(&rows))
 }
 
-fn lines(begun: Instant, subjects: &[Subject]) -> String {
-    let line = |subject: &Subject| {
-        let since = if subject.holding.is_some() {
-            format!(", seen for {}", subject.since())
+fn render_lines(started: Instant, locks: &[WatchedLock]) -> String {
+    let line = |watched: &WatchedLock| {
+        let seen_for = if watched.acquisition.is_some() {
+            format!(", seen for {}", watched.seen_for())
         } else {
             String::new()
         };
         format!(
-            "{:8.1}s  {}: {}{since}{}\n",
-            begun.elapsed().as_secs_f64(),
-            subject.key,
-            subject.state(),
-            subject
-                .seen
+            "{:8.1}s  {}: {}{seen_for}{}\n",
+            started.elapsed().as_secs_f64(),
+            watched.key,
+            watched.state(),
+            watched
+                .latest
                 .as_ref()
                 .map(waiting_suffix)
                 .unwrap_or_default()
         )
     };
-    subjects.iter().map(line).collect()
+    locks.iter().map(line).collect()
 }
 
 /// One line of `watch --json`.
 #[derive(Serialize)]
-struct Line<'a> {
+struct PollJson<'a> {
     elapsed_ms: u128,
     #[serde(flatten)]
-    view: Option<View<'a>>,
+    view: Option<InspectionJson<'a>>,
     seen_for_ms: Option<u128>,
 }
 
-impl<'a> Line<'a> {
-    fn new(begun: Instant, subject: &'a Subject) -> Line<'a> {
-        let held = subject.holding.as_ref();
-        Line {
-            elapsed_ms: begun.elapsed().as_millis(),
-            view: subject.seen.as_ref().map(View::from),
+impl<'a> PollJson<'a> {
+    fn new(started: Instant, watched: &'a WatchedLock) -> PollJson<'a> {
+        let held = watched.acquisition.as_ref();
+        PollJson {
+            elapsed_ms: started.elapsed().as_millis(),
+            view: watched.latest.as_ref().map(InspectionJson::from),
             seen_for_ms: held.map(|(_, since)| since.elapsed().as_millis()),
         }
     }

@@ -32,7 +32,7 @@ impl Job {
     pub(crate) fn start(command: &mut Command) -> io::Result<(Child, Job)> {
         let job = Job::new()?;
         let mut child = command.creation_flags(CREATE_SUSPENDED).spawn()?;
-        if let Err(error) = job.take(&child).and_then(|()| resume(child.id())) {
+        if let Err(error) = job.assign(&child).and_then(|()| resume(child.id())) {
             // The process is still suspended and has not run any code.
             let _ = child.kill();
             return Err(error);
@@ -49,7 +49,7 @@ impl Job {
             }
             Job(OwnedHandle::from_raw_handle(handle))
         };
-        job.limit(JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE)?;
+        job.set_limits(JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE)?;
         Ok(job)
     }
 
@@ -58,7 +58,7 @@ impl Job {
         let mut counts = JOBOBJECT_BASIC_ACCOUNTING_INFORMATION::default();
         let size = size_of_val(&counts) as u32;
         // SAFETY: `counts` has the type that this information class requires, and is `size` bytes long.
-        let told = done(unsafe {
+        let queried = check(unsafe {
             QueryInformationJobObject(
                 self.handle(),
                 JobObjectBasicAccountingInformation,
@@ -67,27 +67,27 @@ impl Job {
                 std::ptr::null_mut(),
             )
         });
-        told.is_ok() && counts.ActiveProcesses > 0
+        queried.is_ok() && counts.ActiveProcesses > 0
     }
 
     /// Kills all processes of the job. A graceful Ctrl+C would also reach every other program on the console.
-    pub(crate) fn end(&self) {
+    pub(crate) fn terminate(&self) {
         // SAFETY: the handle is an open job handle.
         unsafe { TerminateJobObject(self.handle(), u32::from(exit::LOST)) };
     }
 
     /// Removes the kill-on-close limit, so that the remaining processes outlive quorlock.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn detach(&self) {
         // An empty set of limits is always valid.
-        let _ = self.limit(0);
+        let _ = self.set_limits(0);
     }
 
-    fn limit(&self, flags: u32) -> io::Result<()> {
+    fn set_limits(&self, flags: u32) -> io::Result<()> {
         let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
         limits.BasicLimitInformation.LimitFlags = flags;
         let size = size_of_val(&limits) as u32;
         // SAFETY: `limits` has the type that this information class requires, and is `size` bytes long.
-        done(unsafe {
+        check(unsafe {
             SetInformationJobObject(
                 self.handle(),
                 JobObjectExtendedLimitInformation,
@@ -97,9 +97,9 @@ impl Job {
         })
     }
 
-    fn take(&self, child: &Child) -> io::Result<()> {
+    fn assign(&self, child: &Child) -> io::Result<()> {
         // SAFETY: both handles are open.
-        done(unsafe { AssignProcessToJobObject(self.handle(), child.as_raw_handle()) })
+        check(unsafe { AssignProcessToJobObject(self.handle(), child.as_raw_handle()) })
     }
 
     fn handle(&self) -> HANDLE {
@@ -121,9 +121,9 @@ fn resume(process: u32) -> io::Result<()> {
             return Err(io::Error::last_os_error());
         }
         let threads = OwnedHandle::from_raw_handle(threads);
-        done(Thread32First(threads.as_raw_handle(), &mut entry))?;
+        check(Thread32First(threads.as_raw_handle(), &mut entry))?;
         while entry.th32OwnerProcessID != process {
-            done(Thread32Next(threads.as_raw_handle(), &mut entry))?;
+            check(Thread32Next(threads.as_raw_handle(), &mut entry))?;
         }
         let thread = OpenThread(THREAD_SUSPEND_RESUME, 0, entry.th32ThreadID);
         if thread.is_null() {
@@ -138,8 +138,8 @@ fn resume(process: u32) -> io::Result<()> {
 }
 
 /// Converts the `BOOL` result of a Win32 call, for which zero means failure.
-fn done(answer: i32) -> io::Result<()> {
-    if answer == 0 {
+fn check(result: i32) -> io::Result<()> {
+    if result == 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(())

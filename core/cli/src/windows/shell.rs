@@ -5,7 +5,7 @@ use std::io;
 use std::os::windows::process::CommandExt;
 use std::process::{Child, Command};
 
-use crate::job::Job;
+use crate::os::job::Job;
 
 /// Builds a shell invocation that runs `command`.
 pub(crate) fn shell(command: &str) -> Command {
@@ -26,12 +26,12 @@ impl Group {
     }
 
     /// Kills the shell and its descendants.
-    pub(crate) fn end(&self) {
-        self.0.end();
+    pub(crate) fn terminate(&self) {
+        self.0.terminate();
     }
 
     /// Leaves the shell's background processes running.
-    pub(crate) fn let_go(self) {
-        self.0.let_go();
+    pub(crate) fn detach(self) {
+        self.0.detach();
     }
 }

@@ -49,7 +49,7 @@ impl Signals {
     }
 
     /// Waits for the next event. Every console event requests termination. Cancel safe.
-    pub(crate) async fn next_to_end_us(&mut self) -> Signal {
+    pub(crate) async fn next_terminating(&mut self) -> Signal {
         poll_fn(|context| {
             if let Poll::Ready(Some(())) = self.interrupts.poll_recv(context) {
                 return Poll::Ready(Signal::Interrupt);
@@ -67,7 +67,7 @@ impl Signals {
 }
 
 /// Does nothing. Windows chains console handlers, so the interpreter's handlers do not interfere.
-pub(crate) fn forget_handlers() {}
+pub(crate) fn reset_handlers() {}
 
 /// Does nothing. On Windows, the caller sees only the exit code.
-pub(crate) fn end_by(_: Signal) {}
+pub(crate) fn reraise(_: Signal) {}

@@ -1,6 +1,6 @@
 //! The Windows counterpart of the Unix terminal handover. It does nothing, because all processes share the console.
 
-use crate::signals::Signal;
+use crate::os::signals::Signal;
 
 /// The console of this process.
 pub(crate) struct Terminal;
@@ -12,7 +12,7 @@ impl Terminal {
     }
 
     /// Returns `None`. Only Unix shells need quorlock to raise the signal of a key again.
-    pub(crate) fn key(&self, _: Signal) -> Option<Signal> {
+    pub(crate) fn key_signal(&self, _: Signal) -> Option<Signal> {
         None
     }
 }

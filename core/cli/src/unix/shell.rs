@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 #[cfg(target_os = "linux")]
-use crate::child::end_with_us;
+use crate::os::child::kill_on_parent_exit;
 
 /// Builds a shell invocation that runs `command`.
 pub(crate) fn shell(command: &str) -> Command {
@@ -25,18 +25,18 @@ impl Group {
     /// Spawns `shell` as the leader of a new process group.
     pub(crate) fn start(shell: &mut Command) -> io::Result<(Child, Group)> {
         #[cfg(target_os = "linux")]
-        end_with_us(shell);
+        kill_on_parent_exit(shell);
         let child = shell.process_group(0).spawn()?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         Ok((child, Group(Pid::from_raw(pid))))
     }
 
     /// Sends SIGTERM to the group.
-    pub(crate) fn end(&self) {
+    pub(crate) fn terminate(&self) {
         // The group may already have exited.
         let _ = killpg(self.0, Signal::SIGTERM);
     }
 
     /// Leaves the shell's background processes running. This needs no action on Unix.
-    pub(crate) fn let_go(self) {}
+    pub(crate) fn detach(self) {}
 }

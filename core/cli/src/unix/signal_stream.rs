@@ -14,33 +14,33 @@ use signal_hook::low_level::pipe;
 use tokio::net::UnixStream;
 
 /// Notifications of one signal. Deliveries between two polls are coalesced into one notification.
-pub(crate) struct Signal {
+pub(crate) struct SignalStream {
     socket: UnixStream,
 }
 
 /// Installs a handler that replaces the default action of `signal` for the rest of the process's life.
-pub(crate) fn signal(signal: signal::Signal) -> io::Result<Signal> {
-    let (ours, handler) = net::UnixStream::pair()?;
-    ours.set_nonblocking(true)?;
-    pipe::register(signal as i32, handler)?;
-    Ok(Signal {
-        socket: UnixStream::from_std(ours)?,
+pub(crate) fn subscribe(signal: signal::Signal) -> io::Result<SignalStream> {
+    let (reader, writer) = net::UnixStream::pair()?;
+    reader.set_nonblocking(true)?;
+    pipe::register(signal as i32, writer)?;
+    Ok(SignalStream {
+        socket: UnixStream::from_std(reader)?,
     })
 }
 
-impl Signal {
+impl SignalStream {
     /// Polls for a delivery since the last notification. Yields `None` if the socket has failed.
     pub(crate) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<()>> {
         loop {
             if ready!(self.socket.poll_read_ready(context)).is_err() {
                 return Poll::Ready(None);
             }
-            let mut came = false;
+            let mut received = false;
             // Read until `WouldBlock`, which clears Tokio's readiness flag.
             while let Ok(1..) = self.socket.try_read(&mut [0; 64]) {
-                came = true;
+                received = true;
             }
-            if came {
+            if received {
                 return Poll::Ready(Some(()));
             }
         }
@@ -62,8 +62,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_signal_is_told_of_once_whoever_listens() {
-        let mut listeners = [SIGWINCH, SIGWINCH].map(|one| signal(one).expect("a handler"));
+    async fn every_listener_is_notified_once_per_signal() {
+        let mut listeners =
+            [SIGWINCH, SIGWINCH].map(|signal| subscribe(signal).expect("a handler"));
         for _ in 0..3 {
             raise(SIGWINCH).expect("sent");
             for listener in &mut listeners {
@@ -71,6 +72,6 @@ mod tests {
             }
         }
         let more = timeout(Duration::from_millis(20), listeners[0].recv()).await;
-        assert!(more.is_err(), "it came three times");
+        assert!(more.is_err(), "only three signals were sent");
     }
 }

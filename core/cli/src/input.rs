@@ -20,9 +20,9 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// bytes become `char::REPLACEMENT_CHARACTER`, because they are harmless in a comment.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
     let invalid =
-        |why: &str| Failure::new(exit::USAGE, format!("{flag} {}: {why}", path.display()));
+        |reason: &str| Failure::new(exit::USAGE, format!("{flag} {}: {reason}", path.display()));
     let mut bytes = Vec::new();
-    File::open(meant(path))
+    File::open(existing_path(path))
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| invalid(&error.to_string()))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -31,13 +31,13 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
             FILE_BYTES_MAX / 1024
         )));
     }
-    let wide = |order: fn([u8; 2]) -> u16| {
+    let decode_utf16 = |order: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| order([pair[0], pair[1]]));
         String::from_utf16_lossy(&units.collect::<Vec<_>>())
     };
     let text = match bytes[..] {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => wide(u16::from_be_bytes),
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => decode_utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => decode_utf16(u16::from_be_bytes),
         _ => String::from_utf8_lossy(&bytes).into_owned(),
     };
     if text.contains('\0') {
@@ -50,22 +50,25 @@ pub(crate) fn read(flag: &str, path: &Path) -> Result<String, Failure> {
 }
 
 /// Removes surrounding whitespace, including a carriage return, and one pair of matching quotes.
-pub(crate) fn bare(text: &str) -> &str {
+pub(crate) fn unquote(text: &str) -> &str {
     let text = text.trim();
-    let within = |mark: char| text.strip_prefix(mark)?.strip_suffix(mark);
-    within('"').or_else(|| within('\'')).unwrap_or(text).trim()
+    let strip_quotes = |mark: char| text.strip_prefix(mark)?.strip_suffix(mark);
+    strip_quotes('"')
+        .or_else(|| strip_quotes('\''))
+        .unwrap_or(text)
+        .trim()
 }
 
 /// Parses one of the `quorlock` crate's enum values, such as `auto`.
-pub(crate) fn word<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
-    bare(text)
+pub(crate) fn choice<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
+    unquote(text)
         .parse()
         .map_err(|error: Error| error.message().to_owned())
 }
 
 /// Parses `yes`, `true`, `on` or `1` and their opposites, ignoring case.
 pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
-    match bare(text).to_ascii_lowercase().as_str() {
+    match unquote(text).to_ascii_lowercase().as_str() {
         "yes" | "true" | "on" | "1" => Ok(true),
         "no" | "false" | "off" | "0" => Ok(false),
         _ => Err("must be yes or no".to_owned()),
@@ -73,9 +76,9 @@ pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
 }
 
 /// Returns `path` without surrounding quotes and whitespace if only that form exists. Otherwise returns it unchanged.
-pub(crate) fn meant(path: &Path) -> PathBuf {
-    match path.to_str().map(bare) {
-        Some(bare) if !path.exists() && Path::new(bare).exists() => bare.into(),
+pub(crate) fn existing_path(path: &Path) -> PathBuf {
+    match path.to_str().map(unquote) {
+        Some(unquoted) if !path.exists() && Path::new(unquoted).exists() => unquoted.into(),
         _ => path.to_owned(),
     }
 }
@@ -85,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_lose_what_no_shell_took_off() {
+    fn quotes_and_whitespace_are_removed() {
         for text in [
             "10s",
             "\"10s\"",
@@ -94,10 +97,10 @@ mod tests {
             "\"10s\"\r",
             "\" 10s \"",
         ] {
-            assert_eq!(bare(text), "10s", "{text:?}");
+            assert_eq!(unquote(text), "10s", "{text:?}");
         }
         for text in ["\"", "'10s", "10s\"", "'10s\""] {
-            assert_eq!(bare(text), text);
+            assert_eq!(unquote(text), text);
         }
     }
 }

@@ -2,28 +2,28 @@
 
 use std::time::Duration;
 
-use crate::text::bare;
+use crate::input::unquote;
 
 /// Parses a duration such as `10s`, `1m30s`, `250ms` or `0`. The error omits the input, which could be a secret.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || "a time with its unit is needed, such as 250ms, 10s or 5m".to_owned();
-    humantime::parse_duration(bare(text)).map_err(|_| wrong())
+    let invalid = || "a time with its unit is needed, such as 250ms, 10s or 5m".to_owned();
+    humantime::parse_duration(unquote(text)).map_err(|_| invalid())
 }
 
 /// Formats a duration compactly, rounding down: `950ms`, `8.2s`, `12m05s`, `3h07m`.
-pub(crate) fn short(span: Duration) -> String {
-    let (secs, ms) = (span.as_secs(), span.as_millis());
+pub(crate) fn format_short(duration: Duration) -> String {
+    let (secs, ms) = (duration.as_secs(), duration.as_millis());
     match secs {
         0 => format!("{ms}ms"),
-        1..60 => format!("{}.{}s", secs, span.subsec_millis() / 100),
+        1..60 => format!("{}.{}s", secs, duration.subsec_millis() / 100),
         60..3600 => format!("{}m{:02}s", secs / 60, secs % 60),
         _ => format!("{}h{:02}m", secs / 3600, secs / 60 % 60),
     }
 }
 
 /// Returns a duration in whole milliseconds, the unit of the JSON output.
-pub(crate) fn whole_ms(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn as_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -35,8 +35,8 @@ mod tests {
         assert_eq!(parse("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse("1m30s"), Ok(Duration::from_secs(90)));
         assert_eq!(parse("0"), Ok(Duration::ZERO));
-        for wrong in ["", "10", "-1s", "ten", "1x", "s", "99999999999999999999s"] {
-            let message = parse(wrong).expect_err(wrong);
+        for invalid in ["", "10", "-1s", "ten", "1x", "s", "99999999999999999999s"] {
+            let message = parse(invalid).expect_err(invalid);
             assert!(message.contains("unit"), "{message}");
         }
     }
@@ -49,8 +49,8 @@ mod tests {
             (725_000, "12m05s"),
             (11_220_000, "3h07m"),
         ];
-        for (ms, shown) in cases {
-            assert_eq!(short(Duration::from_millis(ms)), shown);
+        for (ms, expected) in cases {
+            assert_eq!(format_short(Duration::from_millis(ms)), expected);
         }
     }
 }

@@ -10,10 +10,10 @@ use nix::libc;
 pub(crate) use nix::sys::signal::Signal;
 use nix::sys::signal::{SigHandler, SigSet, raise, signal};
 
-use crate::unix;
+use crate::os::signal_stream::{self, SignalStream};
 
 /// The signals that users and service managers send to terminate or control a program.
-const PASSED_ON: [Signal; 8] = [
+const FORWARDED: [Signal; 8] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -26,7 +26,7 @@ const PASSED_ON: [Signal; 8] = [
 
 /// A stream of the signals that quorlock receives.
 pub(crate) struct Signals {
-    streams: Vec<(Signal, unix::Signal)>,
+    streams: Vec<(Signal, SignalStream)>,
 }
 
 impl Signals {
@@ -36,7 +36,7 @@ impl Signals {
         let mut signals = Signals {
             streams: Vec::new(),
         };
-        for signal in PASSED_ON {
+        for signal in FORWARDED {
             if !is_ignored(signal)? {
                 signals.add(signal)?;
             }
@@ -67,7 +67,7 @@ impl Signals {
     }
 
     /// Waits for the next signal whose default action is termination. Call this only before job control is enabled.
-    pub(crate) async fn next_to_end_us(&mut self) -> Signal {
+    pub(crate) async fn next_terminating(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
             if signal != Signal::SIGWINCH {
@@ -77,7 +77,7 @@ impl Signals {
     }
 
     fn add(&mut self, signal: Signal) -> io::Result<()> {
-        let stream = unix::signal(signal)?;
+        let stream = signal_stream::subscribe(signal)?;
         self.streams.push((signal, stream));
         Ok(())
     }
@@ -85,8 +85,8 @@ impl Signals {
 
 /// Removes the signal handlers of an embedding Python or Node.js interpreter. Also resets SIGXFSZ, which the
 /// interpreters ignore and the command would otherwise ignore too.
-pub(crate) fn forget_handlers() {
-    for signal in PASSED_ON {
+pub(crate) fn reset_handlers() {
+    for signal in FORWARDED {
         if is_ignored(signal).is_ok_and(|is_ignored| !is_ignored) {
             set_default(signal);
         }
@@ -94,13 +94,13 @@ pub(crate) fn forget_handlers() {
     set_default(Signal::SIGXFSZ);
 }
 
-fn set_default(of: Signal) -> bool {
+fn set_default(target: Signal) -> bool {
     // SAFETY: `SigDfl` installs no handler, so no code runs in a signal context.
-    unsafe { signal(of, SigHandler::SigDfl) }.is_ok()
+    unsafe { signal(target, SigHandler::SigDfl) }.is_ok()
 }
 
 /// Returns true for the signals that conventionally request termination.
-pub(crate) fn asks_to_end(signal: Signal) -> bool {
+pub(crate) fn requests_termination(signal: Signal) -> bool {
     matches!(
         signal,
         Signal::SIGHUP | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM
@@ -110,21 +110,21 @@ pub(crate) fn asks_to_end(signal: Signal) -> bool {
 /// Terminates quorlock with the signal of a terminal key. Returns if the signal has no effect, as for PID 1.
 ///
 /// bash aborts a script on Ctrl+C only if the foreground program died from SIGINT. Exit code 130 is not enough.
-pub(crate) fn end_by(key: Signal) {
+pub(crate) fn reraise(signal: Signal) {
     // For SIGQUIT, do not overwrite the command's core dump with a dump of quorlock.
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_dumpable(false);
-    if set_default(key) && SigSet::from(key).thread_unblock().is_ok() {
-        let _ = raise(key);
+    if set_default(signal) && SigSet::from(signal).thread_unblock().is_ok() {
+        let _ = raise(signal);
     }
 }
 
 fn is_ignored(signal: Signal) -> io::Result<bool> {
     let mut action = std::mem::MaybeUninit::<libc::sigaction>::uninit();
     // SAFETY: with a null new action, `sigaction` only writes the current action to `action`.
-    let asked =
+    let status =
         unsafe { libc::sigaction(signal as libc::c_int, std::ptr::null(), action.as_mut_ptr()) };
-    if asked != 0 {
+    if status != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call succeeded, so `action` is initialized.

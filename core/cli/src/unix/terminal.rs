@@ -17,7 +17,7 @@ use nix::unistd::{Pid, getpgrp, getpid, tcgetpgrp, tcsetpgrp};
 pub(crate) struct Terminal {
     device: Option<File>,
     /// True while the terminal is handed over to the command's group.
-    handed: bool,
+    is_handed_over: bool,
 }
 
 impl Terminal {
@@ -25,7 +25,7 @@ impl Terminal {
     pub(crate) fn open() -> Terminal {
         Terminal {
             device: File::open("/dev/tty").ok(),
-            handed: false,
+            is_handed_over: false,
         }
     }
 
@@ -35,42 +35,43 @@ impl Terminal {
             return false;
         };
         let owner = tcgetpgrp(device).ok();
-        let ours = owner == Some(getpgrp()) || owner == Some(group);
-        self.handed = ours && give(device, group);
-        self.handed
+        let may_hand_over = owner == Some(getpgrp()) || owner == Some(group);
+        self.is_handed_over = may_hand_over && set_foreground(device, group);
+        self.is_handed_over
     }
 
     /// Returns a handle with which a new child can move itself to the foreground, and records the handover. Returns
     /// `None` if quorlock runs in the background, or if its standard input or output is redirected.
-    pub(crate) fn for_a_new_group(&mut self) -> Option<File> {
-        let is_free = stdin().is_terminal() && stdout().is_terminal() && self.is_with(getpgrp());
-        let device = self.device.as_ref().filter(|_| is_free)?;
-        let own = device.try_clone().ok()?;
-        self.handed = true;
-        Some(own)
+    pub(crate) fn hand_to_new_child(&mut self) -> Option<File> {
+        let is_interactive =
+            stdin().is_terminal() && stdout().is_terminal() && self.is_foreground(getpgrp());
+        let device = self.device.as_ref().filter(|_| is_interactive)?;
+        let handle = device.try_clone().ok()?;
+        self.is_handed_over = true;
+        Some(handle)
     }
 
     /// Returns true if `group` is the foreground group.
-    pub(crate) fn is_with(&self, group: Pid) -> bool {
+    pub(crate) fn is_foreground(&self, group: Pid) -> bool {
         let owner = self.device.as_ref().and_then(|file| tcgetpgrp(file).ok());
         owner == Some(group)
     }
 
     /// Moves quorlock's group back to the foreground if the terminal was handed over.
-    pub(crate) fn take_back(&mut self) {
-        if let (true, Some(device)) = (self.handed, &self.device) {
-            self.handed = !give(device, getpgrp());
+    pub(crate) fn reclaim(&mut self) {
+        if let (true, Some(device)) = (self.is_handed_over, &self.device) {
+            self.is_handed_over = !set_foreground(device, getpgrp());
         }
     }
 
     /// Stops quorlock after Ctrl+Z has stopped the command's `group`. Returns when the shell resumes quorlock.
-    pub(crate) fn stop_ourselves(&mut self, group: Pid) {
-        if !self.handed {
+    pub(crate) fn suspend(&mut self, group: Pid) {
+        if !self.is_handed_over {
             // The rest of quorlock's group received Ctrl+Z directly. Raising a valid signal cannot fail.
             let _ = raise(Signal::SIGSTOP);
             return;
         }
-        self.take_back();
+        self.reclaim();
         // Only the command received Ctrl+Z. Stop quorlock's whole group, which includes a calling script.
         let _ = killpg(getpgrp(), Signal::SIGSTOP);
         // This succeeds after `fg`, and does nothing after `bg`.
@@ -78,14 +79,14 @@ impl Terminal {
     }
 
     /// Returns `signal` if it may have come from Ctrl+C or Ctrl+\ on this terminal.
-    pub(crate) fn key(&self, signal: Signal) -> Option<Signal> {
-        let is_ours = || self.handed || self.is_with(getpgrp());
-        (is_key(signal) && is_ours()).then_some(signal)
+    pub(crate) fn key_signal(&self, signal: Signal) -> Option<Signal> {
+        let in_foreground = || self.is_handed_over || self.is_foreground(getpgrp());
+        (is_key_signal(signal) && in_foreground()).then_some(signal)
     }
 
     /// Sends a Ctrl+C or Ctrl+\ that only the command received to quorlock's group, so that a calling script exits too.
-    pub(crate) fn share_key(&mut self, signal: Signal) {
-        if self.handed && is_key(signal) && getpgrp() != getpid() {
+    pub(crate) fn propagate_key(&mut self, signal: Signal) {
+        if self.is_handed_over && is_key_signal(signal) && getpgrp() != getpid() {
             let _ = killpg(getpgrp(), signal);
         }
     }
@@ -93,23 +94,23 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        self.take_back();
+        self.reclaim();
     }
 }
 
-fn is_key(signal: Signal) -> bool {
+fn is_key_signal(signal: Signal) -> bool {
     matches!(signal, Signal::SIGINT | Signal::SIGQUIT)
 }
 
 /// Makes `group` the foreground group, and returns true on success. Blocks SIGTTOU during the call, because that
 /// signal would stop a caller in the background.
-pub(crate) fn give(device: &File, group: Pid) -> bool {
+pub(crate) fn set_foreground(device: &File, group: Pid) -> bool {
     let signals: SigSet = [Signal::SIGTTOU].into_iter().collect();
     let Ok(before) = signals.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK) else {
         return false;
     };
-    let given = tcsetpgrp(device, group).is_ok();
+    let succeeded = tcsetpgrp(device, group).is_ok();
     // Restoring the previous mask cannot fail.
     let _ = before.thread_set_mask();
-    given
+    succeeded
 }

@@ -20,24 +20,24 @@ use nix::unistd::{Pid, getpid};
 use quorlock::Guard;
 use tokio::time::{Instant, sleep};
 
-use crate::command::{not_started, under};
-use crate::companion::Companion;
 use crate::exit;
 use crate::failure::Failure;
-use crate::terminal::{Terminal, give};
-use crate::unix;
+use crate::locked_command::{prepare, spawn_failure};
+use crate::os::signal_stream::{self, SignalStream};
+use crate::os::terminal::{Terminal, set_foreground};
+use crate::os::watchdog::Watchdog;
 
 /// The interval for polling whether a process group still exists after its leader has exited.
-pub(crate) const GROUP_POLL: Duration = Duration::from_millis(20);
+pub(crate) const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum time to wait for processes to exit after SIGKILL.
-const KILLED_WITHIN: Duration = Duration::from_millis(200);
+const KILL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A running command.
 pub(crate) struct Child {
     /// The command's process ID, which is also its process group ID.
     pid: Pid,
-    changes: unix::Signal,
+    sigchld: SignalStream,
 }
 
 /// A state change of a child process, as reported by `waitpid`.
@@ -54,11 +54,11 @@ pub(crate) enum Change {
 
 /// The processes that remain after the group was terminated.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Rest {
+pub(crate) enum Survivors {
     /// All processes have exited or have been sent SIGKILL.
     Nothing,
     /// Processes of other users remain, which quorlock has no permission to signal.
-    OfOthers,
+    OtherUsers,
 }
 
 impl Child {
@@ -70,33 +70,33 @@ impl Child {
         command: &[OsString],
         guard: &Guard,
         terminal: &mut Terminal,
-        companion: Option<&Companion>,
+        watchdog: Option<&Watchdog>,
     ) -> Result<Child, Failure> {
         // Inherit orphaned descendants in order to reap them. A zombie would keep the process group in existence.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         // Subscribe before spawning, so that no SIGCHLD is missed.
-        let changes = unix::signal(Signal::SIGCHLD).map_err(Failure::system)?;
-        let mut command = under(guard, command)?;
+        let sigchld = signal_stream::subscribe(Signal::SIGCHLD).map_err(Failure::system)?;
+        let mut command = prepare(guard, command)?;
         command.process_group(0);
-        if let Some(companion) = companion {
-            companion
-                .watch_from_start(&mut command)
+        if let Some(watchdog) = watchdog {
+            watchdog
+                .register_on_spawn(&mut command)
                 .map_err(Failure::system)?;
         }
-        if let Some(device) = terminal.for_a_new_group() {
-            take_terminal(&mut command, device);
+        if let Some(device) = terminal.hand_to_new_child() {
+            start_in_foreground(&mut command, device);
         }
         #[cfg(target_os = "linux")]
-        end_with_us(&mut command);
+        kill_on_parent_exit(&mut command);
         let child = command
             .spawn()
-            .map_err(|error| not_started(&command, &error))?;
+            .map_err(|error| spawn_failure(&command, &error))?;
         let pid =
             i32::try_from(child.id()).map_err(|error| Failure::system(io::Error::other(error)))?;
         Ok(Child {
             pid: Pid::from_raw(pid),
-            changes,
+            sigchld,
         })
     }
 
@@ -126,7 +126,7 @@ impl Child {
                     return Ok(Change::Other(pid, Some(signal)));
                 }
                 Ok(WaitStatus::StillAlive) => {
-                    self.changes.recv().await;
+                    self.sigchld.recv().await;
                 }
                 // Call `waitpid` again, because one SIGCHLD can represent several changes.
                 Ok(_) | Err(Errno::EINTR) => {}
@@ -136,14 +136,14 @@ impl Child {
     }
 
     /// Reaps the next child after the command has exited. Returns the same values as [`Change::Other`].
-    pub(crate) async fn other_ended(&mut self) -> (Pid, Option<Signal>) {
+    pub(crate) async fn reap_next(&mut self) -> (Pid, Option<Signal>) {
         loop {
             match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::Exited(pid, _)) => return (pid, None),
                 Ok(WaitStatus::Signaled(pid, signal, _)) => return (pid, Some(signal)),
                 // No child has exited yet, or there are no children.
                 _ => {
-                    self.changes.recv().await;
+                    self.sigchld.recv().await;
                 }
             }
         }
@@ -153,11 +153,11 @@ impl Child {
     /// denied.
     pub(crate) fn signal(&self, signal: Signal) -> bool {
         let _ = killpg(self.pid, signal);
-        self.is_within_reach()
+        self.may_signal()
     }
 
     /// Returns false if permission to signal the command is denied, as after `sudo` has switched users.
-    pub(crate) fn is_within_reach(&self) -> bool {
+    pub(crate) fn may_signal(&self) -> bool {
         kill(self.pid, None) != Err(Errno::EPERM)
     }
 
@@ -181,43 +181,43 @@ impl Child {
     /// Sends SIGTERM to the group, and SIGCONT so that stopped processes handle it. Returns false if permission to
     /// signal the command is denied.
     pub(crate) fn terminate(&self) -> bool {
-        let is_reached = self.signal(Signal::SIGTERM);
+        let is_permitted = self.signal(Signal::SIGTERM);
         self.signal(Signal::SIGCONT);
-        is_reached
+        is_permitted
     }
 
     /// Returns true if any process remains in the group.
-    pub(crate) fn has_group(&self) -> bool {
+    pub(crate) fn group_exists(&self) -> bool {
         killpg(self.pid, None) != Err(Errno::ESRCH)
     }
 
     /// Waits for the rest of the group after the command has exited. Sends SIGKILL at `limit`.
-    pub(crate) async fn clear_away(&self, limit: Instant) -> Rest {
-        let gone_by = limit.max(Instant::now()) + KILLED_WITHIN;
+    pub(crate) async fn drain_group(&self, limit: Instant) -> Survivors {
+        let give_up_at = limit.max(Instant::now()) + KILL_TIMEOUT;
         loop {
             match killpg(self.pid, None) {
-                Ok(()) if Instant::now() < gone_by => {}
-                Err(Errno::EPERM) => return Rest::OfOthers,
-                Ok(()) | Err(_) => return Rest::Nothing,
+                Ok(()) if Instant::now() < give_up_at => {}
+                Err(Errno::EPERM) => return Survivors::OtherUsers,
+                Ok(()) | Err(_) => return Survivors::Nothing,
             }
             if Instant::now() >= limit {
                 self.signal(Signal::SIGKILL);
             }
-            sleep(GROUP_POLL).await;
-            wait_for_orphans();
+            sleep(GROUP_POLL_INTERVAL).await;
+            reap_orphans();
         }
     }
 }
 
 /// Reaps all children that have exited, without blocking.
-fn wait_for_orphans() {
+fn reap_orphans() {
     while let Ok(WaitStatus::Exited(..) | WaitStatus::Signaled(..)) =
         waitpid(None, Some(WaitPidFlag::WNOHANG))
     {}
 }
 
 /// Clears close-on-exec on the standard streams, so that the command inherits them. Node.js sets that flag at startup.
-pub(crate) fn share_streams() {
+pub(crate) fn inherit_standard_streams() {
     let (input, output, errors) = (stdin(), stdout(), stderr());
     for stream in [input.as_fd(), output.as_fd(), errors.as_fd()] {
         // This fails only if the stream is closed.
@@ -226,15 +226,15 @@ pub(crate) fn share_streams() {
 }
 
 /// Returns the exit code that a shell reports for a process killed by `signal`: 128 plus the signal's number.
-pub(crate) fn signalled(signal: Signal) -> u8 {
+pub(crate) fn exit_code_for(signal: Signal) -> u8 {
     u8::try_from(signal as i32).map_or(u8::MAX, |number| exit::SIGNALLED + number)
 }
 
 /// Makes the command the terminal's foreground group before `exec`. Programs such as `top` fail in the background.
-fn take_terminal(command: &mut Command, device: File) {
+fn start_in_foreground(command: &mut Command, device: File) {
     let before_exec = move || {
         // On failure, the command starts in the background.
-        give(&device, getpid());
+        set_foreground(&device, getpid());
         Ok(())
     };
     // SAFETY: the closure only makes async-signal-safe system calls, and does not allocate.
@@ -245,7 +245,7 @@ fn take_terminal(command: &mut Command, device: File) {
 
 /// Makes the kernel send SIGKILL to the command when the spawning thread exits for any reason.
 #[cfg(target_os = "linux")]
-pub(crate) fn end_with_us(command: &mut Command) {
+pub(crate) fn kill_on_parent_exit(command: &mut Command) {
     let parent = getpid();
     let before_exec = move || {
         nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;

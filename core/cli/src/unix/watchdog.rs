@@ -17,22 +17,22 @@ use nix::unistd::{Pid, getpid};
 const SCRIPT: &str = r#"ulimit -c 0; read -r group || exit; read -r _; kill -KILL "-$group""#;
 
 /// A running watchdog. Dropping it kills the watchdog and leaves the command's group running.
-pub(crate) struct Companion {
+pub(crate) struct Watchdog {
     /// The process ID, or `None` after the process has been reaped.
     pid: Option<Pid>,
     /// The write end of the watchdog's standard input. The kernel closes it when quorlock exits.
-    until_we_end: PipeWriter,
+    writer: PipeWriter,
     /// Kept open, so that writing to the pipe after the shell has exited raises no `SIGPIPE`.
     _reader: PipeReader,
 }
 
-impl Companion {
+impl Watchdog {
     /// Spawns the watchdog. Returns `None` if that fails, as in a container without `/bin/sh`.
     ///
     /// A signal that misses the command must also miss the watchdog, or it would be mistaken for a broadcast. The
     /// watchdog therefore has a separate process group. It is a shell rather than a fork, so that `killall quorlock`
     /// and `start-stop-daemon` do not match it.
-    pub(crate) fn start() -> Option<Companion> {
+    pub(crate) fn start() -> Option<Watchdog> {
         let (reader, writer) = io::pipe().ok()?;
         let mut shell = Command::new("/bin/sh");
         shell
@@ -45,23 +45,23 @@ impl Companion {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let child = shell.spawn().ok()?;
-        Some(Companion {
+        Some(Watchdog {
             pid: Some(Pid::from_raw(i32::try_from(child.id()).ok()?)),
-            until_we_end: writer,
+            writer,
             _reader: reader,
         })
     }
 
     /// Sets the process group to kill when quorlock exits.
-    pub(crate) fn watch_over(&mut self, group: Pid) {
+    pub(crate) fn set_group(&mut self, group: Pid) {
         // If the watchdog has already exited, the supervisor finds out through `waitpid`.
-        let _ = writeln!(self.until_we_end, "{group}");
+        let _ = writeln!(self.writer, "{group}");
     }
 
     /// Makes `command` report its process group to the shell before it executes. If quorlock reported the group, a kill
     /// right after the start would leave the command's children running without the lock.
-    pub(crate) fn watch_from_start(&self, command: &mut Command) -> io::Result<()> {
-        let mut pipe = self.until_we_end.try_clone()?;
+    pub(crate) fn register_on_spawn(&self, command: &mut Command) -> io::Result<()> {
+        let mut pipe = self.writer.try_clone()?;
         let before_exec = move || {
             let mut buffer = [0; 16];
             let mut line = Cursor::new(&mut buffer[..]);
@@ -78,7 +78,7 @@ impl Companion {
 
     /// Returns true if the watchdog has a pending signal or is a zombie. On a busy machine, its exit is reported late.
     /// Always returns false on systems without `/proc`.
-    pub(crate) fn is_ending(&self) -> bool {
+    pub(crate) fn is_dying(&self) -> bool {
         let status = self.pid.map(|pid| format!("/proc/{pid}/status"));
         let status = status.and_then(|path| std::fs::read_to_string(path).ok());
         status.is_some_and(|status| {
@@ -91,13 +91,13 @@ impl Companion {
     }
 
     /// Records that `pid` was reaped. Returns true if it was the watchdog.
-    pub(crate) fn has_ended(&mut self, pid: Pid) -> bool {
+    pub(crate) fn mark_reaped(&mut self, pid: Pid) -> bool {
         // Forget the ID, because the kernel can now reuse it.
         self.pid.take_if(|own| *own == pid).is_some()
     }
 }
 
-impl Drop for Companion {
+impl Drop for Watchdog {
     fn drop(&mut self) {
         // Kill the watchdog before the pipe closes. Otherwise it would kill the command's background processes.
         if let Some(pid) = self.pid.filter(|pid| kill(*pid, Signal::SIGKILL).is_ok()) {
@@ -108,11 +108,11 @@ impl Drop for Companion {
 
 /// Returns true if `pid` is in quorlock's cgroups, so that a broadcast to the service reaches it too. A login such as
 /// `su -` can move the command to another cgroup.
-pub(crate) fn is_of_our_service(pid: Pid) -> bool {
-    let services = |pid: &str| std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
-    let ours = services("self").unwrap_or_default();
-    let theirs = services(&pid.to_string()).unwrap_or_default();
+pub(crate) fn shares_our_cgroups(pid: Pid) -> bool {
+    let cgroups = |pid: &str| std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
+    let ours = cgroups("self").unwrap_or_default();
+    let theirs = cgroups(&pid.to_string()).unwrap_or_default();
     // An exiting process is listed in the root cgroup, or not at all. Assume that it was in quorlock's cgroups.
-    let mut elsewhere = theirs.lines().filter(|line| !line.ends_with(":/"));
-    elsewhere.all(|line| ours.lines().any(|own| own == line))
+    let mut non_root = theirs.lines().filter(|line| !line.ends_with(":/"));
+    non_root.all(|line| ours.lines().any(|own| own == line))
 }

@@ -1,0 +1,153 @@
+//! The parts of running a command under a lock that Unix and Windows share.
+//!
+//! [`prepare`] builds the command and its environment. [`HeldLock`] tells the supervisor in `os` when the command must
+//! be terminated, and provides the reason for the message. [`Outcome`] is the supervisor's result.
+
+use std::ffi::OsString;
+use std::io;
+use std::process::Command;
+use std::time::Duration;
+
+use quorlock::{Guard, Loss, NodeStatus};
+use tokio::time::Instant;
+
+use crate::arguments::Run;
+use crate::duration::format_short;
+use crate::exit;
+use crate::failure::{Failure, flag};
+use crate::os::signals::Signal;
+use crate::output;
+
+/// Builds the command from `argv`, with the lock's name and fencing token in its environment.
+pub(crate) fn prepare(guard: &Guard, argv: &[OsString]) -> Result<Command, Failure> {
+    let (program, arguments) = match argv {
+        [program, arguments @ ..] => (program, arguments),
+        [] => return Err(Failure::new(exit::USAGE, "no command is named after --")),
+    };
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .env("QUORLOCK_RESOURCE", guard.resource())
+        // The ticket is a secret, and a nested `quorlock run` must not try to adopt it again.
+        .env_remove("QUORLOCK_TICKET");
+    match guard.fencing_token() {
+        Some(token) => command.env("QUORLOCK_FENCING_TOKEN", token.get().to_string()),
+        // An inherited token belongs to the lock of an outer `quorlock run`.
+        None => command.env_remove("QUORLOCK_FENCING_TOKEN"),
+    };
+    Ok(command)
+}
+
+/// Converts a spawn error to the shell's exit code: 127 if the program was not found, otherwise 126.
+pub(crate) fn spawn_failure(command: &Command, error: &io::Error) -> Failure {
+    let code = if error.kind() == io::ErrorKind::NotFound {
+        exit::NOT_FOUND
+    } else {
+        exit::NOT_EXECUTABLE
+    };
+    let program = command.get_program().to_string_lossy();
+    Failure::new(code, format!("{program}: {error}"))
+}
+
+/// The result of `quorlock run`.
+pub(crate) struct Outcome {
+    /// The command's exit code, or a code from [`exit`].
+    pub(crate) code: u8,
+    /// The signal that requested termination before the command exited, if any.
+    pub(crate) interrupted_by: Option<Signal>,
+    /// The signal of the key (Ctrl+C or Ctrl+\) that terminated the run. quorlock raises it on itself after cleanup.
+    pub(crate) key_signal: Option<Signal>,
+}
+
+impl Outcome {
+    /// Returns an outcome that involves no signal.
+    pub(crate) fn from_code(code: u8) -> Outcome {
+        Outcome {
+            code,
+            interrupted_by: None,
+            key_signal: None,
+        }
+    }
+}
+
+/// The lock that a command runs under, together with the options of `run`.
+pub(crate) struct HeldLock<'a> {
+    pub(crate) guard: &'a Guard,
+    pub(crate) arguments: &'a Run,
+    /// The time at which `--hold-max` is reached.
+    held_until: Instant,
+}
+
+impl<'a> HeldLock<'a> {
+    /// Wraps a lock that was just acquired. `--hold-max` counts from now.
+    pub(crate) fn new(guard: &'a Guard, arguments: &'a Run) -> HeldLock<'a> {
+        HeldLock {
+            guard,
+            arguments,
+            held_until: Instant::now() + arguments.hold_max,
+        }
+    }
+
+    /// Returns the time at which to terminate the command for `--end-before`, unless the lock is renewed first.
+    /// Returns `None` if the option is off or the lock has already expired.
+    pub(crate) fn early_termination_at(&self, now: Instant) -> Option<Instant> {
+        let margin = self.arguments.end_before;
+        let remaining = self.remaining(now);
+        // If the lock has expired, `Guard::lost` is about to report that.
+        let applies = !margin.is_zero() && !remaining.is_zero();
+        applies.then(|| now + remaining.saturating_sub(margin))
+    }
+
+    /// Returns the time until the lock expires or reaches `--hold-max`, whichever is sooner.
+    fn remaining(&self, now: Instant) -> Duration {
+        let until_hold_max = self.held_until.saturating_duration_since(now);
+        until_hold_max.min(self.guard.remaining())
+    }
+
+    /// Explains why `--end-before` terminates the command. The result continues the phrase `the lock on "KEY"`.
+    pub(crate) fn early_termination_reason(&self, now: Instant) -> String {
+        let remaining = self.remaining(now);
+        let reason = if remaining < self.guard.remaining() {
+            "reaches its maximum hold time"
+        } else {
+            "could not be renewed and runs out"
+        };
+        format!("{reason} in {}", format_short(remaining))
+    }
+
+    /// Explains why the lock was lost, including node errors. The result continues the phrase `the lock on "KEY"`.
+    pub(crate) fn loss_reason(&self, loss: Loss) -> String {
+        format!("is lost ({loss}{})", self.node_errors())
+    }
+
+    fn node_errors(&self) -> String {
+        let Err(error) = self.guard.check() else {
+            return String::new();
+        };
+        let faults = error
+            .outcomes()
+            .iter()
+            .filter_map(|node| match &node.status {
+                NodeStatus::Faulted(fault) => Some(format!("; {} {fault}", node.node)),
+                _ => None,
+            });
+        error.renamed(flag).rename(&faults.collect::<String>())
+    }
+
+    /// Prints `message` to standard error unless `--quiet` is set.
+    pub(crate) fn log(&self, message: &str) {
+        if !self.arguments.lock.quiet {
+            output::log(message);
+        }
+    }
+
+    /// Returns true if exit code `code` would mark the job as completed, provided that the command was not interrupted.
+    pub(crate) fn may_complete_job(&self, code: u8) -> bool {
+        code == exit::OK && release_marks_completion(self.guard)
+    }
+}
+
+/// Returns true if releasing `guard` records its job as completed, which applies to `--ticket` and `--once`.
+pub(crate) fn release_marks_completion(guard: &Guard) -> bool {
+    guard.is_adopted() || guard.is_once()
+}
