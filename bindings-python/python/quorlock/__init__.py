@@ -1,18 +1,19 @@
 """Distributed locks over N independent Redis or Valkey servers, for threads and asyncio.
 
-One Redlock engine, written in Rust and shared with the Rust, Node and C packages: a lock is held on
-a majority of the nodes or not at all, waiters stand in a queue and are woken, renewal goes on while
-Python is busy, and every lease carries a fencing token.
+A lock is held when a majority of the servers (nodes) has granted it. Waiters are served in order and
+woken on release. Locks are renewed on a background thread, even while Python is busy, and carry a
+fencing token. Start with `Client` for threads, or with `AsyncClient` for asyncio.
 
->>> from quorlock import Client
->>> client = Client(["memory://doc"])  # five redis:// URLs in production
->>> with client.mutex("invoice:42") as guard:
-...     guard.check()  # before each step that needs the lock
->>> client.close()
-True
+Examples:
+    >>> from quorlock import Client
+    >>> client = Client(["memory://doc"])  # five redis:// URLs in production
+    >>> with client.mutex("invoice:42") as guard:
+    ...     guard.check()  # before each step that needs the lock
+    >>> client.close()
+    True
 """
 
-from quorlock import _interpreter as _interpreter  # first, for it may refuse
+from quorlock import _interpreter as _interpreter  # Must be first: it rejects subinterpreters.
 from quorlock._quorlock import __version__
 from quorlock.async_client import AsyncClient
 from quorlock.async_election import AsyncElection

@@ -1,4 +1,4 @@
-"""The ``quorlock`` command, which comes with the package."""
+"""The entry point of the ``quorlock`` command, which is implemented in Rust."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from quorlock._quorlock import run_command
 
 
 def main() -> NoReturn:
-    """Runs the command, and ends the process with its exit code."""
-    # Nothing of Python has begun that would have to end in order.
+    """Runs the command, and exits the process with its exit code."""
+    # No Python code has started that needs the interpreter's cleanup.
     os._exit(run_command(["quorlock", *sys.argv[1:]]))

@@ -1,4 +1,4 @@
-"""What locks for threads and for event loops have in common: what they say of themselves."""
+"""The base class that `Lock` and `AsyncLock` share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class Described:
-    """A lock that is to be taken. Its only state are the blocks that it was entered for."""
+    """The names of a lock. Its only mutable state is the list of its open ``with`` blocks."""
 
     def __init__(self, client: Any, native: NativeLock) -> None:
         self._client = client
@@ -19,12 +19,12 @@ class Described:
 
     @property
     def name(self) -> str:
-        """The resource's name; of several, all of them."""
+        """The resource's name. For several resources, their names joined by commas."""
         return ", ".join(self.names)
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The resources it is of, as they were named: one, but for several that are locked as one."""
+        """The names of the lock's resources. Only a multi-resource lock has more than one."""
         return tuple(self._native.names())
 
     def __repr__(self) -> str:

@@ -1,4 +1,8 @@
-"""The guards of ``with lock:``: each leaves where it entered."""
+"""Matches each exit of ``with lock:`` to the guard that the same block acquired.
+
+Threads and tasks can share one lock object, and ``__exit__`` receives no reference to its block. Each
+guard is therefore recorded with the frame and the thread or task that entered the block.
+"""
 
 from __future__ import annotations
 
@@ -17,74 +21,74 @@ __all__ = ["Entered", "enter", "leave"]
 G = TypeVar("G", bound=Any)
 
 Entered: TypeAlias = list[tuple["FrameType", object, G]]
-"""Whose block each guard was entered in, by which thread or task, and the guard."""
+"""For each open block: its frame, the thread or task that entered it, and its guard."""
 
-# Any thread of theirs may enter, and any other leave, as with `asyncio.to_thread`: whose block it is is
-# not known.
+# In these thread pools, one thread may enter a block and another may exit it, as with
+# `asyncio.to_thread`. The thread then does not identify the block.
 _POOLS = frozenset({"concurrent.futures.thread", "anyio._backends._asyncio"})
 
 
-def enter(entered: Entered[G], who: object, guard: G) -> None:
-    """Notes that the caller's caller, which is the thread or task ``who``, entered with ``guard``."""
+def enter(entered: Entered[G], owner: object, guard: G) -> None:
+    """Records the block that is calling ``__enter__``. ``owner`` identifies its thread or task."""
     frame = sys._getframe(2)
-    # The frame itself, not its id: another one may be where a frame was that has ended.
-    one = (frame, None if _is_pool(frame) else who, guard)
+    # Keep the frame and not its ID, because a new frame can reuse the address of a finished one.
+    block = (frame, None if _is_pool(frame) else owner, guard)
     try:
         _open_blocks.opened(guard, frame)
-        entered.append(one)
+        entered.append(block)
     except BaseException:
-        # A signal between two steps: nobody will leave this block.
-        if one in entered:
-            entered.remove(one)
+        # A signal handler raised, so `__exit__` will never be called for this block.
+        if block in entered:
+            entered.remove(block)
         guard.abandon()
         raise
 
 
-def leave(entered: Entered[G], whoami: Callable[[], object]) -> G:
-    """The guard with which the caller's caller entered.
+def leave(entered: Entered[G], get_owner: Callable[[], object]) -> G:
+    """Removes the block that is calling ``__exit__``, and returns its guard.
 
-    A block may be left by another thread or task than entered it, as web frameworks and test fixtures
-    do: first counts whose block it is, then who asks. The only one inside leaves, whoever asks.
+    Web frameworks and test fixtures may exit a block in another thread or task. If only one block is
+    open, it is chosen. Otherwise the block is matched by its frame, and then by its thread or task.
 
     Raises:
-        InvalidArgumentError: Several are inside, and none of them is known to be the caller's. To guess
-            would end the lock of another one's work.
+        InvalidArgumentError: Several blocks are open and none matches. A guess could release a lock
+            that other code still needs.
     """
     frame = sys._getframe(2)
-    mine = None
+    ending = None
     try:
-        mine = _of(entered, frame, whoami)
-        entered.remove(mine)
+        ending = _find_block(entered, frame, get_owner)
+        entered.remove(ending)
     except InvalidArgumentError:
         raise
     except BaseException:
-        # A signal between two steps: the block ends all the same.
-        mine = mine or _of(entered, frame, whoami)
-        if mine in entered:
-            entered.remove(mine)
-        mine[2].abandon()
+        # A signal handler raised. The block is ending anyway, so its lock must be released.
+        ending = ending or _find_block(entered, frame, get_owner)
+        if ending in entered:
+            entered.remove(ending)
+        ending[2].abandon()
         raise
-    return mine[2]
+    return ending[2]
 
 
-def _of(
-    entered: Entered[G], frame: FrameType, whoami: Callable[[], object]
+def _find_block(
+    entered: Entered[G], frame: FrameType, get_owner: Callable[[], object]
 ) -> tuple[FrameType, object, G]:
     if len(entered) == 1:
         return entered[0]
     last_first = entered[::-1]
-    for one in last_first:
-        if one[0] is frame:
-            return one
+    for block in last_first:
+        if block[0] is frame:
+            return block
     if not _is_pool(frame):
-        me = whoami()
-        for one in last_first:
-            if one[1] == me:
-                return one
+        caller = get_owner()
+        for block in last_first:
+            if block[1] == caller:
+                return block
     raise invalid(
         "lock",
-        "several blocks of this lock are open, and which of them ends here is not known: "
-        "use `acquire` and the guard's `release`, or a lock object for each block",
+        "has several open `with` blocks, and the block that is ending cannot be identified. "
+        "Use `acquire` and the guard's `release`, or create a lock object for each block",
     )
 
 

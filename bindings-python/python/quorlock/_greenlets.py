@@ -1,6 +1,6 @@
-"""Waiting where a program has made greenlets of its threads: one that blocks would stop all the others.
+"""Cooperative waiting under gevent and eventlet, where a blocking call would stall all greenlets.
 
-gevent and eventlet are looked up, never imported for this: who uses neither pays for neither.
+The libraries are looked up in ``sys.modules``, so programs that do not use them never import them.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ Until: TypeAlias = Callable[[int], object]
 
 
 def until_readable() -> Until | None:
-    """What waits until a descriptor can be read, and lets other greenlets run meanwhile.
+    """Returns a function that yields to other greenlets until a descriptor is readable.
 
-    ``None`` where threads are threads.
+    Returns ``None`` if threads are not monkey-patched.
     """
     gevent = sys.modules.get("gevent.monkey")
     if gevent is not None and gevent.is_module_patched("threading"):
@@ -36,19 +36,19 @@ def until_readable() -> Until | None:
 
 
 def ended(call: NativeCall, until: Until) -> Any:
-    """What ``call`` ends with. Given up at any point, it leaves nothing behind."""
+    """Waits cooperatively for the result of ``call``. An exception cancels the call."""
     bridge = NativeBridge()
-    answer: Future[Any] = Future()
-    number = bridge.begin(call, answer)
+    future: Future[Any] = Future()
+    number = bridge.begin(call, future)
     try:
-        while not answer.done():
+        while not future.done():
             until(bridge.fileno())
             bridge.drain()
-        return answer.result()
+        return future.result()
     except BaseException:
         bridge.cancel(number)
         raise
     finally:
         bridge.close()
-        # An error knows this frame, and the answer the error: they would keep the caller's guards.
-        del answer
+        # Break the cycle of future, exception and frame, which would keep the caller's guards alive.
+        del future

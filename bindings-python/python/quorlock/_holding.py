@@ -1,4 +1,4 @@
-"""What guards of threads and of event loops have in common: all that is local."""
+"""The base class that `Guard` and `AsyncGuard` share."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
 
 class Holding:
-    """A held lock: what can be asked without I/O, from any thread."""
+    """The members of a guard that do no I/O. They can be used from any thread."""
 
     _on_lost: Callable[[Self], object] | None = None
     _key: int | None = None
     _is_detached = False
-    # The lock outlives this guard: it is that of a tenure, or another guard of the same owner has it.
+    # The lock outlives this guard, because it belongs to an election or was re-entered.
     _is_shared = False
     # What was running when the locked function was called.
     _baseline: _running.Baseline | None = None
@@ -53,11 +53,11 @@ class Holding:
 
     @classmethod
     def current(cls) -> Self:
-        """The guard of the innermost function decorated with ``locked`` that runs here.
+        """Returns the guard of the innermost ``locked`` function or locked job that is running.
 
         Raises:
-            LookupError: No such function runs in this thread or task, or its client is of the
-                other kind.
+            LookupError: No such function is running in this thread or task, or its guard belongs to the
+                other client class.
         """
         guard = _work.current()
         if not isinstance(guard, cls):
@@ -70,69 +70,69 @@ class Holding:
 
     @property
     def resource(self) -> str:
-        """The resource this lock is for, as it was named."""
+        """The name of the locked resource."""
         return self._native.resource
 
     @property
     def resources(self) -> tuple[str, ...]:
-        """The resources this lock is for: one, or those of a multi-resource lock."""
+        """The names of the locked resources. Only a multi-resource lock has more than one."""
         return tuple(self._native.resources)
 
     @property
     def slots(self) -> tuple[int, ...]:
-        """The slots of a semaphore that are held, each below its limit; empty for any other lock."""
+        """The numbers of the held semaphore slots, each below the limit. Empty for other locks."""
         return tuple(self._native.slots)
 
     @property
     def mode(self) -> Mode | None:
-        """How a read/write lock is held; ``None`` for any other lock. Local."""
+        """The mode in which a read/write lock is held. ``None`` for other locks."""
         return cast("Mode | None", self._native.mode)
 
     @property
     def is_held(self) -> bool:
-        """True where the lock may be used at this moment.
+        """Whether the lock is held now.
 
-        Local, no I/O. It tells the truth also after the process was paused or its loop was blocked,
-        whether or not the loss was told yet.
+        Reads the local clock, with no I/O. If the lease expired while the process was paused or the
+        event loop was blocked, this is ``False`` immediately, even before ``on_lost`` is called.
         """
         return self._native.is_held()
 
     @property
     def remaining(self) -> float:
-        """Seconds the lock may still be used unless it is renewed; zero once it may not. Local."""
+        """Seconds until the lease expires unless it is renewed. Zero if the lock is not held."""
         return self._native.remaining()
 
     @property
     def fencing_token(self) -> int | None:
-        """The fencing token: hand it to every store you write to.
+        """The fencing token. Pass it with every write, so that the store can reject stale holders.
 
-        It strictly increases over the successive holders of one resource. ``None`` where fencing is
-        off or a majority of the nodes cannot count.
+        Each holder of a resource gets a larger token than the previous holder. ``None`` if fencing is
+        off, or if the ACL on a majority of nodes denies the commands that fencing needs.
         """
         return self._native.fencing_token
 
     @property
     def is_adopted(self) -> bool:
-        """True where this lock came by a ticket, without a gap since the publisher acquired it."""
+        """Whether the lock was adopted from a ticket, and held continuously since it was published."""
         return self._native.is_adopted
 
     @property
     def is_once(self) -> bool:
-        """True where this lock is of a job that is done once: releasing it says that it is done."""
+        """Whether the lock belongs to a run-once job, so that releasing it marks the job as done."""
         return self._native.is_once
 
     @property
     def loss(self) -> LossReason | None:
-        """Why the lock was lost; ``None`` where it was not. Local."""
+        """The reason why the lock was lost, or ``None``."""
         return cast("LossReason | None", self._native.loss())
 
     def check(self) -> None:
-        """Does nothing where the lock may be used now: put it before each step that needs it. Local.
+        """Raises unless the lock is held. Call it before each step that needs the lock. Does no I/O.
 
         Raises:
-            LeaseLostError: It was lost.
-            NotHeldError: It was released or handed over.
-            ForkedProcessError: This is a forked child; the parent has the lock.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+            ForkedProcessError: This is a forked child, and the parent holds the lock.
         """
         self._native.check()
 
@@ -178,36 +178,36 @@ class Holding:
         return self._retention.defer_release()
 
     def _watch(self) -> None:
-        """Has a loss told here."""
+        """Subscribes to the engine's notification that the lock was lost."""
         if self._key is None:
             self._key = enlist(self)
             self._native.watch(self._client._hearing(), self._client._native, self._key)
 
     def hear(self, told: Any) -> None:
-        """Called once where the lock was lost; not for users."""
+        """Internal: handles the engine's notification that the lock was lost. Do not call it."""
         del told
         self._over()
         if self._on_lost is not None:
             self._context.run(called_back, self._on_lost, self)
 
     def _over(self) -> None:
-        """The lock may have ended: lost, released or handed over."""
+        """Hook for subclasses. Called when the lock may have been lost, released or detached."""
 
     def __del__(self) -> None:
         if self._is_shared or self._is_releasing or sys.is_finalizing() or not self._native.is_held():
             return
-        # As the engine does it by itself, but now: who records the warning keeps this guard with it.
+        # Release explicitly, because a recorded warning refers to this guard and keeps it alive.
         self._native.abandon()
         text = (
-            f"the lock on {self.resource!r} was given back because nobody kept its guard: "
-            'use "with", or keep what acquire() returns'
+            f"the lock on {self.resource!r} was released because its guard was garbage-collected. "
+            'Use "with", or keep a reference to the guard that acquire() returns'
         )
         logger.warning("%s", text)
         warnings.warn(text, ResourceWarning, stacklevel=2, source=self)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            "a guard cannot be pickled or copied; to hand over its lock, send the ticket of detach()"
+            "a guard cannot be pickled or copied. To pass its lock on, send the ticket from detach()"
         )
 
     def __repr__(self) -> str:

@@ -1,6 +1,6 @@
-"""Refuses to be imported outside the main interpreter, before the compiled module is loaded there.
+"""Rejects an import in a subinterpreter, before the compiled module is loaded there.
 
-That module finds the classes of its errors once per process: another interpreter could not catch them.
+That module caches the exception classes once per process, so other interpreters could not catch them.
 """
 
 import importlib
@@ -11,7 +11,7 @@ try:
         "_interpreters" if sys.version_info >= (3, 13) else "_xxsubinterpreters"
     )
 except ImportError:
-    # A Python built without them cannot tell.
+    # This Python build has no module that identifies the interpreter.
     pass
 else:
     if _interpreters.get_current() != _interpreters.get_main():

@@ -1,4 +1,9 @@
-"""The name to lock, made of a call's arguments: the same in each process, or refused."""
+"""Builds a lock name from a call's arguments, for the ``key`` of ``locked`` and of queue adapters.
+
+Equal calls must produce the same name in every process, or they would not exclude each other. Values
+such as sets and default ``repr`` strings are therefore rejected. So are missing values such as
+``None``, which would make unrelated calls share one lock.
+"""
 
 from __future__ import annotations
 
@@ -18,35 +23,35 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
-_BYTES = "is bytes, and would be another key than the same text: decode it"
-_SET = "is a set, whose order differs from process to process: use text made of its sorted() items"
+_BYTES = "is bytes, which would produce a different key than the same string. Decode it"
+_SET = "is a set, whose order differs between processes. Build a string from its sorted() items"
 
-# What is quoted is somebody's own text, and looked at by no pattern.
+# Quoted strings are user data, so the patterns skip them.
 _QUOTED = r"""'[^']*'|"[^"]*\""""
 _BEFORE = rf"""^(?:{_QUOTED}|[^'"])*?"""
 _WITHIN = rf"""(?:{_QUOTED}|<[^<>]*>|[^{{}}<>'"])*"""
 
-# Two items or more in braces. A dict, which keeps its order, shows ": " there; a hash tag is one word.
+# Matches a set: two or more items in braces. A dict contains ": ", and a Redis hash tag has no ", ".
 _ITEMS = rf"""(?=['"(<\d-]|[\w.]+\()(?!{_WITHIN}: )(?={_WITHIN}, ){_WITHIN}}}"""
 
-# Text that Python makes of what has no text of its own, also deep inside other values.
+# Patterns for strings that are unsuitable as a key, even if the value is nested inside another value.
 _UNSTABLE = (
     (
         re.compile(r" at 0x[0-9a-fA-F]+[>;]"),
-        "has no text of its own but its address in memory, which differs from process to process: "
-        "name an attribute that tells it from others, such as an id",
+        "is formatted with its address in memory, which differs between processes. "
+        "Use an attribute that identifies the object, such as its id",
     ),
     (re.compile(rf"{_BEFORE}(?:frozenset\(\{{|\{{{_ITEMS})"), _SET),
     (re.compile(rf"""{_BEFORE}(?<!\w)b['"]"""), _BYTES),
 )
 
-# What text becomes of a value that is not there: of None, and of its kin in numpy and pandas.
+# The string forms of missing values, including those of NumPy and pandas.
 _MISSING = frozenset({"", "None", "nan", "NaN", "NaT", "<NA>"})
 
-# How objects show that they have no number yet: "Order object (None)" is Django's before it is saved.
+# Matches objects that have no ID yet, such as an unsaved Django model: "Order object (None)".
 _NUMBERLESS = re.compile(r"\(None\)$|(?<![\w=])None$")
 
-# "None" that a missing value has left in a text, but not a word such as "Nonesuch" or "None of these".
+# Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
 
@@ -59,19 +64,19 @@ class Template:
         self._signatures = list(_signatures(function))
         inner = self._signatures[-1] if self._signatures else None
         if inner is None or _catches_any(inner):
-            # What it takes is only known from a call: so Django tries decorators on a stand-in.
+            # Only a call can show the parameter names. Django tests decorators on such a placeholder.
             return
         for name in self._names:
             if not any(name in signature.parameters for signature in self._signatures):
-                raise invalid("key", f"names {name!r}, which is no parameter of the function")
+                raise invalid("key", f"uses {name!r}, which is not a parameter of the function")
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        """The name for a call with these arguments."""
+        """Returns the lock name for a call with these arguments."""
         arguments = self._arguments(args, kwargs)
         return _Formatter().vformat(self._template, (), arguments)
 
     def _arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
-        """The arguments by name: as the function itself takes them, or else one that it wraps."""
+        """Returns the arguments by name, using the first signature that provides all needed names."""
         error: TypeError | None = None
         for signature in self._signatures:
             try:
@@ -83,7 +88,7 @@ class Template:
             arguments = {**kwargs, **bound.arguments}
             for name, parameter in signature.parameters.items():
                 if parameter.kind is inspect.Parameter.VAR_KEYWORD and name in bound.arguments:
-                    # In the order of the call, equal calls would have different keys.
+                    # Sort, so that the order of keyword arguments does not change the key.
                     arguments[name] = dict(sorted(bound.arguments[name].items()))
             if all(name in arguments for name in self._names):
                 return arguments
@@ -92,25 +97,25 @@ class Template:
         missing = next((name for name in self._names if name not in kwargs), None)
         if missing is None:
             return kwargs
-        raise invalid("key", f"names {missing!r}, which this call does not give by its name")
+        raise invalid("key", f"uses {missing!r}, which this call must pass as a keyword argument")
 
 
 def made(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-    """What a callable makes of a call: a lock, or a name in which nothing is missing."""
+    """Calls a key function, and returns its lock or validated name."""
     name = key(*args, **kwargs)
     if isinstance(name, str):
         if _NONE_WITHIN.search(name):
             raise invalid(
                 "key",
-                f"came as {name!r}: all calls without that value would have one and the same lock; "
-                "where it is meant so, return a lock, as client.mutex(name)",
+                f"is {name!r}, so all calls without that value would share one lock. "
+                "If that is intended, return a lock, such as client.mutex(name)",
             )
         _refuse_unstable("key", name)
     return name
 
 
 class _Formatter(string.Formatter):
-    """As ``str.format``, but what the key names must be there, and have a text of its own."""
+    """Formats like ``str.format``, but rejects values that are missing or differ between processes."""
 
     _field = ""
 
@@ -133,22 +138,22 @@ class _Formatter(string.Formatter):
         if text in _MISSING:
             raise _missing(self._field, text or "empty")
         if _NUMBERLESS.search(text):
-            raise _missing(self._field, f"an object without a number, {text!r}")
+            raise _missing(self._field, f"an object without an ID, {text!r}")
         shown = super().convert_field(value, conversion)
-        # Looked at whole: a format may cut off what gives it away.
+        # Check before the format spec is applied, because it may truncate the string.
         _refuse_unstable(self._field, shown if isinstance(shown, str) else text)
         return shown
 
 
 def _is_none(value: Any) -> bool:
-    """True for ``None``, and for a list or tuple of nothing else."""
+    """Returns whether ``value`` is ``None``, or a non-empty list or tuple of only ``None``."""
     if value.__class__ in (list, tuple):
         return len(value) > 0 and all(_is_none(item) for item in value)
     return value is None
 
 
 def _missing(field: str, what: str) -> InvalidArgumentError:
-    return invalid(field, f"is {what}: all calls without it would have one and the same lock")
+    return invalid(field, f"is {what}, so all calls without this value would share one lock")
 
 
 def _refuse_unstable(field: str, text: str) -> None:
@@ -158,11 +163,11 @@ def _refuse_unstable(field: str, text: str) -> None:
 
 
 def _names(template: str) -> list[str]:
-    """The arguments a template names."""
+    """Validates a template, and returns the argument names that it uses."""
     try:
         fields = [parsed[1:] for parsed in string.Formatter().parse(template)]
     except ValueError as error:
-        raise invalid("key", f"is no format template: {error}") from None
+        raise invalid("key", f"is not a valid format template: {error}") from None
     if any(conversion not in (None, "", "a", "r", "s") for _, _, conversion in fields):
         raise invalid("key", "has a conversion other than !a, !r and !s")
     names = (name for name, _, _ in fields if name is not None)
@@ -173,16 +178,16 @@ def _names(template: str) -> list[str]:
 
 
 def _signatures(function: Any) -> Iterator[inspect.Signature]:
-    """What ``function`` itself takes, then what each of those takes that it wraps."""
+    """Yields the signatures of ``function`` and of the functions that it wraps, outermost first."""
     links = wrapped_by(function)
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
-        # What is written in C may be silent about it.
+        # Functions that are written in C may have no signature.
         with contextlib.suppress(TypeError, ValueError):
             yield signature_of(link, follow_wrapped=is_followed)
 
 
 def wrapped_by(function: Any) -> Sequence[Any]:
-    """``function``, what it wraps, what that wraps and so on."""
+    """Returns ``function`` and its chain of ``__wrapped__`` functions."""
     chain = [function]
     while (inner := getattr(chain[-1], "__wrapped__", None)) is not None and inner not in chain:
         chain.append(inner)

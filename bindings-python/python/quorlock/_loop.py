@@ -1,4 +1,4 @@
-"""The bridge of an event loop: one per loop, whatever number of clients uses it."""
+"""Connects the engine's thread to asyncio. Each event loop has one bridge, which all clients share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
 _SUPPORTED = "It supports asyncio, uvloop, and AnyIO with the asyncio backend."
 
 _threads = threading.local()
-# Of all threads: a loop that has ended is noticed by any other that runs.
+# The bridges of all threads, so that any running loop can clean up after a closed one.
 # Iterate over `copy()`, which is atomic without the GIL. `tuple(_bridges)` is not.
 _bridges: set[LoopBridge] = set()
 
@@ -30,63 +30,63 @@ after_fork(_after_fork)
 
 
 class LoopBridge:
-    """Runs calls of the engine for one loop.
+    """Delivers the results of engine calls to one event loop.
 
-    The loop watches one descriptor, where it can. However many calls end while it is busy, it wakes
-    once and resolves all their futures in one go.
+    The loop watches one descriptor, except on Windows. If several calls finish while the loop is busy,
+    it wakes once and resolves all of their futures.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.native = NativeBridge()
         self._loop = ref(loop)
-        self._home = _threads
+        self._process_marker = _threads
         watch(loop, self.native, self._drain)
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """True where this is the bridge of ``loop``, in the process it was made in."""
-        return self._loop() is loop and self._home is _threads
+        """Returns whether this is the bridge of ``loop``, and was not inherited through a fork."""
+        return self._loop() is loop and self._process_marker is _threads
 
     def has_ended(self) -> bool:
-        """True where its loop will never run again."""
+        """Returns whether the loop was closed or garbage-collected."""
         loop = self._loop()
         return loop is None or loop.is_closed()
 
     def close(self) -> None:
-        """Frees it, once its loop has ended. What nobody has heard of is told here."""
-        # Its tasks never run again: a lock that was won for one of them would be renewed for nobody.
+        """Dispatches pending notifications and frees the bridge. Call it after the loop has ended."""
+        # The loop's tasks never resume, so a lock that was acquired for one would never be released.
         self.native.give_up()
-        self._tell()
+        self._dispatch()
         self.native.close()
 
     def _drain(self) -> None:
-        self._tell()
+        self._dispatch()
         if len(_bridges) > 1:
             _close_ended()
 
-    def _tell(self) -> None:
-        rest = self.native.drain()
-        if rest:
-            tell(rest)
+    def _dispatch(self) -> None:
+        notifications = self.native.drain()
+        if notifications:
+            tell(notifications)
 
     async def run(self, call: NativeCall) -> Any:
-        """Awaits what ``call`` ends with. Cancelled at any point, it leaves nothing behind."""
+        """Awaits the result of ``call``. Cancellation at any point does not leak a lock."""
         future: asyncio.Future[Any] = asyncio.Future(loop=self._loop())
         number = self.native.begin(call, future)
         try:
             return await future
         except (asyncio.CancelledError, GeneratorExit):
-            # Three cases. Under way: the engine undoes it. Ended, not drained yet: the drain meets
-            # a cancelled future and drops what was won. Drained, and the task was cancelled before
-            # it resumed: the result is here, and nobody else will take it.
+            # If the call is in progress, the engine rolls it back. If it has finished but was not
+            # drained, the drain drops its result. If the future already has a result that this task
+            # never received, the lock must be released here.
             self.native.cancel(number)
             if future.done() and not future.cancelled() and future.exception() is None:
-                _give_back(future.result())
+                _abandon_guard(future.result())
             raise
 
 
-def _give_back(value: object) -> None:
+def _abandon_guard(value: object) -> None:
     if isinstance(value, NativeGuard):
-        # Nobody worked under it: a job that is done once, or that came with a ticket, is not done.
+        # No work ran under the guard, so do not complete a run-once job or consume a ticket.
         value.abandon()
 
 
@@ -122,14 +122,14 @@ def running_bridge() -> LoopBridge:
 
 
 def _bridge_of(loop: asyncio.AbstractEventLoop) -> LoopBridge:
-    """The bridge of a loop that this thread did not run last."""
+    """Finds or creates the bridge of ``loop``, if it is not the one that this thread has cached."""
     for bridge in _bridges.copy():
         if bridge.serves(loop):
             return bridge
-    made = LoopBridge(loop)
-    _bridges.add(made)
+    created = LoopBridge(loop)
+    _bridges.add(created)
     _close_ended()
-    return made
+    return created
 
 
 def _close_ended() -> None:

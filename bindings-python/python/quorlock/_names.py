@@ -1,4 +1,4 @@
-"""Names as they are written: a missing value is seen in time, where an f-string made text of it."""
+"""Warns about lock names in which an f-string has formatted a missing value as ``None``."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ import warnings
 
 __all__: list[str] = []
 
-# As the last part, as in "event:None". With other words before it, it may belong to a real name.
+# Matches "None" as the last segment, as in "event:None". After other text, it may be a real name.
 _ENDS_IN_NONE = re.compile(r"(?:^|[:/|#=])None$")
 
 
 def warn_of_none(*names: object) -> None:
-    """Warns the caller's caller of a name whose last part is ``None``.
+    """Warns about each name whose last segment is ``None``. The warning points to the user's call.
 
-    It may be meant so, and is taken: programs rely on it.
+    This is not an error, because existing programs may use such a name on purpose.
     """
     for name in names:
         if isinstance(name, str) and name.endswith("None") and _ENDS_IN_NONE.search(name):
             warnings.warn(
-                f"the name {name!r} ends in None: all that lack this value have one and the same lock; "
-                "where it is meant so, write another word, such as 'all'",
+                f"the name {name!r} ends in None, so all callers without this value share one lock. "
+                "If that is intended, use another word, such as 'all'",
                 RuntimeWarning,
                 stacklevel=3,
             )

@@ -1,4 +1,4 @@
-"""What only some systems have: forks, and descriptors that every event loop can watch."""
+"""The differences between Windows and Unix: fork hooks, and how an event loop watches a bridge."""
 
 from __future__ import annotations
 
@@ -20,44 +20,44 @@ if sys.platform == "win32":
 
     from quorlock.errors import QuorlockError
 
-    # Bridges with a thread that waits, which is to end before the interpreter.
+    # Bridges that have a waiting thread, which must stop before the interpreter exits.
     _watched: set[NativeBridge] = set()
 
     def after_fork(hook: Callable[[], None]) -> None:
-        """Nothing: there are no forks."""
+        """Does nothing, because Windows has no fork."""
 
     def watch(loop: asyncio.AbstractEventLoop, bridge: NativeBridge, drain: Callable[[], None]) -> None:
-        """Has ``loop`` call ``drain`` whenever there is something to drain, until the bridge is closed.
+        """Makes ``loop`` call ``drain`` whenever the bridge has items, until the bridge is closed.
 
-        The usual loop can watch no descriptor, so a thread waits. It is not one of ``threading``: it
-        has no lock, so the interpreter's end need not mind it.
+        The default loop cannot watch descriptors, so a thread waits instead. It bypasses ``threading``,
+        so that the exit handler does not mistake it for a thread that may hold a lock.
         """
         _watched.add(bridge)
         _thread.start_new_thread(_listen, (ref(loop), bridge, drain))
 
     def _listen(
-        of: Callable[[], asyncio.AbstractEventLoop | None],
+        get_loop: Callable[[], asyncio.AbstractEventLoop | None],
         bridge: NativeBridge,
         drain: Callable[[], None],
     ) -> None:
         is_drained = _thread.allocate_lock()
 
-        def drain_and_go_on() -> None:
+        def drain_and_resume() -> None:
             try:
                 drain()
             finally:
                 is_drained.release()
 
-        # A loop that is closed takes no calls.
+        # A closed loop raises `RuntimeError`.
         with contextlib.suppress(QuorlockError, RuntimeError, SystemExit):
             while bridge.wait():
-                loop = of()
+                loop = get_loop()
                 if loop is None:
                     break
                 is_drained.acquire()
-                loop.call_soon_threadsafe(drain_and_go_on, context=Context())
+                loop.call_soon_threadsafe(drain_and_resume, context=Context())
                 del loop
-                # Until the loop has taken what there was.
+                # Wait until the loop has drained the bridge.
                 with is_drained:
                     pass
         _watched.discard(bridge)
@@ -71,10 +71,10 @@ else:
     import os
 
     def after_fork(hook: Callable[[], None]) -> None:
-        """Has each forked child call ``hook`` first."""
+        """Registers ``hook`` to run in each forked child."""
         os.register_at_fork(after_in_child=hook)
 
     def watch(loop: asyncio.AbstractEventLoop, bridge: NativeBridge, drain: Callable[[], None]) -> None:
-        """Has ``loop`` call ``drain`` whenever there is something to drain."""
-        # The loop keeps the context for good: that of whoever comes first would never be freed.
+        """Makes ``loop`` call ``drain`` whenever the bridge has items."""
+        # Use an empty context. The loop would otherwise keep the first caller's context permanently.
         Context().run(loop.add_reader, bridge.fileno(), drain)

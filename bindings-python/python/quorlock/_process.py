@@ -1,7 +1,7 @@
-"""What belongs to one process: where threads hear callbacks, forks, and the interpreter's end.
+"""Per-process state: callback delivery for blocking clients, and handling of fork and interpreter exit.
 
-Threads have no loop to call them back. Losses and events wait in the inbox; whoever calls a blocking
-client next tells what is there, and where a callback was asked for, a thread of its own does.
+Blocking clients have no event loop, so losses and events are queued in the process's inbox. The next
+blocking call dispatches them. Once a callback is registered, a dedicated thread dispatches them instead.
 """
 
 from __future__ import annotations
@@ -26,33 +26,33 @@ if TYPE_CHECKING:
     from quorlock._greenlets import Until
     from quorlock._quorlock import NativeCall, NativeClient
 
-# How long an interpreter that ends waits in all: for locks to be given back, for the callback
-# thread, and for threads that wait for a lock.
+# The maximum waits at interpreter exit: for locks to be released, for the callback thread, and for
+# threads that are blocked in the engine.
 _CLOSE_SECONDS = 0.1
 _CALLBACK_SECONDS = 0.05
 _WAITING_SECONDS = 0.15
 
 
 class Inbox:
-    """What threads of this process are to hear."""
+    """The queue of losses, events and credential requests for this process's blocking clients."""
 
     def __init__(self) -> None:
         self.bridge = NativeBridge()
         self._is_stopped = False
         self._thread: threading.Thread | None = None
-        # Re-entrant, and not taken where the thread is there: a signal handler may use a client, too.
+        # Reentrant, because a signal handler may use a client while the thread is starting.
         self._starting = threading.RLock()
 
     def tell(self) -> None:
-        """Tells what has come, unless a thread does."""
+        """Dispatches the queued notifications, unless the callback thread does so."""
         if self._thread is None:
             tell(self.bridge.drain())
 
     def start(self) -> None:
-        """Starts the thread that tells at once; it is there once per process.
+        """Starts the callback thread, unless it is already running.
 
-        It is a daemon, because a thread that ends with the program must not keep it from ending;
-        the exit handler stops it while the interpreter is whole.
+        It is a daemon thread, so that it does not keep the program alive. The exit handler stops it
+        before the interpreter is finalized.
         """
         if self._thread is not None:
             return
@@ -65,7 +65,7 @@ class Inbox:
                 # On free-threaded builds, the thread would inherit and keep the caller's context.
                 Context().run(thread.start)
             except BaseException:
-                # Where a signal handler raised, it may have begun all the same.
+                # If a signal handler raised, the thread may have started anyway.
                 if thread not in threading.enumerate():
                     self._thread = None
                 raise
@@ -73,18 +73,18 @@ class Inbox:
     def _run(self) -> None:
         until = until_readable()
         with contextlib.suppress(QuorlockError):
-            while self._waited(until):
+            while self._wait(until):
                 tell(self.bridge.drain())
 
-    def _waited(self, until: Until | None) -> bool:
-        """Waits until there may be something to tell; false once there will be nothing more."""
+    def _wait(self, until: Until | None) -> bool:
+        """Waits until there may be notifications. Returns ``False`` once the inbox is stopped."""
         if until is None:
             return self.bridge.wait()
         until(self.bridge.fileno())
         return not self._is_stopped
 
     def stop(self) -> None:
-        """Ends the thread."""
+        """Stops the callback thread."""
         self._is_stopped = True
         self.bridge.close()
         if self._thread is not None and self._thread.is_alive():
@@ -92,17 +92,17 @@ class Inbox:
 
     @property
     def threads(self) -> set[threading.Thread]:
-        """Its own thread, if there is one."""
+        """The callback thread, or an empty set if it was not started."""
         return set() if self._thread is None else {self._thread}
 
 
-# By the process, for not every fork runs Python's hooks: that of uWSGI does not.
+# Keyed by process ID, because some forks, such as uWSGI's, do not run Python's fork hooks.
 _inboxes: dict[int, Inbox] = {}
 _clients: WeakSet[_Closable] = WeakSet()
 
 
 class _Closable:
-    """A client, to be closed when the interpreter ends."""
+    """The base class of clients, which are closed when the interpreter exits."""
 
     _native: NativeClient
 
@@ -110,20 +110,20 @@ class _Closable:
         _clients.add(self)
 
     def _outlive(self) -> None:
-        """Its locks are left to their ttl where the interpreter ends."""
+        """Excludes this client from closing at exit, so that its locks stay until they expire."""
         _clients.discard(self)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            "a client cannot be pickled or copied, nor what was made by it: it has connections; "
-            "make one in each process, at the top of a module or in the initializer of a pool"
+            "a client and its locks cannot be pickled or copied, because they have connections. "
+            "Create a client in each process, at module level or in the pool's initializer"
         )
 
 
 def inbox() -> Inbox:
-    """This process's inbox."""
+    """Returns this process's inbox."""
     pid = os.getpid()
-    # The parent's is not used any more: another thread may have held its locks at the fork.
+    # Never reuse the parent's inbox. Another thread may have held its mutexes during the fork.
     return _inboxes.get(pid) or _inboxes.setdefault(pid, Inbox())
 
 
@@ -133,29 +133,29 @@ def _after_fork() -> None:
 
 
 def _at_exit() -> None:
-    ours = _inboxes.get(os.getpid())
-    mine = {threading.current_thread()}
-    if ours is not None:
-        mine |= ours.threads
-    others = set(threading.enumerate()) - mine
-    # A daemon thread still runs, perhaps under a lock: then every lock is left to its ttl.
+    current_inbox = _inboxes.get(os.getpid())
+    own_threads = {threading.current_thread()}
+    if current_inbox is not None:
+        own_threads |= current_inbox.threads
+    others = set(threading.enumerate()) - own_threads
+    # A daemon thread may still be working under a lock. If there is one, let all locks expire.
     if not others:
         _close_all()
-    if ours is not None:
-        ours.stop()
+    if current_inbox is not None:
+        current_inbox.stop()
     _quorlock.leave(_WAITING_SECONDS)
 
 
 def _close_all() -> None:
-    by = time.monotonic() + _CLOSE_SECONDS
+    deadline = time.monotonic() + _CLOSE_SECONDS
     closing: list[NativeCall] = []
     for client in list(_clients):
         with contextlib.suppress(QuorlockError):
             closing.append(client._native.close(_CLOSE_SECONDS))
     for call in closing:
-        if time.monotonic() < by:
+        if time.monotonic() < deadline:
             with contextlib.suppress(QuorlockError):
-                while call.wait() is ... and time.monotonic() < by:
+                while call.wait() is ... and time.monotonic() < deadline:
                     pass
 
 

@@ -1,4 +1,4 @@
-# The engine, as the package around it uses it. Not public: no name here is kept stable.
+# Type stubs for the compiled module. It is private, and any name in it may change.
 
 from asyncio import Future
 from collections.abc import Iterable

@@ -1,4 +1,7 @@
-"""The work under way here, and the guards it is under: the innermost is the current one."""
+"""Tracks the guards of the locked functions and jobs that are running, for ``Guard.current()``.
+
+The scopes form a stack in a context variable, so each thread and task has its own.
+"""
 
 from __future__ import annotations
 
@@ -14,48 +17,48 @@ if TYPE_CHECKING:
     from contextvars import Token
 
 
-class Work(NamedTuple):
-    """Work under a guard."""
+class Scope(NamedTuple):
+    """A running function or job, and its guard."""
 
     guard: Any
-    who: int
-    """Which thread or task does it: a number that is its own for as long as it does."""
-    outer: Work | None
+    owner: int
+    """Identifies the thread or task that runs the function. Unique while it is running."""
+    outer: Scope | None
 
 
-_work: ContextVar[Work | None] = ContextVar("quorlock_work", default=None)
+_innermost: ContextVar[Scope | None] = ContextVar("quorlock_work", default=None)
 
 
-def begin(guard: Any) -> Token[Work | None]:
-    """Makes ``guard`` the current one, until `end` is given what this returns."""
+def begin(guard: Any) -> Token[Scope | None]:
+    """Makes ``guard`` the current guard. Returns the token to pass to `end`."""
     if guard is not None and guard._baseline is None:
         guard._baseline = Baseline()
-    return _work.set(Work(guard, _who(), _work.get()))
+    return _innermost.set(Scope(guard, _current_owner(), _innermost.get()))
 
 
-def end(begun: Token[Work | None]) -> None:
-    """Makes the guard from before the current one."""
-    _work.reset(begun)
+def end(begun: Token[Scope | None]) -> None:
+    """Restores the previous guard."""
+    _innermost.reset(begun)
 
 
 def current() -> Any:
-    """The guard of the innermost work, or ``None``."""
-    work = _work.get()
-    return None if work is None else work.guard
+    """Returns the guard of the innermost scope, or ``None``."""
+    scope = _innermost.get()
+    return None if scope is None else scope.guard
 
 
 def own() -> Iterator[Any]:
-    """The guards this very thread or task works under.
+    """Yields the guards of the scopes that this thread or task has opened, innermost first.
 
-    A task inherits those of the one that made it, which may release them while it waits.
+    Scopes that a task inherited are excluded, because its creator may release them independently.
     """
-    me, work = _who(), _work.get()
-    while work is not None:
-        if work.who == me:
-            yield work.guard
-        work = work.outer
+    caller, scope = _current_owner(), _innermost.get()
+    while scope is not None:
+        if scope.owner == caller:
+            yield scope.guard
+        scope = scope.outer
 
 
-def _who() -> int:
+def _current_owner() -> int:
     task = None if asyncio._get_running_loop() is None else asyncio.current_task()
     return threading.get_ident() if task is None else id(task)

@@ -1,4 +1,4 @@
-"""The client for event loops: asyncio and uvloop."""
+"""The client for asyncio and uvloop."""
 
 from __future__ import annotations
 
@@ -40,23 +40,27 @@ R = TypeVar("R")
 
 
 class AsyncClient(_Closable):
-    """A client of N independent servers, for event loops.
+    """An asyncio client that acquires locks on a majority of independent Redis or Valkey servers.
 
-    >>> import asyncio
-    >>> from quorlock import AsyncClient
-    >>> async def main() -> bool:
-    ...     async with AsyncClient(["memory://async-doc"]) as client:
-    ...         async with client.mutex("invoice:42").using(ttl=5, wait=1) as guard:
-    ...             return guard.is_held
-    >>> asyncio.run(main())
-    True
+    It has the same methods as `Client`. Await the methods that do I/O. A call can be cancelled at any
+    point without leaking a lock. Durations are in seconds, or a `datetime.timedelta`.
 
-    The methods are those of `Client`, to be awaited. *Cancellation*: a call cancelled at any point
-    leaves nothing behind. *Loops*: a client may be made anywhere and used on any loop; callbacks run
-    on the loop that called last. A loop that answers nothing for ``host_silence_max`` loses the locks
-    of its clients, so that a dead-locked process does not keep them. *Fork*: a client made before
-    ``fork`` works in the child, on a loop made there. *Trio* is not supported: calls raise
-    ``RuntimeError``. Use `Client` in a worker thread instead.
+    You can create a client outside an event loop and use it on any loop. Callbacks run on the loop that
+    made the latest call. If the loop is blocked for ``host_silence_max``, its locks are lost, so that a
+    deadlocked process does not keep them. A client that is created before ``fork`` also works in the
+    child, on a new loop.
+
+    Trio is not supported, and calls raise `RuntimeError`. Use `Client` in a worker thread instead.
+
+    Examples:
+        >>> import asyncio
+        >>> from quorlock import AsyncClient
+        >>> async def main() -> bool:
+        ...     async with AsyncClient(["memory://async-doc"]) as client:
+        ...         async with client.mutex("invoice:42").using(ttl=5, wait=1) as guard:
+        ...             return guard.is_held
+        >>> asyncio.run(main())
+        True
     """
 
     def __init__(
@@ -68,21 +72,22 @@ class AsyncClient(_Closable):
         host_silence_max: Span | None = 60.0,
         **options: Unpack[ClientOptions],
     ) -> None:
-        """Checks the options and begins to connect in the background; nothing here waits.
+        """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: URLs: ``redis://``, ``rediss://``, ``unix://`` or ``memory://name``.
-            on_event: Called with every `Event`, on the loop.
-            credentials: Asked for `Credentials` with a `CredentialsRequest`: for each connection, in
-                time before they run out, and where a server refused the last. A coroutine function
-                is awaited on the loop, a plain function runs on a thread of its own.
-            host_silence_max: How long the loop may be blocked before its locks are lost: 100 ms at
-                least. ``None``: without end, up to each lock's ``hold_max``.
+            nodes: The server URLs: ``redis://``, ``rediss://`` or ``unix://``. ``memory://name`` is for
+                tests, and only locks within one process.
+            on_event: Called with every `Event`, on the event loop.
+            credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
+                called for each connection, before credentials expire, and after a server rejects them.
+                A coroutine function runs on the event loop, and any other on a separate thread.
+            host_silence_max: How long the event loop may be blocked before its locks are lost, in
+                seconds. At least 0.1. With ``None``, only each lock's ``hold_max`` applies.
             **options: See `ClientOptions`.
 
         Raises:
-            InvalidArgumentError: An option is wrong; ``field`` names it.
-            ConfigError: A node is wrong; ``field`` names it as ``nodes[i]``.
+            InvalidArgumentError: An option is invalid. ``field`` names the option.
+            ConfigError: A URL is invalid. ``field`` is ``nodes[i]``.
         """
         self._reporter = Reporter(
             callback_of("on_event", on_event), provider_of(credentials, awaits=True)
@@ -92,19 +97,20 @@ class AsyncClient(_Closable):
         super().__init__()
 
     def mutex(self, name: str) -> AsyncMutex:
-        """The mutex of this name. No I/O.
+        """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: The name is no text; its bounds are checked by the first call.
+            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return AsyncMutex(self, self._native.mutex(name))
 
     def multi(self, names: Iterable[str]) -> AsyncMulti:
-        """The lock of several resources at once: all of them or none. No I/O.
+        """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``names`` are no names; their number is checked by the first call.
+            InvalidArgumentError: ``names`` is not an iterable of strings. The number of names is
+                checked on first use.
         """
         lock = AsyncMulti(self, self._native.multi(names))
         warn_of_none(*lock.names)
@@ -113,33 +119,40 @@ class AsyncClient(_Closable):
     def semaphore(
         self, name: str, permits: int | None = None, *, limit: int | None = None
     ) -> AsyncSemaphore:
-        """The semaphore of this name, of which ``limit`` permits may be taken at a time. No I/O.
+        """Returns the semaphore with this name. Does no I/O.
 
-        The limit may come second without its name. ``permits`` is its older name.
+        Args:
+            name: The semaphore's name.
+            permits: The limit as a positional argument. As a keyword, a deprecated alias of ``limit``.
+            limit: The maximum number of permits that can be held concurrently.
 
         Raises:
-            InvalidArgumentError: An argument has the wrong type; bounds are checked by the first call.
+            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
         """
         warn_of_none(name)
         return AsyncSemaphore(self, name, limit_of(permits, limit))
 
     def rwlock(self, name: str) -> AsyncRwLock:
-        """The read/write lock of this name: many readers or one writer at a time. No I/O.
+        """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: The name is no text; its bounds are checked by the first call.
+            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return AsyncRwLock(self, name)
 
     def once(self, name: str, retention: Span) -> AsyncOnce:
-        """A job of this name that is to be done once within ``retention``, 1 s to 366 days. No I/O.
+        """Returns a job that runs only once within ``retention``, across all processes. Does no I/O.
 
-        Servers that keep nothing on disk forget what was done when they restart: with those, let the
-        retention pass between two restarts.
+        A server without persistence forgets completed jobs when it restarts. With such servers, wait
+        for ``retention`` between two restarts.
+
+        Args:
+            name: The job's name.
+            retention: How long the nodes remember that the job is done, in seconds: 1 s to 366 days.
 
         Raises:
-            InvalidArgumentError: An argument has the wrong type; bounds are checked by the first call.
+            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
         """
         warn_of_none(name)
         return AsyncOnce(self, name, retention)
@@ -147,15 +160,15 @@ class AsyncClient(_Closable):
     def elect(
         self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None
     ) -> AsyncElection:
-        """Campaigns for the leadership of ``name`` from now on, in the background.
+        """Starts to campaign for leadership in the background, and returns the election.
 
         Args:
-            name: What is led.
-            ttl: How long a leader's lease lives without renewal, which is always done.
-            hold_max: How long a tenure may last, where leaders are to take turns.
+            name: The name that all candidates share.
+            ttl: The TTL of the leader's lease in seconds. The lease is always renewed.
+            hold_max: The maximum length of a leadership term in seconds. Set it to rotate leaders.
 
         Raises:
-            InvalidArgumentError: An argument is wrong; ``field`` names it.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
         """
         warn_of_none(name)
@@ -175,15 +188,16 @@ class AsyncClient(_Closable):
         redelivery: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Takes over the lock that ``ticket`` stands for, as `Client.adopt`.
+        """Takes over the lock of a ticket from `AsyncGuard.detach`, and returns its guard.
 
-        Cancelled, a ticket it had taken over is used up.
+        See `Client.adopt` for the arguments and errors. A call that is cancelled after it has adopted
+        the ticket releases the lock.
         """
-        right = ticket_of(ticket)
+        native_ticket = ticket_of(ticket)
         callback_of("on_lost", on_lost)
         bridge = self._ready()
         adopting = self._native.adopt(
-            right,
+            native_ticket,
             wait=wait,
             timeout=timeout,
             ttl=ttl,
@@ -196,30 +210,67 @@ class AsyncClient(_Closable):
         return AsyncGuard(self, native, on_lost)
 
     async def inspect(self, name: str) -> Inspection:
-        """Shows, node by node, who holds ``name``, as `Client.inspect`."""
+        """Returns the holders of a mutex or read/write lock on each node. Changes nothing.
+
+        An unreachable node is reported in the result. For a semaphore, use `AsyncSemaphore.inspect`.
+
+        Raises:
+            InvalidArgumentError: The name is empty or too long.
+            ClientClosedError: The client was closed.
+        """
         return Inspection._from_native(await self._ready().run(self._native.inspect(name)))
 
     async def health(self) -> Health:
-        """Checks the nodes before they are relied on, as `Client.health`."""
+        """Checks whether the nodes are suitable for locking, and returns a report.
+
+        Checks each node's reachability, role, version, persistence and eviction policy, and whether a
+        server is listed twice. Problems are reported in the result and are not raised.
+
+        Raises:
+            ClientClosedError: The client was closed.
+        """
         return Health._from_native(await self._ready().run(self._native.health()))
 
     def stats(self) -> Stats:
-        """Returns this client's counters and timings, like `Client.stats`. Works after `close`."""
+        """Returns this client's counters and timings for the current process.
+
+        Does no I/O, and also works after `close`.
+        """
         return Stats._from_native(self._native.stats())
 
     async def admit(self, node: str) -> None:
-        """Lets a node vote that came back without its data, as `Client.admit`."""
+        """Lets a node vote immediately after it has restarted without its data.
+
+        This overrides the restart guard, which excludes such a node until the leases that it forgot
+        have expired. If one of those leases is still valid, its lock can get a second holder.
+
+        Args:
+            node: One of this client's nodes, as `health` reports it.
+
+        Raises:
+            InvalidArgumentError: The node is not one of this client's, or ``restart_guard`` is off.
+            QuorumUnavailableError: The node did not respond.
+            ClientClosedError: The client was closed.
+        """
         await self._ready().run(self._native.admit(node))
 
     async def change_nodes(self, nodes: Iterable[str], *, wait: Span | None = None) -> None:
-        """Goes on to another list of nodes while locks are held, as `Client.change_nodes`.
+        """Adds or removes one node while locks are in use.
 
-        Cancelled before the new list is in use, the client keeps the old one.
+        See `Client.change_nodes` for the procedure, arguments and errors. If the call is cancelled
+        before the new list is in use, the client keeps the old list.
         """
         await self._ready().run(self._native.change_nodes(nodes, wait))
 
     async def close(self, timeout: Span = 5.0) -> bool:
-        """Closes, and releases every lock of this client, as `Client.close`."""
+        """Releases every lock of this client and closes it. Later calls raise `ClientClosedError`.
+
+        Args:
+            timeout: The maximum time in seconds to wait for operations in progress.
+
+        Returns:
+            ``True`` if all operations finished in time.
+        """
         drained: bool = await self._ready().run(self._native.close(timeout))
         return drained
 
@@ -268,8 +319,8 @@ class AsyncClient(_Closable):
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | None]]]:
         """Decorates a coroutine function or method so that it runs under a lock.
 
-        As `Client.locked`; inside, `AsyncGuard.current` gives the guard. Other decorators may stand
-        between it and the coroutine function.
+        Inside the function, `AsyncGuard.current` returns the guard. Other decorators may be between
+        this one and the coroutine function. See `Client.locked` for the arguments and errors.
         """
         options = {
             "wait": wait,
@@ -283,7 +334,7 @@ class AsyncClient(_Closable):
         return locking.checked(sys._getframe(1)).coroutine
 
     def _ready(self) -> LoopBridge:
-        """The running loop's bridge; what every call that waits asks for first."""
+        """Attaches the client to the running event loop, and returns that loop's bridge."""
         bridge = self._bridge
         if bridge is None or not bridge.serves(running_loop()):
             bridge = self._bridge = running_bridge()
@@ -292,7 +343,7 @@ class AsyncClient(_Closable):
         return bridge
 
     def _hearing(self) -> NativeBridge:
-        """Where losses are told."""
+        """Returns the bridge on which lost locks are reported."""
         return self._ready().native
 
     async def __aenter__(self) -> Self:

@@ -1,4 +1,4 @@
-"""A leader for as long as it lives, for event loops."""
+"""Leader election for the asyncio client."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ __all__ = ["AsyncElection"]
 
 
 class AsyncElection(Candidacy):
-    """A candidate for the leadership of one name, as `Election`.
+    """A candidate in a leader election. Create it with `AsyncClient.elect`.
 
-    Callbacks run on the loop. A loop that answers nothing for ``host_silence_max`` loses the lead,
-    and does not win it again before it answers.
+    It behaves like `Election`, with callbacks on the event loop. If the loop is blocked for
+    ``host_silence_max``, the candidate loses leadership, and is not elected until the loop runs again.
     """
 
     def __init__(self, client: AsyncClient, native: NativeElection) -> None:
@@ -41,19 +41,19 @@ class AsyncElection(Candidacy):
         *,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Waits until this candidate leads, and gives a guard of the tenure.
+        """Waits until this candidate is the leader, and returns a guard for the leadership term.
 
-        The guard hears of the tenure's end and has its fencing token; releasing it does not end the
-        tenure, and it cannot be handed over.
+        The guard has the term's fencing token, and is lost when the term ends. Releasing the guard does
+        not end the term. The guard cannot be detached.
 
         Args:
-            wait: How long to wait at most; for as long as it takes unless given.
-            on_lost: Called once with the guard when the tenure ends, on the loop.
+            wait: The maximum time to wait in seconds. Default: no limit.
+            on_lost: Called once with the guard when the term ends, on the event loop.
 
         Raises:
-            LockTimeoutError: Not elected in that time.
-            NotHeldError: It was resigned.
-            InvalidArgumentError: An argument is wrong; ``field`` names it.
+            LockTimeoutError: The candidate was not elected within ``wait``.
+            NotHeldError: The candidate has resigned.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
             ForkedProcessError: This is a forked child.
         """
@@ -65,7 +65,7 @@ class AsyncElection(Candidacy):
         *,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """The older name of `wait_until_leader`, whose ``wait`` is ``timeout`` here."""
+        """Deprecated alias of `wait_until_leader`, with ``timeout`` instead of ``wait``."""
         return await self._led(self._native.won, timeout, on_lost)
 
     async def _led(
@@ -74,7 +74,7 @@ class AsyncElection(Candidacy):
         limit: Span | None,
         on_lost: Callable[[AsyncGuard], object] | None,
     ) -> AsyncGuard:
-        """The guard of the tenure that the call which ``begin`` begins waits for."""
+        """Waits for leadership with the engine call ``begin``, and returns the term's guard."""
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(begin(limit))
@@ -83,18 +83,18 @@ class AsyncElection(Candidacy):
         return guard
 
     async def leader(self) -> str | None:
-        """Who leads, as ``host/pid/language/text``; ``None`` where nobody does.
+        """Returns the leader as ``host/pid/language/text``, or ``None`` if there is no leader.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
+            QuorumUnavailableError: Too few nodes responded.
             ClientClosedError: The client was closed.
         """
         return cast("str | None", await self._client._ready().run(self._native.leader()))
 
     async def resign(self) -> Released:
-        """Stops being a candidate, and hands over at once where this one leads.
+        """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        Where there was nothing to give back the result is ``already_expired``.
+        If it is not the leader, the result's status is ``already_expired``.
 
         Raises:
             ForkedProcessError: This is a forked child.

@@ -1,4 +1,4 @@
-"""The guard of an event loop: a held lock, and the only thing here that has state."""
+"""The guard of the asyncio client, which represents a held lock."""
 
 from __future__ import annotations
 
@@ -29,23 +29,22 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncGuard", "AsyncLostEvent"]
 
-# Seconds after which the engine has surely dropped a call that was given up: it takes microseconds.
+# Seconds within which the engine has certainly processed a cancellation. It normally takes microseconds.
 _SETTLED_AFTER = 1.0
 
 
 class AsyncGuard(Holding):
     """A held lock.
 
-    The engine renews it in the background until it is released, handed over, lost, or held for
-    ``hold_max``; that goes on while the loop is blocked, up to the client's ``host_silence_max``.
-    A guard that nobody keeps gives its lock back in the background, with a warning in the log and a
-    ``ResourceWarning``.
+    The lock is renewed in the background until it is released, detached, lost, or has been held for
+    ``hold_max``. Renewal continues while the event loop is blocked, for up to ``host_silence_max``.
 
-    *Threads*: what is no coroutine may be called from any thread. *Fork*: in a forked child the
-    guard is inert: not held there, and it neither extends nor releases what the parent holds.
+    An ``async with`` block releases the lock when it ends. If the lock was lost and the block raised no
+    other exception, the block raises `LeaseLostError`. A guard that is garbage-collected releases its
+    lock in the background, logs a warning and emits a `ResourceWarning`.
 
-    As an async context manager it releases at the end, and raises `LeaseLostError` there if the
-    lock was lost while the block ran without another exception.
+    Methods that are not coroutines are thread-safe. In a forked child, the guard is not held, and never
+    renews or releases the parent's lock.
     """
 
     _client: AsyncClient
@@ -53,19 +52,18 @@ class AsyncGuard(Holding):
 
     @property
     def lost(self) -> AsyncLostEvent:
-        """The loss of this lock, to be asked for or waited for."""
+        """An event that is set when the lock is lost. You can check it or wait for it."""
         return AsyncLostEvent(self)
 
     def reenter(self) -> AsyncGuard:
-        """One more guard of the same lock, for the same owner. Local.
+        """Returns another guard for the same lock, for nested use. Does no I/O.
 
-        A part of the work that locks for itself gets it from whoever has the lock already. Each
-        guard is released by itself; the lock is given back with the last one, whose release says
-        whether the work is done. An inner release is ``still_held``. A loss reaches all.
+        Release each guard separately. Only the last release frees the lock, and decides whether the
+        work counts as done. Earlier releases return ``still_held``. A loss affects all guards.
 
         Raises:
-            LeaseLostError: It was lost.
-            NotHeldError: This guard was released, or the lock was handed over.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
         inner = AsyncGuard(self._client, self._native.reenter())
@@ -73,104 +71,107 @@ class AsyncGuard(Holding):
         return inner
 
     async def upgrade(self, timeout: Span | None = None, *, wait: Span | None = None) -> None:
-        """Makes this guard of a read/write lock a writer's, with a new, larger fencing token.
+        """Upgrades a read/write lock to write mode, with a new, larger fencing token.
 
-        An upgradeable guard waits until the readers have left; no new one comes in meanwhile. A
-        reader's is tried once, whatever the wait: two that waited would wait for each other. On an
-        error, and where it is cancelled, the guard holds the lock as it did before; `mode` tells where
-        it was cancelled in the very moment in which it became a writer's.
+        An upgradeable guard blocks new readers and waits for the current ones. A read guard makes one
+        attempt regardless of ``wait``, because two waiting readers would deadlock.
+
+        After an error, the guard keeps its previous mode. If the call is cancelled, the upgrade may
+        have just completed, so check `mode`.
 
         Args:
-            timeout: The older name of ``wait``.
-            wait: How long to wait at most; zero means one try.
+            timeout: Deprecated alias of ``wait``.
+            wait: The maximum time to wait in seconds. Zero makes one attempt.
 
         Raises:
-            LockTimeoutError: Others were reading for all the wait.
-            LockContendedError: Others are reading, and the wait is zero.
-            QuorumUnavailableError: Too few nodes answered.
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over.
-            InvalidArgumentError: It is no read/write lock, or was re-entered: ``field`` is ``guard``.
+            LockTimeoutError: Other readers still held the lock after ``wait``.
+            LockContendedError: Other readers hold the lock, and the call made only one attempt.
+            QuorumUnavailableError: Too few nodes responded.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.upgrade(wait=wait, timeout=timeout))
 
     async def downgrade(self) -> None:
-        """Makes this guard of a read/write lock a reader's: other readers may come in. At once.
+        """Downgrades a read/write lock to read mode, which admits other readers. Does not wait for them.
 
         Raises:
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over.
-            InvalidArgumentError: It is no read/write lock, or was re-entered: ``field`` is ``guard``.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.downgrade())
 
     async def release(self) -> Released:
-        """Gives the lock back: on every node, in one round, within one node timeout.
+        """Releases the lock on all nodes, and returns the outcome within one node timeout.
 
-        It may be called again, and tells the same each time. Cancelled, the release still goes on.
-        That the lease had expired, or that too few nodes answered, is a result and not an error.
+        An expired lease or a missing quorum is reported in the result and is not raised. Repeated calls
+        return the same result. If the call is cancelled, the release continues in the background.
 
         Raises:
-            NotHeldError: The lock was handed over.
+            NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
         return Released._from_native(await self._end_by(self._native.release()))
 
     async def complete(self) -> None:
-        """Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.
+        """Releases the lock, and raises unless a quorum confirms the release.
+
+        Use this method instead of `release` if you must know that a job was recorded as done.
 
         Raises:
-            LeaseLostError: The lease was gone before.
-            QuorumUnavailableError: Too few nodes confirmed in time; they are being told further.
-            NotHeldError: The lock was handed over.
+            LeaseLostError: The lock was lost before the release.
+            QuorumUnavailableError: Too few nodes confirmed in time. The release is still being retried.
+            NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
         await self._end_by(self._native.complete())
 
     def abandon(self) -> None:
-        """Gives the lock back in the background, without saying that the work is done. Local.
+        """Releases the lock in the background, without marking the work as done. Returns immediately.
 
-        For work that failed: a ticket that the lock came by is not used up, so that a redelivery of
-        the job may go on. A ``with`` block that ends by an exception does this, and waits for it.
-        Does nothing once the lock is released or handed over, and in a forked child.
+        Use this method after a failure. An adopted ticket is not consumed, so a redelivered job can
+        run. An ``async with`` block that raises an exception does the same, and waits for the release.
+        This method does nothing if the guard was released or detached, or in a forked child.
         """
         self._fail_kept_work()
         self._native.abandon()
         self._over()
 
     async def extend(self, ttl: Span | None = None) -> None:
-        """Renews the lock now, beside the background renewal.
+        """Renews the lock now, in addition to the background renewal.
 
         Args:
-            ttl: How long it lives without renewal from now on, be that longer or shorter than before;
-                the background renewal goes by it. Unchanged unless given. ``hold_max`` stays as it is.
+            ttl: The new TTL in seconds, which can be longer or shorter than before. Later renewals also
+                use it. Default: the current TTL. ``hold_max`` does not change.
 
         Raises:
-            InvalidArgumentError: The ttl is out of bounds.
-            LeaseLostError: It is lost.
-            QuorumUnavailableError: Too few nodes confirmed in time; the old validity stands.
-            NotHeldError: It was released or handed over.
+            InvalidArgumentError: ``ttl`` is out of range.
+            LeaseLostError: The lock was lost.
+            QuorumUnavailableError: Too few nodes confirmed in time. The previous expiry still applies.
+            NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.extend(ttl))
 
     async def detach(self, ttl: Span | None = None) -> Ticket:
-        """Hands the lock over: this guard ends, and whoever adopts the ticket goes on with it.
+        """Converts the guard into a ticket, with which another process can take over the lock.
 
-        The lease is renewed once on all nodes, so that the ticket is good from now; nothing renews
-        it until it is adopted. Cancelled, the lock may be left to its ttl.
+        Pass the ticket to `AsyncClient.adopt`. The lease is renewed once for ``ttl``, and not again until
+        the ticket is adopted. If the call is cancelled, the lock may stay held until it expires.
 
         Args:
-            ttl: How long the ticket is good: how long the job may stay in its queue. Never less than
-                the lease's own ttl, which is the default.
+            ttl: How long the ticket is valid, in seconds. Cover the job's time in its queue. The
+                default and the minimum is the lease's TTL.
 
         Raises:
-            InvalidArgumentError: The ttl is out of bounds.
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over before.
-            QuorumUnavailableError: Too few nodes confirmed; this guard still holds the lock.
+            InvalidArgumentError: ``ttl`` is out of range.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was already released or detached.
+            QuorumUnavailableError: Too few nodes confirmed. This guard still holds the lock.
             ForkedProcessError: This is a forked child.
         """
         ticket = Ticket(await self._end_by(self._native.detach(ttl)))
@@ -178,7 +179,7 @@ class AsyncGuard(Holding):
         return ticket
 
     async def _end_by(self, call: NativeCall) -> Any:
-        """Runs what ends the lock. Cancelled or failed, it may have ended it all the same."""
+        """Awaits a call that ends the hold, and wakes waiters. A failed call may also have ended it."""
         try:
             return await self._client._ready().run(call)
         except asyncio.CancelledError:
@@ -188,16 +189,16 @@ class AsyncGuard(Holding):
             self._over()
 
     def _look_again(self) -> None:
-        """Looks once more whether the lock has ended: a call given up as it ends it tells nobody."""
+        """Schedules one more check for waiters. A cancelled call can end the hold without a result."""
         self._ending()
         over = WeakMethod(self._over)
 
-        def look() -> None:
-            still_there = over()
-            if still_there is not None:
-                still_there()
+        def recheck() -> None:
+            notify = over()
+            if notify is not None:
+                notify()
 
-        asyncio.get_running_loop().call_later(_SETTLED_AFTER, look)
+        asyncio.get_running_loop().call_later(_SETTLED_AFTER, recheck)
 
     def _over(self) -> None:
         if self._endings and not self._is_open():
@@ -207,15 +208,15 @@ class AsyncGuard(Holding):
                     loop.call_soon_threadsafe(ending.set)
 
     def _ending(self) -> asyncio.Event:
-        """Set when the lock ends, for the running loop."""
+        """Returns an event of the running loop that is set when the lock is lost, released or detached."""
         loop = asyncio.get_running_loop()
-        for ending, of in self._endings:
-            if of is loop:
+        for ending, event_loop in self._endings:
+            if event_loop is loop:
                 return ending
         ending = asyncio.Event()
         # Both calls are atomic, so threads that wait concurrently cannot lose an entry.
         vars(self).setdefault("_endings", []).append((ending, loop))
-        # A loss is told where the client was used last, if the loop of the lock has ended.
+        # If the lock's loop has closed, a loss is reported on the client's latest loop. Use this one.
         self._client._ready()
         if self._is_open():
             self._watch()
@@ -245,12 +246,12 @@ class AsyncGuard(Holding):
         native = self._native
         is_lost = self.loss is not None
         if error is not None or is_lost:
-            # Whoever hears an error takes the work as not done: so must the ticket the lock came by.
-            # Waited for, because the process may end right after.
+            # The caller gets an exception and treats the work as failed, so do not consume a ticket.
+            # Wait for the release, because the process may exit immediately afterwards.
             ending = native.abandon()
         else:
             ending = native.complete() if native.is_once else native.release()
-        # A forked child that leaves the block releases nothing, and that is no error of the block.
+        # A forked child can leave the block without an error. It releases nothing.
         with contextlib.suppress(ForkedProcessError):
             await self._end_by(ending)
         if is_lost and error is None:
@@ -258,24 +259,25 @@ class AsyncGuard(Holding):
 
 
 class AsyncLostEvent:
-    """The loss of a lock, for event loops."""
+    """An event that is set when a lock is lost. Get it from `AsyncGuard.lost`."""
 
     def __init__(self, guard: AsyncGuard) -> None:
         self._guard = guard
 
     def is_set(self) -> bool:
-        """True where the lock was lost. Local."""
+        """Returns whether the lock was lost. Does no I/O."""
         return self._guard.loss is not None
 
     @property
     def reason(self) -> LossReason | None:
-        """Why it was lost, or ``None``."""
+        """The reason why the lock was lost, or ``None``."""
         return self._guard.loss
 
     async def wait(self, timeout: Span | None = None) -> bool:
-        """Waits until the lock is lost: true.
+        """Waits until the lock is lost, for at most ``timeout`` seconds. Default: no limit.
 
-        False where it was released or handed over instead, or ``timeout`` passed first.
+        Returns:
+            ``True`` if the lock was lost. ``False`` on timeout, or if it was released or detached.
         """
         ending = self._guard._ending()
         limit = None if timeout is None else seconds_of("timeout", timeout)

@@ -1,4 +1,4 @@
-"""Locks for event loops: what all of them can do, and those that one holder has at a time."""
+"""The base class of the asyncio client's locks, and the exclusive `AsyncMutex` and `AsyncMulti`."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ __all__ = ["AsyncLock", "AsyncMulti", "AsyncMutex"]
 
 
 class AsyncLock(Described):
-    """What can be taken, as `Lock`.
+    """The base class of `AsyncMutex`, `AsyncMulti`, `AsyncSemaphore` and `AsyncModeLock`.
 
-    Making one does no I/O: make it where you need it, or keep it and share it between tasks.
-    ``async with lock as guard:`` takes it with the client's own options; `using` sets others.
+    Creating a lock does no I/O. Create it when you need it, or share it between tasks.
+    ``async with lock as guard:`` acquires it with the client's options. To override them, call `using`.
     """
 
     _client: AsyncClient
@@ -43,7 +43,27 @@ class AsyncLock(Described):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Takes the lock, waiting for it, as `Lock.acquire`; ``on_lost`` is called on the loop."""
+        """Acquires the lock and returns its guard. Waiters are served in order, across all processes.
+
+        Options that are ``None`` default to the client's. The call can be cancelled at any point
+        without leaking the lock.
+
+        Args:
+            wait: The maximum time to wait in seconds. Zero makes one attempt.
+            timeout: Deprecated alias of ``wait``.
+            ttl: How long the lease lasts without renewal, in seconds: 10 ms to 24 h.
+            renew: Whether the lease is renewed in the background until it is released.
+            hold_max: The maximum total time to hold the lock, in seconds. After that, it is lost.
+            on_lost: Called once with the guard if the lock is lost, on the event loop.
+
+        Raises:
+            LockTimeoutError: The lock was still held after ``wait``.
+            LockContendedError: The lock is held, and ``wait`` is zero.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            ConfigError: The servers do not match the client's configuration.
+            ClientClosedError: The client was closed.
+        """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
@@ -59,7 +79,16 @@ class AsyncLock(Described):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Takes the lock if it can be had at once, as `Lock.try_acquire`."""
+        """Acquires the lock without waiting. Returns its guard, or ``None`` if the lock is held.
+
+        See `acquire` for the arguments.
+
+        Raises:
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            ConfigError: The servers do not match the client's configuration.
+            ClientClosedError: The client was closed.
+        """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(self._native.try_acquire(ttl=ttl, renew=renew, hold_max=hold_max))
@@ -93,7 +122,7 @@ class AsyncLock(Described):
         return AsyncUsing(acquire, inspect_result)
 
     async def __aenter__(self) -> AsyncGuard:
-        # As `acquire`, and a coroutine less: each costs as much as a tenth of the call.
+        # This inlines `acquire`, because an extra coroutine would add about 10% to the call.
         bridge = self._client._ready()
         native = await bridge.run(self._native.acquire())
         guard = AsyncGuard(self._client, native)
@@ -110,12 +139,21 @@ class AsyncLock(Described):
 
 
 class AsyncMutex(AsyncLock):
-    """A lock that one holder has at a time, over all processes that use the same nodes and key."""
+    """A lock with one holder at a time, across all processes. Create it with `AsyncClient.mutex`."""
 
     async def locked(self) -> bool:
-        """True where somebody has it, this client included, as `Mutex.locked`."""
+        """Returns whether any client holds the lock, including this one.
+
+        Use the result only for display, because it can change immediately. To acquire a free lock, call
+        `try_acquire`.
+
+        Raises:
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: The name is empty or too long.
+            ClientClosedError: The client was closed.
+        """
         return bool(await self._client._ready().run(self._client._native.is_locked(self.name)))
 
 
 class AsyncMulti(AsyncLock):
-    """A lock on several resources that are taken and given back together, as `Multi`."""
+    """A lock on several resources that are acquired and released together. It behaves like `Multi`."""

@@ -1,4 +1,4 @@
-"""A job that is done once, for event loops."""
+"""Run-once jobs for the asyncio client."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ __all__ = ["AsyncOnce"]
 
 
 class AsyncOnce:
-    """A job that is to be done once, whoever comes to do it, as `Once`."""
+    """A job that runs only once, like `Once`. Create it with `AsyncClient.once`."""
 
     def __init__(self, client: AsyncClient, name: str, retention: Span) -> None:
         self._client = client
@@ -32,7 +32,7 @@ class AsyncOnce:
 
     @property
     def retention(self) -> Span:
-        """How long the nodes remember that it is done."""
+        """How long the nodes remember that the job is done, as passed to `AsyncClient.once`."""
         return self._retention
 
     async def begin(
@@ -45,15 +45,16 @@ class AsyncOnce:
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """A guard where the job is to be done here, ``None`` where it is done already.
+        """Returns a guard if the caller should run the job, or ``None`` if the job is already done.
 
-        Somebody else who is at it is waited for. Arguments as of `AsyncLock.acquire`.
+        If another caller is running the job, waits for its outcome. See `AsyncLock.acquire` for the
+        arguments.
 
         Raises:
-            LockTimeoutError: Somebody else is at it for all the wait.
-            LockContendedError: Somebody else is at it, and the wait is zero.
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: An argument is wrong; ``field`` names it. Nothing was sent.
+            LockTimeoutError: Another caller was still running the job after ``wait``.
+            LockContendedError: Another caller is running the job, and ``wait`` is zero.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -64,11 +65,11 @@ class AsyncOnce:
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
     async def is_done(self) -> bool:
-        """True where the job is done. It may be begun by somebody right after the answer.
+        """Returns whether the job is done. After ``False``, another caller may start it at any time.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: The name or the retention is out of bounds.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: The name or the retention is out of range.
             ClientClosedError: The client was closed.
         """
         done: bool = await self._client._ready().run(self._native.is_done())

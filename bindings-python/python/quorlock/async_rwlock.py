@@ -1,4 +1,4 @@
-"""A lock that many readers or one writer have at a time, for event loops."""
+"""Read/write locks for the asyncio client."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["AsyncModeLock", "AsyncRwLock"]
 
 
 class AsyncRwLock:
-    """A lock that many readers or one writer have at a time, as `RwLock`."""
+    """A lock for many readers or one writer, like `RwLock`. Create it with `AsyncClient.rwlock`."""
 
     def __init__(self, client: AsyncClient, name: str) -> None:
         self._client = client
@@ -28,15 +28,18 @@ class AsyncRwLock:
         return self._name
 
     def read(self) -> AsyncModeLock:
-        """To read, beside other readers. No I/O."""
+        """Returns the lock in read mode, which is shared with other readers. Does no I/O."""
         return AsyncModeLock(self._client, self._native.read(), "read")
 
     def write(self) -> AsyncModeLock:
-        """To write, alone. No I/O."""
+        """Returns the lock in write mode, which is exclusive. Does no I/O."""
         return AsyncModeLock(self._client, self._native.write(), "write")
 
     def upgradeable(self) -> AsyncModeLock:
-        """To read beside readers, with the right to become a writer, as `RwLock.upgradeable`."""
+        """Returns the lock in a read mode that `AsyncGuard.upgrade` can turn into write mode. Does no I/O.
+
+        There is only one upgradeable holder at a time. It shares the lock with ordinary readers.
+        """
         return AsyncModeLock(self._client, self._native.upgradeable(), "upgradeable")
 
     def __repr__(self) -> str:
@@ -44,7 +47,7 @@ class AsyncRwLock:
 
 
 class AsyncModeLock(AsyncLock):
-    """A read/write lock to be held in one mode, from `AsyncRwLock`."""
+    """One mode of a read/write lock. Get it from `AsyncRwLock`, and acquire it like any other lock."""
 
     def __init__(self, client: AsyncClient, native: NativeLock, mode: Mode) -> None:
         super().__init__(client, native)
@@ -52,7 +55,7 @@ class AsyncModeLock(AsyncLock):
 
     @property
     def mode(self) -> Mode:
-        """How it will be held."""
+        """The mode in which this lock is acquired."""
         return self._mode
 
     def __repr__(self) -> str:

@@ -1,4 +1,4 @@
-"""A lock that several may hold at a time, for event loops."""
+"""Semaphores for the asyncio client."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["AsyncSemaphore"]
 
 
 class AsyncSemaphore(AsyncLock):
-    """A lock that so many permits may be taken of at a time, as `Semaphore`."""
+    """A lock with a limited number of permits, like `Semaphore`. See `AsyncClient.semaphore`."""
 
     def __init__(self, client: AsyncClient, name: str, limit: int) -> None:
         super().__init__(client, client._native.semaphore(name, limit))
@@ -30,16 +30,21 @@ class AsyncSemaphore(AsyncLock):
 
     @property
     def limit(self) -> int:
-        """How many permits there are in all."""
+        """The total number of permits."""
         return self._limit
 
     @property
     def permits(self) -> int:
-        """The older name of ``limit``."""
+        """Deprecated alias of `limit`."""
         return self._limit
 
     async def inspect(self) -> Inspection:
-        """Shows who holds which slot, as `Semaphore.inspect`."""
+        """Returns the holder of each slot. Changes nothing.
+
+        Raises:
+            InvalidArgumentError: The name or the limit is out of range.
+            ClientClosedError: The client was closed.
+        """
         client = self._client
         bridge = client._ready()
         return Inspection._from_native(await bridge.run(client._native.inspect(self.name, self._limit)))
@@ -55,7 +60,13 @@ class AsyncSemaphore(AsyncLock):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Takes ``permits``, one unless given, all or none; waits for them, as `Semaphore.acquire`."""
+        """Acquires ``permits`` permits (default: 1) together, and returns their guard.
+
+        See `AsyncLock.acquire` for the other arguments and errors.
+
+        Raises:
+            InvalidArgumentError: ``permits`` or the limit is out of range. ``field`` is ``permits``.
+        """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
@@ -74,7 +85,7 @@ class AsyncSemaphore(AsyncLock):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Takes permits if they can be had at once; ``None`` where too few are free or others wait."""
+        """Acquires permits without waiting. Returns ``None`` if too few are free or others wait."""
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(

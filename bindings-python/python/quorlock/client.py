@@ -1,4 +1,4 @@
-"""The client for threads: every call blocks the calling thread, and lets others run."""
+"""The blocking client. Each call blocks its thread and releases the GIL while it waits."""
 
 from __future__ import annotations
 
@@ -42,19 +42,22 @@ R = TypeVar("R")
 
 
 class Client(_Closable):
-    """A client of N independent servers, for threads.
+    """A blocking client that acquires locks on a majority of independent Redis or Valkey servers.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://client-doc"])  # five redis:// URLs in production
-    >>> with client.mutex("invoice:42").using(ttl=5, wait=1) as guard:
-    ...     guard.is_held
-    True
-    >>> client.close()
-    True
+    Share one client between threads. A client that is created before ``fork`` also works in the child,
+    which opens its own connections. A waiting call checks for signals and asynchronous exceptions every
+    50 ms, so ``KeyboardInterrupt`` or a task's time limit cancels the call.
 
-    *Threads*: share one client. *Fork*: a client made before ``fork`` works in the child, with an
-    engine and connections of its own. *Signals*: a call that waits looks every 50 ms for signals and
-    for exceptions raised in its thread; ``KeyboardInterrupt`` or a time limit cancels the call.
+    Durations are in seconds, or a `datetime.timedelta`.
+
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://client-doc"])  # five redis:// URLs in production
+        >>> with client.mutex("invoice:42").using(ttl=5, wait=1) as guard:
+        ...     guard.is_held
+        True
+        >>> client.close()
+        True
     """
 
     def __init__(
@@ -66,19 +69,22 @@ class Client(_Closable):
         allow_on_loop: bool = False,
         **options: Unpack[ClientOptions],
     ) -> None:
-        """Checks the options and begins to connect in the background; nothing here waits.
+        """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: URLs: ``redis://``, ``rediss://``, ``unix://`` or ``memory://name``.
+            nodes: The server URLs: ``redis://``, ``rediss://`` or ``unix://``. ``memory://name`` is for
+                tests, and only locks within one process.
             on_event: Called with every `Event`, on the callback thread.
-            credentials: Asked for `Credentials` with a `CredentialsRequest`, on a thread of its own:
-                for each connection, in time before they run out, and where a server refused the last.
-            allow_on_loop: True lets calls block a running asyncio loop; else they are refused.
+            credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
+                called for each connection, before credentials expire, and after a server rejects them.
+                It runs on a separate thread.
+            allow_on_loop: Whether calls may block a running asyncio event loop. By default, such calls
+                raise `InvalidArgumentError`.
             **options: See `ClientOptions`.
 
         Raises:
-            InvalidArgumentError: An option is wrong; ``field`` names it.
-            ConfigError: A node is wrong; ``field`` names it as ``nodes[i]``.
+            InvalidArgumentError: An option is invalid. ``field`` names the option.
+            ConfigError: A URL is invalid. ``field`` is ``nodes[i]``.
         """
         self._reporter = Reporter(
             callback_of("on_event", on_event), provider_of(credentials, awaits=False)
@@ -92,19 +98,20 @@ class Client(_Closable):
         super().__init__()
 
     def mutex(self, name: str) -> Mutex:
-        """The mutex of this name. No I/O.
+        """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: The name is no text; its bounds are checked by the first call.
+            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return Mutex(self, self._native.mutex(name))
 
     def multi(self, names: Iterable[str]) -> Multi:
-        """The lock of several resources at once: all of them or none. No I/O.
+        """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``names`` are no names; their number is checked by the first call.
+            InvalidArgumentError: ``names`` is not an iterable of strings. The number of names is
+                checked on first use.
         """
         lock = Multi(self, self._native.multi(names))
         warn_of_none(*lock.names)
@@ -113,47 +120,54 @@ class Client(_Closable):
     def semaphore(
         self, name: str, permits: int | None = None, *, limit: int | None = None
     ) -> Semaphore:
-        """The semaphore of this name, of which ``limit`` permits may be taken at a time. No I/O.
+        """Returns the semaphore with this name. Does no I/O.
 
-        The limit may come second without its name. ``permits`` is its older name.
+        Args:
+            name: The semaphore's name.
+            permits: The limit as a positional argument. As a keyword, a deprecated alias of ``limit``.
+            limit: The maximum number of permits that can be held concurrently.
 
         Raises:
-            InvalidArgumentError: An argument has the wrong type; bounds are checked by the first call.
+            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
         """
         warn_of_none(name)
         return Semaphore(self, name, limit_of(permits, limit))
 
     def rwlock(self, name: str) -> RwLock:
-        """The read/write lock of this name: many readers or one writer at a time. No I/O.
+        """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: The name is no text; its bounds are checked by the first call.
+            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return RwLock(self, name)
 
     def once(self, name: str, retention: Span) -> Once:
-        """A job of this name that is to be done once within ``retention``, 1 s to 366 days. No I/O.
+        """Returns a job that runs only once within ``retention``, across all processes. Does no I/O.
 
-        Servers that keep nothing on disk forget what was done when they restart: with those, let the
-        retention pass between two restarts.
+        A server without persistence forgets completed jobs when it restarts. With such servers, wait
+        for ``retention`` between two restarts.
+
+        Args:
+            name: The job's name.
+            retention: How long the nodes remember that the job is done, in seconds: 1 s to 366 days.
 
         Raises:
-            InvalidArgumentError: An argument has the wrong type; bounds are checked by the first call.
+            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
         """
         warn_of_none(name)
         return Once(self, name, retention)
 
     def elect(self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None) -> Election:
-        """Campaigns for the leadership of ``name`` from now on, in the background.
+        """Starts to campaign for leadership in the background, and returns the election.
 
         Args:
-            name: What is led.
-            ttl: How long a leader's lease lives without renewal, which is always done.
-            hold_max: How long a tenure may last, where leaders are to take turns.
+            name: The name that all candidates share.
+            ttl: The TTL of the leader's lease in seconds. The lease is always renewed.
+            hold_max: The maximum length of a leadership term in seconds. Set it to rotate leaders.
 
         Raises:
-            InvalidArgumentError: An argument is wrong; ``field`` names it.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
         """
         warn_of_none(name)
@@ -173,38 +187,37 @@ class Client(_Closable):
         redelivery: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Takes over the lock that ``ticket`` stands for.
+        """Takes over the lock of a ticket from `Guard.detach`, and returns its guard.
 
-        Exactly one of all who try wins; renewal and a new, larger fencing token begin with it.
+        If several callers adopt the same ticket, only one succeeds. Renewal resumes, and the guard has
+        a new, larger fencing token. Durations are in seconds.
 
         Args:
-            ticket: As it came with the job.
-            wait: How long to wait at most, where several adopt it at once or it is locked afresh.
-            timeout: The older name of ``wait``.
-            ttl: How long the lease lives without renewal, from now on. The ticket's own was how long
-                the lock may wait for this call.
-            renew: Whether it is renewed in the background.
-            hold_max: How long it may be held in all.
-            relock: Where the ticket has run out, takes its lock afresh, waiting for it as ``acquire``
-                does. The ticket is used up with that work all the same, so that a job that is
-                delivered once more is not done twice.
-            redelivery: How long the job's queue may take to deliver it again, as after SQS's visibility
-                timeout: the nodes remember for so much longer than the client's ``ticket_retention``
-                that its work is done. At most 366 days.
-            on_lost: Called with the guard if the lease is lost.
+            ticket: The ticket that came with the job.
+            wait: The maximum time to wait for a concurrent adoption, or for the lock with ``relock``.
+            timeout: Deprecated alias of ``wait``.
+            ttl: How long the lease lasts without renewal. This is independent of the ticket's TTL.
+            renew: Whether the lease is renewed in the background.
+            hold_max: The maximum total time for which the lock is held.
+            relock: Whether to acquire the lock again if the ticket has expired. Completing the work
+                still consumes the ticket, so a redelivered job does not run twice.
+            redelivery: The time that the queue may take to redeliver the job, such as the visibility
+                timeout of SQS. The nodes remember the consumed ticket for this time plus the client's
+                ``ticket_retention``. At most 366 days.
+            on_lost: Called with the guard if the lock is lost.
 
         Raises:
-            NotHeldError: The ticket is used up, in use, or has run out; the message tells which.
-            QuorumUnavailableError: Too few nodes answered.
-            LockContendedError: Several adopt it at once, and none won in time.
-            InvalidArgumentError: An argument is wrong; ``field`` names it.
+            NotHeldError: The ticket is consumed, in use or expired. See the error's ``ticket_state``.
+            QuorumUnavailableError: Too few nodes responded.
+            LockContendedError: Several callers adopted the ticket concurrently, and none won in time.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
         """
-        right = ticket_of(ticket)
+        native_ticket = ticket_of(ticket)
         callback_of("on_lost", on_lost)
         native = self._run(
             self._native.adopt,
-            right,
+            native_ticket,
             wait=wait,
             timeout=timeout,
             ttl=ttl,
@@ -216,21 +229,21 @@ class Client(_Closable):
         return Guard(self, native, on_lost)
 
     def inspect(self, name: str) -> Inspection:
-        """Shows, node by node, who holds ``name``, as a mutex or as a read/write lock: read-only.
+        """Returns the holders of a mutex or read/write lock on each node. Changes nothing.
 
-        A node that does not answer is part of the result. Of a semaphore, `Semaphore.inspect` shows it.
+        An unreachable node is reported in the result. For a semaphore, use `Semaphore.inspect`.
 
         Raises:
-            InvalidArgumentError: The name is out of bounds.
+            InvalidArgumentError: The name is empty or too long.
             ClientClosedError: The client was closed.
         """
         return Inspection._from_native(self._run(self._native.inspect, name))
 
     def health(self) -> Health:
-        """Checks the nodes before they are relied on.
+        """Checks whether the nodes are suitable for locking, and returns a report.
 
-        Looks at reach, role, version, persistence, eviction, and for one server listed twice.
-        Whatever is wrong with the nodes is part of the report.
+        Checks each node's reachability, role, version, persistence and eviction policy, and whether a
+        server is listed twice. Problems are reported in the result and are not raised.
 
         Raises:
             ClientClosedError: The client was closed.
@@ -245,54 +258,59 @@ class Client(_Closable):
         return Stats._from_native(self._native.stats())
 
     def admit(self, node: str) -> None:
-        """Lets a node vote that is kept from voting because it came back without its data.
+        """Lets a node vote immediately after it has restarted without its data.
 
-        The operator's override of the restart guard. Only where no lease from before the restart can
-        be valid any more, or none matters: a lease that the node forgot may get a second holder.
+        This overrides the restart guard, which excludes such a node until the leases that it forgot
+        have expired. If one of those leases is still valid, its lock can get a second holder.
 
         Args:
-            node: One of this client's nodes, as `health` names them.
+            node: One of this client's nodes, as `health` reports it.
 
         Raises:
-            InvalidArgumentError: It is none of them, or none is kept from voting (``restart_guard``).
-            QuorumUnavailableError: It does not answer.
+            InvalidArgumentError: The node is not one of this client's, or ``restart_guard`` is off.
+            QuorumUnavailableError: The node did not respond.
             ClientClosedError: The client was closed.
         """
         self._run(self._native.admit, node)
 
     def change_nodes(self, nodes: Iterable[str], *, wait: Span | None = None) -> None:
-        """Goes on to another list of nodes, while locks are held and waited for.
+        """Adds or removes one node while locks are in use.
 
-        The new list has one node more or one less than before, in any order. This returns once every
-        lock of this client stands on it. **Only when it has returned in every process may any of them
-        take the next step**: a lock could have two holders otherwise.
+        Returns when every lock of this client is confirmed by the new list. **Wait until this call has
+        returned in every process before you make the next change.** Otherwise a lock can have two
+        holders.
 
-        A node that is added has no vote for the longest ttl in use, as after a restart. The client
-        goes on with its old list until then. ``docs/operations.md`` shows the steps for a fleet.
-
-        >>> client = Client(["memory://change-a", "memory://change-b"])
-        >>> with client.mutex("invoice:42"):
-        ...     client.change_nodes(["memory://change-b"])
+        An added node cannot vote until the largest TTL in use has passed. The client uses the old list
+        until then. ``docs/operations.md`` describes the procedure for a fleet.
 
         Args:
-            nodes: The whole new list, as the constructor takes it. The list that the client has
-                already is no error: this returns once every lock stands on it.
-            wait: How long to wait at most; the client's own ``wait`` by default.
+            nodes: The complete new list of URLs, in any order. If it equals the current list, the call
+                only waits until every lock is confirmed.
+            wait: The maximum time to wait in seconds. Default: the client's ``wait``.
 
         Raises:
-            ConfigError: The list is wrong, or differs by more than one node, or another change is under
-                way. Nothing was sent.
-            QuorumUnavailableError: The new list cannot serve in time. The client keeps the old one.
-            LockTimeoutError: The new list is in use, and some locks do not stand on it yet: call this
-                again with the same list.
+            ConfigError: The list is invalid or differs by more than one node, or another change is in
+                progress. Nothing was sent.
+            QuorumUnavailableError: The new list had no quorum in time. The client keeps the old list.
+            LockTimeoutError: The new list is in use, but has not confirmed all locks yet. Call this
+                method again with the same list.
             ClientClosedError: The client was closed.
+
+        Examples:
+            >>> client = Client(["memory://change-a", "memory://change-b"])
+            >>> with client.mutex("invoice:42"):
+            ...     client.change_nodes(["memory://change-b"])
         """
         self._run(self._native.change_nodes, nodes, wait)
 
     def close(self, timeout: Span = 5.0) -> bool:
-        """Closes: later calls fail, and every lock of this client is released.
+        """Releases every lock of this client and closes it. Later calls raise `ClientClosedError`.
 
-        What is under way may finish within ``timeout``; true where all of it did.
+        Args:
+            timeout: The maximum time in seconds to wait for operations in progress.
+
+        Returns:
+            ``True`` if all operations finished in time.
         """
         drained: bool = self._run(self._native.close, timeout)
         return drained
@@ -342,51 +360,52 @@ class Client(_Closable):
     ) -> Callable[[Callable[P, R]], Callable[P, R | None]]:
         """Decorates a function or method so that it runs under a lock.
 
-        >>> client = Client(["memory://locked-doc"])
-        >>> @client.locked("invoice:{invoice_id}", wait=5)
-        ... def charge(invoice_id: int, amount: float = 1.0) -> bool:
-        ...     return Guard.current().is_held
-        >>> charge(42)
-        True
-        >>> @client.locked(client.rwlock("catalogue").read())
-        ... def show() -> str | None:
-        ...     return Guard.current().mode
-        >>> show()
-        'read'
-        >>> @client.locked("nightly", when_held="skip")
-        ... def nightly() -> str:
-        ...     return "done here"
-        >>> with client.mutex("nightly"):
-        ...     print(nightly())
-        None
-
-        Put it right above the function, below every decorator that registers it (a task, a route, a
-        scheduler's job): what is registered is what runs. Inside, `Guard.current` gives the guard.
-        Where the lock was lost while the function ran, the call raises `LeaseLostError` instead of
-        returning. A future that it returns keeps the lock until it is done.
+        Put this decorator directly above the function, below any decorator that registers the function
+        as a task, route or scheduled job. Inside the function, `Guard.current` returns the guard. If
+        the lock is lost while the function runs, the call raises `LeaseLostError` instead of returning.
 
         Args:
-            key: What to lock: the mutex of a name, which is a ``str.format`` template over the
-                function's arguments, defaults and ``self`` included; or any lock of this client; or a
-                callable that is given the same arguments and returns a name or a lock.
-            when_held: What to do where somebody else has the lock: ``"wait"`` for it, ``"fail"`` at
-                once with `LockContendedError`, or ``"skip"`` the call, which returns ``None``. To skip
-                keeps runs apart and does not make them one: what is to be done once is for `once`.
-            wait: How long to wait, as for `Lock.acquire`; also before the call fails or is skipped.
-            timeout: The older name of ``wait``.
-            ttl: How long the lease lives without renewal.
-            renew: Whether it is renewed.
-            hold_max: How long it may be held in all.
+            key: The lock to acquire. A string is a ``str.format`` template for a mutex name, and can
+                use all of the function's arguments, including defaults and ``self``. You can also pass
+                a lock of this client, or a callable that takes the same arguments as the function and
+                returns a name or a lock.
+            when_held: What a call does if the lock is held. ``"wait"`` waits, ``"fail"`` raises
+                `LockContendedError`, and ``"skip"`` returns ``None``. Skipping only prevents overlap.
+                To run a job only once, use `once`.
+            wait: The maximum time to wait in seconds. Default: the client's ``wait``, or 0 with
+                ``"fail"`` and ``"skip"``.
+            timeout: Deprecated alias of ``wait``.
+            ttl: How long the lease lasts without renewal, in seconds.
+            renew: Whether the lease is renewed in the background.
+            hold_max: The maximum total time for which the lock is held, in seconds.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether unfinished work in the result, such as a future or a generator,
                 keeps the lock. See docs/return-values.md.
 
         Raises:
-            InvalidArgumentError: The key names no argument, or what is decorated would run without the
-                lock: a coroutine function (use `AsyncClient`), a generator, whose body runs after the
-                call, or a task that workers call without it. From a call: what the key names is missing
-                or has no text that is the same in each process, or an enclosing call already holds
-                the lock.
+            InvalidArgumentError: When decorating, if the key uses an unknown parameter, or the function
+                is a coroutine function, a generator function or already a task. When calling, if a
+                value in the key is missing or would differ between processes, or an enclosing call
+                already holds the lock.
+
+        Examples:
+            >>> client = Client(["memory://locked-doc"])
+            >>> @client.locked("invoice:{invoice_id}", wait=5)
+            ... def charge(invoice_id: int, amount: float = 1.0) -> bool:
+            ...     return Guard.current().is_held
+            >>> charge(42)
+            True
+            >>> @client.locked(client.rwlock("catalogue").read())
+            ... def show() -> str | None:
+            ...     return Guard.current().mode
+            >>> show()
+            'read'
+            >>> @client.locked("nightly", when_held="skip")
+            ... def nightly() -> str:
+            ...     return "done here"
+            >>> with client.mutex("nightly"):
+            ...     print(nightly())
+            None
         """
         options = {
             "wait": wait,
@@ -400,23 +419,23 @@ class Client(_Closable):
         return locking.checked(sys._getframe(1)).function
 
     def _ready(self) -> None:
-        """What every call that waits does first."""
+        """Prepares a blocking call: rejects an event loop's thread, and reattaches after a fork."""
         if not self._allow_on_loop and asyncio._get_running_loop() is not None:
             raise InvalidArgumentError(
-                "a blocking call would stop the asyncio loop that runs on this thread; "
-                "use AsyncClient there, or run the call in a thread; "
-                "where it may stop, as in a notebook, make the client with allow_on_loop=True"
+                "this blocking call would stall the asyncio event loop on this thread. "
+                "Use AsyncClient, or run the call in another thread. "
+                "If blocking is acceptable, as in a notebook, pass allow_on_loop=True to Client"
             )
-        ours = inbox()
-        if self._inbox is not ours:
-            self._inbox = ours
-            self._native.attach(ours.bridge)
+        current = inbox()
+        if self._inbox is not current:
+            self._inbox = current
+            self._native.attach(current.bridge)
         if self._reporter.on_event is not None or self._reporter.asks:
             self._inbox.start()
         self._reporter.follow(self._native)
 
     def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:
-        """What the call that ``begin`` begins ends with."""
+        """Starts an engine call with ``begin``, and blocks until it has a result."""
         self._ready()
         call = begin(*arguments, **options)
         until = until_readable()
@@ -434,7 +453,7 @@ class Client(_Closable):
         return value
 
     def _hearing(self) -> NativeBridge:
-        """Where losses are told at once: callbacks wait for nobody's call."""
+        """Starts the callback thread, so that losses are reported promptly. Returns its bridge."""
         self._inbox.start()
         return self._inbox.bridge
 

@@ -1,4 +1,4 @@
-"""Credentials that change while a client works, and the function that is asked for them."""
+"""Rotating credentials: the types for a client's ``credentials`` function, and its caller."""
 
 from __future__ import annotations
 
@@ -28,29 +28,29 @@ logger = logging.getLogger("quorlock")
 
 @dataclass(frozen=True)
 class CredentialsRequest:
-    """Which connection credentials are asked for."""
+    """The argument of a client's ``credentials`` function."""
 
     node: str
-    """The node's address without user and password; in a cluster that of the server."""
+    """The node's address, without user and password. In a cluster, the address of the server."""
     was_refused: bool
-    """True where the server refused the last ones: what is kept somewhere is not good any more."""
+    """Whether the server rejected the previous credentials. If so, do not return cached ones."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Credentials:
-    """What a server is logged in to with. Its ``repr`` shows nothing of it."""
+    """The result of a client's ``credentials`` function. Its ``repr`` contains no secrets."""
 
     password: str | None = field(default=None, repr=False)
-    """The password, or the token that stands for one."""
+    """The password or access token."""
     user: str | None = field(default=None, repr=False)
-    """The user, where it is not the URL's."""
+    """The user name. Default: the user in the node's URL."""
     valid_for: float | timedelta | None = None
-    """For how long they are good from now on: in time before, new ones are asked for, and the
-    connection goes on with them."""
+    """Seconds until the credentials expire. The client requests new credentials before then, and
+    reauthenticates the connection."""
     cert_pem: str | None = field(default=None, repr=False)
-    """A certificate to show to the server, in PEM. Needs ``key_pem``."""
+    """A TLS client certificate in PEM format. Requires ``key_pem``."""
     key_pem: str | None = field(default=None, repr=False)
-    """The private key of ``cert_pem``, in PEM."""
+    """The private key of ``cert_pem`` in PEM format."""
 
 
 CredentialsProvider: TypeAlias = Callable[[CredentialsRequest], Credentials]
@@ -58,17 +58,18 @@ AsyncCredentialsProvider: TypeAlias = Callable[
     [CredentialsRequest], Credentials | Awaitable[Credentials]
 ]
 
-# How often the same failure is logged: credentials are asked for again and again.
+# The minimum interval between two logs of the same failure. Every reconnect repeats the request.
 _LOG_AGAIN_SECONDS = 60.0
 
-# Tasks that nobody else keeps.
+# Strong references to running tasks. The event loop only keeps weak ones.
 _asking: set[asyncio.Task[None]] = set()
 
 
 class Asker:
-    """Asks the function of one client for credentials.
+    """Calls one client's ``credentials`` function for the engine.
 
-    Where that fails the connection is tried again; why is logged, and what calls fail with.
+    If the function fails, the engine retries the connection. The reason is logged, and appears in the
+    errors of calls that need the node.
     """
 
     def __init__(self, provider: AsyncCredentialsProvider) -> None:
@@ -77,10 +78,10 @@ class Asker:
         self._lock = threading.Lock()
 
     def answer(self, asked: NativeAsked) -> None:
-        """Has ``asked`` get what the function gives.
+        """Starts to call the function, and replies to the request with its result.
 
-        A coroutine function runs on the running loop, a plain one on a thread of its own, so that
-        whatever takes long there holds up nobody else.
+        A coroutine function runs on the current event loop. Any other function runs on a new thread, so
+        that a slow function does not delay callbacks.
         """
         if inspect.iscoroutinefunction(self._provider):
             task = asyncio.get_running_loop().create_task(self._awaited(asked))
@@ -108,7 +109,7 @@ class Asker:
             why = _in_words(error)
             asked.fail(why)
             if self._is_news(why):
-                logger.error("no credentials for %s: %s", asked.node, why)
+                logger.error("could not get credentials for %s: %s", asked.node, why)
         finally:
             asked.refuse()
 
@@ -122,35 +123,35 @@ class Asker:
 
 
 class _Unfit(Exception):
-    """What the function gave is wrong, as the message says in words of this package."""
+    """The function's result is invalid. The message contains no secrets."""
 
 
 def _give(asked: NativeAsked, found: object) -> None:
     if not isinstance(found, Credentials):
-        raise _Unfit(f"the function must give Credentials, gave {type(found).__name__}")
+        raise _Unfit(f"the function must return Credentials, but returned {type(found).__name__}")
     certificate = None
     if found.cert_pem is not None or found.key_pem is not None:
         certificate = (found.cert_pem or "", found.key_pem or "")
     try:
         asked.give(found.user, found.password, found.valid_for, certificate)
     except InvalidArgumentError as error:
-        raise _Unfit(f"the function gave wrong Credentials: {error}") from None
+        raise _Unfit(f"the function returned invalid Credentials: {error}") from None
 
 
 def _in_words(error: Exception) -> str:
-    """What went wrong, without the text of others: it may hold what the function was about to give."""
+    """Describes a failure. Omits the message of a user's exception, which may contain a secret."""
     if isinstance(error, _Unfit):
         return str(error)
     if isinstance(error, TypeError) and str(error).startswith("Credentials.__init__()"):
-        # Python's own words, which name the argument.
+        # Python's own message only names the argument.
         return str(error)
     return f"the function failed with {type(error).__name__}"
 
 
 def provider_of(provider: Any, *, awaits: bool) -> Any:
-    """The function given as ``credentials``, if this client can call it."""
+    """Validates and returns the ``credentials`` argument. ``awaits`` is true for `AsyncClient`."""
     if provider is not None and not callable(provider):
         raise invalid("credentials", f"must be callable, is a {type(provider).__name__}")
     if not awaits and inspect.iscoroutinefunction(provider):
-        raise invalid("credentials", "must be a plain function here; AsyncClient takes this one")
+        raise invalid("credentials", "is a coroutine function. Use a plain function, or AsyncClient")
     return provider

@@ -1,4 +1,4 @@
-"""A leader for as long as it lives, for threads."""
+"""Leader election for the blocking client."""
 
 from __future__ import annotations
 
@@ -25,32 +25,32 @@ __all__ = ["Election"]
 
 
 class Candidacy:
-    """What elections of threads and of event loops have in common: all that is local."""
+    """The members that `Election` and `AsyncElection` share. None of them does I/O."""
 
     def __init__(self, native: NativeElection) -> None:
         self._native = native
 
     @property
     def name(self) -> str:
-        """The name that is led."""
+        """The name that all candidates share."""
         return self._native.name
 
     @property
     def is_leader(self) -> bool:
-        """True where this candidate leads at this moment. Local; true also after a pause."""
+        """Whether this candidate is the leader now. Does no I/O, and is accurate even after a pause."""
         return self._native.is_leader()
 
     @property
     def fencing_token(self) -> int | None:
-        """The present tenure's fencing token, larger than every earlier one's. Local.
+        """The fencing token of the current leadership term, which is larger than all earlier ones.
 
-        ``None`` where this candidate does not lead, or tokens are not to be had.
+        ``None`` if this candidate is not the leader, or fencing is unavailable. Does no I/O.
         """
         return self._native.fencing_token()
 
     @property
     def trouble(self) -> QuorlockError | None:
-        """Why it could not be elected lately, if so: servers out of reach, say. It goes on. Local."""
+        """The error that recently prevented an election, or ``None``. The campaign continues anyway."""
         return cast("QuorlockError | None", self._native.trouble())
 
     def __repr__(self) -> str:
@@ -59,23 +59,26 @@ class Candidacy:
 
 
 class Election(Candidacy):
-    """A candidate for the leadership of one name, from `Client.elect`.
+    """A candidate in a leader election. Create it with `Client.elect`.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://elect-doc"])
-    >>> with client.elect("scheduler") as election:
-    ...     tenure = election.wait_until_leader(wait=5)
-    ...     election.is_leader, tenure.is_held
-    (True, True)
-    >>> tenure.is_held
-    False
-    >>> client.close()
-    True
+    The candidate campaigns in the background, and campaigns again if it loses leadership. The leader
+    holds the mutex of the election's name. It steps down immediately on `resign`, at the end of a
+    ``with`` block, when it is garbage-collected, or when the client closes.
 
-    It campaigns in the background, holds the mutex of that name for as long as this object lives,
-    and campaigns again where it was lost. `resign`, the end of a ``with`` block, being
-    garbage-collected and closing the client hand over at once. No limit of ordinary locks ends a
-    tenure; ``hold_max`` does, where leaders are to take turns. *Fork*: inert in a forked child.
+    The client's limits for ordinary locks do not end a leadership term. Only the ``hold_max`` argument
+    of `Client.elect` does. In a forked child, the election is inactive.
+
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://elect-doc"])
+        >>> with client.elect("scheduler") as election:
+        ...     term = election.wait_until_leader(wait=5)
+        ...     election.is_leader, term.is_held
+        (True, True)
+        >>> term.is_held
+        False
+        >>> client.close()
+        True
     """
 
     def __init__(self, client: Client, native: NativeElection) -> None:
@@ -88,19 +91,19 @@ class Election(Candidacy):
         *,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Waits until this candidate leads, and gives a guard of the tenure.
+        """Waits until this candidate is the leader, and returns a guard for the leadership term.
 
-        The guard hears of the tenure's end and has its fencing token; releasing it does not end the
-        tenure, and it cannot be handed over.
+        The guard has the term's fencing token, and is lost when the term ends. Releasing the guard does
+        not end the term. The guard cannot be detached.
 
         Args:
-            wait: How long to wait at most; for as long as it takes unless given.
-            on_lost: Called once with the guard when the tenure ends, on the callback thread.
+            wait: The maximum time to wait in seconds. Default: no limit.
+            on_lost: Called once with the guard when the term ends, on the callback thread.
 
         Raises:
-            LockTimeoutError: Not elected in that time.
-            NotHeldError: It was resigned.
-            InvalidArgumentError: An argument is wrong; ``field`` names it.
+            LockTimeoutError: The candidate was not elected within ``wait``.
+            NotHeldError: The candidate has resigned.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
             ForkedProcessError: This is a forked child.
         """
@@ -112,7 +115,7 @@ class Election(Candidacy):
         *,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """The older name of `wait_until_leader`, whose ``wait`` is ``timeout`` here."""
+        """Deprecated alias of `wait_until_leader`, with ``timeout`` instead of ``wait``."""
         return self._led(self._native.won, timeout, on_lost)
 
     def _led(
@@ -121,7 +124,7 @@ class Election(Candidacy):
         limit: Span | None,
         on_lost: Callable[[Guard], object] | None,
     ) -> Guard:
-        """The guard of the tenure that the call which ``begin`` begins waits for."""
+        """Waits for leadership with the engine call ``begin``, and returns the term's guard."""
         callback_of("on_lost", on_lost)
         native = self._client._run(begin, limit)
         guard = Guard(self._client, native, on_lost)
@@ -129,18 +132,18 @@ class Election(Candidacy):
         return guard
 
     def leader(self) -> str | None:
-        """Who leads, as ``host/pid/language/text``; ``None`` where nobody does.
+        """Returns the leader as ``host/pid/language/text``, or ``None`` if there is no leader.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
+            QuorumUnavailableError: Too few nodes responded.
             ClientClosedError: The client was closed.
         """
         return cast("str | None", self._client._run(self._native.leader))
 
     def resign(self) -> Released:
-        """Stops being a candidate, and hands over at once where this one leads.
+        """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        Where there was nothing to give back the result is ``already_expired``.
+        If it is not the leader, the result's status is ``already_expired``.
 
         Raises:
             ForkedProcessError: This is a forked child.

@@ -1,4 +1,4 @@
-"""The guard of a thread: a held lock, and the only thing here that has state."""
+"""The guard of the blocking client, which represents a held lock."""
 
 from __future__ import annotations
 
@@ -29,41 +29,40 @@ if TYPE_CHECKING:
 
 __all__ = ["Guard", "LostEvent"]
 
-# How often a greenlet looks whether a lock was lost. A thread is woken.
+# The interval at which a greenlet polls for a lost lock. A thread is woken instead.
 _LOOK_SECONDS = 0.05
 
 
 class Guard(Holding):
     """A held lock.
 
-    The engine renews it in the background until it is released, handed over, lost, or held for
-    ``hold_max``; that goes on while this thread works, sleeps or holds the GIL. A guard that nobody
-    keeps gives its lock back in the background, with a warning in the log and a ``ResourceWarning``.
+    The lock is renewed in the background until it is released, detached, lost, or has been held for
+    ``hold_max``. Renewal continues while this thread computes, sleeps or holds the GIL.
 
-    *Threads*: all methods may be called from any thread. *Fork*: in a forked child the guard is
-    inert: not held there, and it neither extends nor releases what the parent holds.
+    A ``with`` block releases the lock when it ends. If the lock was lost and the block raised no other
+    exception, the block raises `LeaseLostError`. A guard that is garbage-collected releases its lock in
+    the background, logs a warning and emits a `ResourceWarning`.
 
-    As a context manager it releases at the end, and raises `LeaseLostError` there if the lock was
-    lost while the block ran without another exception.
+    All methods are thread-safe. In a forked child, the guard is not held, and never renews or releases
+    the parent's lock.
     """
 
     _client: Client
 
     @property
     def lost(self) -> LostEvent:
-        """The loss of this lock, to be asked for or waited for."""
+        """An event that is set when the lock is lost. You can check it or wait for it."""
         return LostEvent(self)
 
     def reenter(self) -> Guard:
-        """One more guard of the same lock, for the same owner. Local.
+        """Returns another guard for the same lock, for nested use. Does no I/O.
 
-        A part of the work that locks for itself gets it from whoever has the lock already. Each
-        guard is released by itself; the lock is given back with the last one, whose release says
-        whether the work is done. An inner release is ``still_held``. A loss reaches all.
+        Release each guard separately. Only the last release frees the lock, and decides whether the
+        work counts as done. Earlier releases return ``still_held``. A loss affects all guards.
 
         Raises:
-            LeaseLostError: It was lost.
-            NotHeldError: This guard was released, or the lock was handed over.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
         inner = Guard(self._client, self._native.reenter())
@@ -71,107 +70,110 @@ class Guard(Holding):
         return inner
 
     def upgrade(self, timeout: Span | None = None, *, wait: Span | None = None) -> None:
-        """Makes this guard of a read/write lock a writer's, with a new, larger fencing token.
+        """Upgrades a read/write lock to write mode, with a new, larger fencing token.
 
-        An upgradeable guard waits until the readers have left; no new one comes in meanwhile. A
-        reader's is tried once, whatever the wait: two that waited would wait for each other. On an
-        error, and where it is interrupted, the guard holds the lock as it did before; `mode` tells
-        where it was interrupted in the very moment in which it became a writer's.
+        An upgradeable guard blocks new readers and waits for the current ones. A read guard makes one
+        attempt regardless of ``wait``, because two waiting readers would deadlock.
+
+        After an error, the guard keeps its previous mode. If the call is interrupted, the upgrade may
+        have just completed, so check `mode`.
 
         Args:
-            timeout: The older name of ``wait``.
-            wait: How long to wait at most; zero means one try.
+            timeout: Deprecated alias of ``wait``.
+            wait: The maximum time to wait in seconds. Zero makes one attempt.
 
         Raises:
-            LockTimeoutError: Others were reading for all the wait.
-            LockContendedError: Others are reading, and the wait is zero.
-            QuorumUnavailableError: Too few nodes answered.
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over.
-            InvalidArgumentError: It is no read/write lock, or was re-entered: ``field`` is ``guard``.
+            LockTimeoutError: Other readers still held the lock after ``wait``.
+            LockContendedError: Other readers hold the lock, and the call made only one attempt.
+            QuorumUnavailableError: Too few nodes responded.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.upgrade, wait=wait, timeout=timeout)
 
     def downgrade(self) -> None:
-        """Makes this guard of a read/write lock a reader's: other readers may come in. At once.
+        """Downgrades a read/write lock to read mode, which admits other readers. Does not wait for them.
 
         Raises:
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over.
-            InvalidArgumentError: It is no read/write lock, or was re-entered: ``field`` is ``guard``.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was released or detached.
+            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.downgrade)
 
     def release(self) -> Released:
-        """Gives the lock back: on every node, in one round, within one node timeout.
+        """Releases the lock on all nodes, and returns the outcome within one node timeout.
 
-        It may be called again, and tells the same each time. Interrupted, the release still goes on.
-        That the lease had expired, or that too few nodes answered, is a result and not an error.
+        An expired lease or a missing quorum is reported in the result and is not raised. Repeated calls
+        return the same result. If the call is interrupted, the release continues in the background.
 
         Raises:
-            NotHeldError: The lock was handed over.
+            NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
         return Released._from_native(self._run(self._native.release))
 
     def complete(self) -> None:
-        """Gives the lock back, and makes sure that it counts, as a job that is done once wants to know.
+        """Releases the lock, and raises unless a quorum confirms the release.
+
+        Use this method instead of `release` if you must know that a job was recorded as done.
 
         Raises:
-            LeaseLostError: The lease was gone before.
-            QuorumUnavailableError: Too few nodes confirmed in time; they are being told further.
-            NotHeldError: The lock was handed over.
+            LeaseLostError: The lock was lost before the release.
+            QuorumUnavailableError: Too few nodes confirmed in time. The release is still being retried.
+            NotHeldError: The guard was detached.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.complete)
 
     def abandon(self) -> None:
-        """Gives the lock back without saying that the work is done: in one round, as `release` does.
+        """Releases the lock without marking the work as done.
 
-        For work that failed: a ticket that the lock came by is not used up, so that a redelivery of
-        the job may go on. A ``with`` block that ends by an exception does this.
-        Does nothing once the lock is released or handed over, and in a forked child.
+        Use this method after a failure. An adopted ticket is not consumed, so a redelivered job can
+        run. A ``with`` block that raises an exception calls this method. It does nothing if the guard
+        was released or detached, or in a forked child.
         """
         self._fail_kept_work()
         try:
             self._run(self._native.abandon)
         except QuorlockError:
-            # This thread must not wait, as that of a running event loop: it goes on in the background.
+            # This thread cannot block, for example because it runs an event loop. Do not wait.
             self._native.abandon()
 
     def extend(self, ttl: Span | None = None) -> None:
-        """Renews the lock now, beside the background renewal.
+        """Renews the lock now, in addition to the background renewal.
 
         Args:
-            ttl: How long it lives without renewal from now on, be that longer or shorter than before;
-                the background renewal goes by it. Unchanged unless given. ``hold_max`` stays as it is.
+            ttl: The new TTL in seconds, which can be longer or shorter than before. Later renewals also
+                use it. Default: the current TTL. ``hold_max`` does not change.
 
         Raises:
-            InvalidArgumentError: The ttl is out of bounds.
-            LeaseLostError: It is lost.
-            QuorumUnavailableError: Too few nodes confirmed in time; the old validity stands.
-            NotHeldError: It was released or handed over.
+            InvalidArgumentError: ``ttl`` is out of range.
+            LeaseLostError: The lock was lost.
+            QuorumUnavailableError: Too few nodes confirmed in time. The previous expiry still applies.
+            NotHeldError: The guard was released or detached.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.extend, ttl)
 
     def detach(self, ttl: Span | None = None) -> Ticket:
-        """Hands the lock over: this guard ends, and whoever adopts the ticket goes on with it.
+        """Converts the guard into a ticket, with which another process can take over the lock.
 
-        The lease is renewed once on all nodes, so that the ticket is good from now; nothing renews
-        it until it is adopted. Interrupted, the lock may be left to its ttl.
+        Pass the ticket to `Client.adopt`. The lease is renewed once for ``ttl``, and not again until
+        the ticket is adopted. If the call is interrupted, the lock may stay held until it expires.
 
         Args:
-            ttl: How long the ticket is good: how long the job may stay in its queue. Never less than
-                the lease's own ttl, which is the default.
+            ttl: How long the ticket is valid, in seconds. Cover the job's time in its queue. The
+                default and the minimum is the lease's TTL.
 
         Raises:
-            InvalidArgumentError: The ttl is out of bounds.
-            LeaseLostError: It is lost.
-            NotHeldError: It was released or handed over before.
-            QuorumUnavailableError: Too few nodes confirmed; this guard still holds the lock.
+            InvalidArgumentError: ``ttl`` is out of range.
+            LeaseLostError: The lock was lost.
+            NotHeldError: The guard was already released or detached.
+            QuorumUnavailableError: Too few nodes confirmed. This guard still holds the lock.
             ForkedProcessError: This is a forked child.
         """
         ticket = Ticket(self._run(self._native.detach, ttl))
@@ -195,45 +197,46 @@ class Guard(Holding):
         if self._is_detached or self._defer_exit(error):
             return
         if error is not None or self.loss is not None:
-            # Whoever hears an error takes the work as not done: so must the ticket the lock came by.
+            # The caller gets an exception and treats the work as failed, so do not consume a ticket.
             self.abandon()
             if error is None:
                 raise lost_in_block(self)
             return
-        # A forked child that leaves the block releases nothing, and that is no error of the block.
+        # A forked child can leave the block without an error. It releases nothing.
         native = self._native
         with contextlib.suppress(ForkedProcessError):
             self._run(native.complete if native.is_once else native.release)
 
 
 class LostEvent:
-    """The loss of a lock, for threads."""
+    """An event that is set when a lock is lost. Get it from `Guard.lost`."""
 
     def __init__(self, guard: Guard) -> None:
         self._guard = guard
 
     def is_set(self) -> bool:
-        """True where the lock was lost. Local."""
+        """Returns whether the lock was lost. Does no I/O."""
         return self._guard.loss is not None
 
     @property
     def reason(self) -> LossReason | None:
-        """Why it was lost, or ``None``."""
+        """The reason why the lock was lost, or ``None``."""
         return self._guard.loss
 
     def wait(self, timeout: Span | None = None) -> bool:
-        """Blocks until the lock is lost: true.
+        """Waits until the lock is lost, for at most ``timeout`` seconds. Default: no limit.
 
-        False where it was released or handed over instead, or ``timeout`` passed first.
+        Returns:
+            ``True`` if the lock was lost. ``False`` on timeout, or if it was released or detached.
         """
         self._guard._client._ready()
         limit = math.inf if timeout is None else seconds_of("timeout", timeout)
-        by = time.monotonic() + limit
+        deadline = time.monotonic() + limit
         is_greenlet = until_readable() is not None
         while not self._guard._native.wait_over(
-            0.0 if is_greenlet else max(0.0, by - time.monotonic())
+            0.0 if is_greenlet else max(0.0, deadline - time.monotonic())
         ):
-            if time.monotonic() >= by:
+            if time.monotonic() >= deadline:
                 break
             if is_greenlet:
                 time.sleep(_LOOK_SECONDS)
@@ -244,7 +247,7 @@ class LostEvent:
 
 
 def lost_in_block(guard: Holding) -> LeaseLostError:
-    """The error for a block that ran on though its lock was lost."""
+    """Returns the error for a ``with`` block whose lock was lost before the block ended."""
     message = f"the lock was lost while the block ran: {guard.loss}"
     outcomes: tuple[NodeOutcome, ...] = ()
     try:

@@ -1,4 +1,4 @@
-"""Locks for threads: what all of them can do, and those that one holder has at a time."""
+"""The base class of the blocking client's locks, and the exclusive locks `Mutex` and `Multi`."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ __all__ = ["Lock", "Multi", "Mutex"]
 
 
 class Lock(Described):
-    """What can be taken: a `Mutex`, `Multi` or `Semaphore`, or a read/write lock as a `ModeLock`.
+    """The base class of `Mutex`, `Multi`, `Semaphore` and `ModeLock`.
 
-    Making one does no I/O: make it where you need it, or keep it and share it between threads.
-    ``with lock as guard:`` takes it with the client's own options; `using` sets others.
+    Creating a lock does no I/O. Create it when you need it, or share it between threads.
+    ``with lock as guard:`` acquires it with the client's options. To override them, call `using`.
     """
 
     _client: Client
@@ -43,24 +43,25 @@ class Lock(Described):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Takes the lock, waiting for it: first in, first out over all processes.
+        """Acquires the lock and returns its guard. Waiters are served in order, across all processes.
 
-        Interrupted at any point, it leaves nothing behind. ``None`` is the client's own option.
+        Options that are ``None`` default to the client's. The call can be interrupted at any point
+        without leaking the lock.
 
         Args:
-            wait: How long to wait at most; zero means one try.
-            timeout: The older name of ``wait``.
-            ttl: How long the lease lives without renewal: 10 ms to 24 h.
+            wait: The maximum time to wait in seconds. Zero makes one attempt.
+            timeout: Deprecated alias of ``wait``.
+            ttl: How long the lease lasts without renewal, in seconds: 10 ms to 24 h.
             renew: Whether the lease is renewed in the background until it is released.
-            hold_max: How long it may be held in all; renewal stops there and the lease is lost.
+            hold_max: The maximum total time to hold the lock, in seconds. After that, it is lost.
             on_lost: Called once with the guard if the lock is lost, on the callback thread.
 
         Raises:
-            LockTimeoutError: Somebody else has it for all the wait.
-            LockContendedError: Somebody else has it, and the wait is zero.
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: An argument is wrong; ``field`` names it. Nothing was sent.
-            ConfigError: The servers contradict the client's configuration.
+            LockTimeoutError: The lock was still held after ``wait``.
+            LockContendedError: The lock is held, and ``wait`` is zero.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -77,12 +78,14 @@ class Lock(Described):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """Takes the lock if it can be had at once; ``None`` where somebody else has it.
+        """Acquires the lock without waiting. Returns its guard, or ``None`` if the lock is held.
+
+        See `acquire` for the arguments.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: An argument is wrong; ``field`` names it. Nothing was sent.
-            ConfigError: The servers contradict the client's configuration.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -106,11 +109,11 @@ class Lock(Described):
         A decorated generator function holds the lock from its first item until it ends.
 
         Args:
-            wait: How long to wait for the lock.
+            wait: The maximum time to wait in seconds.
             timeout: Deprecated alias of ``wait``.
-            ttl: How long the lease lasts without renewal.
+            ttl: How long the lease lasts without renewal, in seconds.
             renew: Whether the lease is renewed in the background.
-            hold_max: Maximum time for which the lock is held.
+            hold_max: The maximum total time to hold the lock, in seconds.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether unfinished work in a decorated function's result keeps the lock.
                 See docs/return-values.md.
@@ -145,33 +148,35 @@ class Lock(Described):
 
 
 class Mutex(Lock):
-    """A lock that one holder has at a time, over all processes that use the same nodes and key."""
+    """A lock with one holder at a time, across all processes. Create it with `Client.mutex`."""
 
     def locked(self) -> bool:
-        """True where somebody has it, this client included.
+        """Returns whether any client holds the lock, including this one.
 
-        Only to be shown: it may change right after. Who wants it if it is free calls `try_acquire`.
+        Use the result only for display, because it can change immediately. To acquire a free lock, call
+        `try_acquire`.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: The name is out of bounds.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: The name is empty or too long.
             ClientClosedError: The client was closed.
         """
         return bool(self._client._run(self._client._native.is_locked, self.name))
 
 
 class Multi(Lock):
-    """A lock on several resources that are taken and given back together.
+    """A lock on several resources that are acquired and released together. See `Client.multi`.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://multi-doc"])
-    >>> with client.multi(["account:1", "account:2"]).using(wait=1) as guard:
-    ...     guard.resources
-    ('account:1', 'account:2')
-    >>> client.close()
-    True
+    Each resource is the same lock as the mutex of that name. The resources are requested in one round,
+    and share one guard and one fencing token. A waiter holds none of them, so the order of the names
+    cannot cause a deadlock.
 
-    Each is the very lock that the mutex of its name is, and excludes it. All are asked for in one
-    round and have one guard, one renewal and one fencing token. A caller that waits holds nothing
-    meanwhile, so the order of the names does not matter.
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://multi-doc"])
+        >>> with client.multi(["account:1", "account:2"]).using(wait=1) as guard:
+        ...     guard.resources
+        ('account:1', 'account:2')
+        >>> client.close()
+        True
     """

@@ -1,4 +1,4 @@
-"""Functions under a lock: the key from their arguments, the guard within reach."""
+"""Implements the ``locked`` decorator of both clients. Nothing in this module is public."""
 
 from __future__ import annotations
 
@@ -30,19 +30,19 @@ _WRITTEN = '@client.locked("invoice:{number}")'
 
 
 class Locking(NamedTuple):
-    """What `Client.locked` and `AsyncClient.locked` were asked for."""
+    """The arguments of `Client.locked` or `AsyncClient.locked`, and the decorators built from them."""
 
     client: Any
     kind: type
-    """`Lock` or `AsyncLock`, of which the client's locks are."""
+    """The base class of the client's locks: `Lock` or `AsyncLock`."""
     key: Any
     when_held: WhenHeld
     options: dict[str, Any]
-    """Those of `Lock.acquire`."""
+    """The keyword arguments for `Lock.acquire`."""
     inspect_result: bool = True
 
     def checked(self, caller: FrameType) -> Locking:
-        """Itself, where it is clear which function is to be locked and what to do where it is held."""
+        """Validates the arguments. Returns them with ``wait=0`` as the default for skip and fail."""
         if self.when_held not in ("wait", "skip", "fail"):
             raise invalid("when_held", "must be wait, skip or fail")
         flag_of("inspect_result", self.inspect_result)
@@ -56,28 +56,28 @@ class Locking(NamedTuple):
 
     @property
     def _wait(self) -> Any:
-        """How long a call waits, by whichever name it was given."""
+        """The ``wait`` option, or its deprecated alias ``timeout``."""
         wait = self.options["wait"]
         return self.options["timeout"] if wait is None else wait
 
     def function(self, function: Any) -> Any:
-        """``function`` under the lock."""
+        """Decorates a blocking function."""
         return self._decorated(function, self._function)
 
     def coroutine(self, function: Any) -> Any:
-        """``function``, whose calls are awaited, under the lock."""
+        """Decorates a function whose result is awaited."""
         return self._decorated(function, self._coroutine)
 
     def _decorated(self, function: Any, decorate: Callable[[Any], Any]) -> Any:
         if issubclass(type(function), (staticmethod, classmethod)):
-            # Whoever writes `locked` above them means the function in them.
+            # `locked` is above `@staticmethod` or `@classmethod`, so decorate the function inside.
             return type(function)(self._decorated(function.__func__, decorate))
         if not callable(function) or isinstance(function, type):
             found = "a class" if isinstance(function, type) else type(function).__name__
             raise invalid(
                 "function",
-                f"must be a function, is {found}; `locked` comes with its key, as in {_WRITTEN}, "
-                "right above the function or method, and below @property",
+                f"must be a function, is {found}. Put `locked` with its key, as in {_WRITTEN}, "
+                "directly above the function or method, and below @property",
             )
         reject_task(function, "locked")
         if calls_as(function, inspect.isgeneratorfunction, inspect.isasyncgenfunction):
@@ -115,7 +115,7 @@ class Locking(NamedTuple):
     def _coroutine(self, function: Any) -> Any:
         if _is_plain(function):
             raise invalid(
-                "function", "is no coroutine function: make it `async def`, or use Client.locked"
+                "function", "is not a coroutine function. Make it `async def`, or use Client.locked"
             )
         lock_of = self._lock_of(function)
 
@@ -143,7 +143,7 @@ class Locking(NamedTuple):
         return under_lock
 
     def _lock_of(self, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
-        """How a call's arguments become the lock to take."""
+        """Returns a function that maps a call's arguments to its lock."""
         key, mutex = self.key, self.client.mutex
         if isinstance(key, self.kind):
             return lambda args, kwargs: key
@@ -160,12 +160,12 @@ class Locking(NamedTuple):
         return made_by_key
 
     def _is_own(self, lock: Any) -> bool:
-        """True where the call is to be left out because it has the lock itself, further out.
+        """Returns whether to skip the call because an enclosing call holds ``lock``.
 
         Raises:
-            InvalidArgumentError: It would wait for itself.
+            InvalidArgumentError: The call would wait for the enclosing call, which is a deadlock.
         """
-        # A wait of zero is no wait for itself: it is contended, as for anybody else.
+        # Without a wait there is no deadlock, and the call fails with ordinary contention.
         if self.when_held != "skip" and self._wait in (0, timedelta(0)):
             return False
         for guard in _work.own():
@@ -173,12 +173,16 @@ class Locking(NamedTuple):
                 if self.when_held == "skip":
                     return True
                 kind = type(guard).__name__
-                raise invalid("key", f"is held by this very call: use {kind}.current().reenter()")
+                raise invalid(
+                    "key",
+                    "is already held by an enclosing call, so waiting would deadlock. "
+                    f"Use {kind}.current().reenter()",
+                )
         return False
 
 
 def _excludes(guard: Any, lock: Any) -> bool:
-    """True where ``lock`` certainly cannot be had as long as ``guard`` is held."""
+    """Returns whether ``lock`` certainly cannot be acquired while ``guard`` is held."""
     if guard._client is not lock._client or set(guard.resources).isdisjoint(lock.names):
         return False
     if isinstance(lock, (Mutex, Multi, AsyncMutex, AsyncMulti)):
@@ -189,10 +193,10 @@ def _excludes(guard: Any, lock: Any) -> bool:
 
 
 def _is_decorated_at(key: Any, caller: FrameType) -> bool:
-    """True where ``key`` is the very function that is being decorated there: ``@client.locked``.
+    """Returns whether ``key`` is the decorated function, as in ``@client.locked`` without a key.
 
-    A function that makes keys has been defined before; one that is being decorated spans the line that
-    runs. A lambda may be both.
+    A key function is defined earlier, whereas a decorated function spans the caller's current line.
+    Lambdas are ignored, because an inline key function also spans that line.
     """
     if not callable(key):
         return False
@@ -208,15 +212,15 @@ def _is_decorated_at(key: Any, caller: FrameType) -> bool:
 
 
 def _is_plain(function: Any) -> bool:
-    """True where a call of ``function`` certainly gives nothing to await.
+    """Returns whether ``function`` certainly does not return an awaitable.
 
-    A lambda has no other way to give something; what takes whatever comes is a wrapper, or the stand-in
-    on which Django tries decorators.
+    A lambda may return one. So may a function that takes ``*args, **kwargs``, which is either a wrapper
+    or the placeholder on which Django tests decorators.
     """
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>":
         return False
     if any(calls_as(link, inspect.iscoroutinefunction) for link in wrapped_by(function)):
         return False
-    takes = signature_of(function, follow_wrapped=False).parameters.values()
-    kinds = {parameter.kind for parameter in takes}
+    parameters = signature_of(function, follow_wrapped=False).parameters.values()
+    kinds = {parameter.kind for parameter in parameters}
     return not {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD} <= kinds

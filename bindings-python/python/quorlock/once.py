@@ -1,4 +1,4 @@
-"""A job that is done once, for threads."""
+"""Run-once jobs for the blocking client."""
 
 from __future__ import annotations
 
@@ -17,31 +17,33 @@ __all__ = ["Once"]
 
 
 class Once:
-    """A job that is to be done once, whoever comes to do it.
+    """A job that runs only once, even if several processes start it. Create it with `Client.once`.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://once-doc"])
-    >>> report = client.once("report:2026-11-24", retention=24 * 60 * 60)
-    >>> for _ in range(2):
-    ...     guard = report.begin()
-    ...     if guard is None:
-    ...         print("already done")
-    ...     else:
-    ...         with guard:
-    ...             print("doing it")
-    doing it
-    already done
-    >>> client.close()
-    True
+    The job runs under the mutex of its name, and releasing the guard marks it as done. A majority of
+    the nodes then remembers the job for `retention`, counted from the release.
 
-    It is done under the mutex of its name. Releasing the guard says that it is done. A ``with``
-    block does so at its end, and raises `LeaseLostError` or `QuorumUnavailableError` where too few
-    nodes could be told: it may be done again. A block that ends by an exception or whose lock was
-    lost, `Guard.abandon` and dying do not say it, and the next one who comes begins it anew. The nodes
-    remember for the retention, counted from the release; a majority decides. Making one does no I/O.
+    Use the guard in a ``with`` block. The block raises `LeaseLostError` or `QuorumUnavailableError` if
+    too few nodes recorded the completion, and the job may then run again. The job is not marked as done
+    if the block raises, the lock is lost, you call `Guard.abandon`, or the process dies.
 
-    `Guard.release` always says it, also for a lost lock: in a ``finally`` it records failed work as
-    done. Use ``with``.
+    Do not call `Guard.release` in a ``finally`` clause. It always marks the job as done, even if the
+    work failed or the lock was lost.
+
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://once-doc"])
+        >>> report = client.once("report:2026-11-24", retention=24 * 60 * 60)
+        >>> for _ in range(2):
+        ...     guard = report.begin()
+        ...     if guard is None:
+        ...         print("already done")
+        ...     else:
+        ...         with guard:
+        ...             print("doing it")
+        doing it
+        already done
+        >>> client.close()
+        True
     """
 
     def __init__(self, client: Client, name: str, retention: Span) -> None:
@@ -57,7 +59,7 @@ class Once:
 
     @property
     def retention(self) -> Span:
-        """How long the nodes remember that it is done."""
+        """How long the nodes remember that the job is done, as passed to `Client.once`."""
         return self._retention
 
     def begin(
@@ -70,15 +72,16 @@ class Once:
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """A guard where the job is to be done here, ``None`` where it is done already.
+        """Returns a guard if the caller should run the job, or ``None`` if the job is already done.
 
-        Somebody else who is at it is waited for. Arguments as of `Lock.acquire`.
+        If another caller is running the job, waits for its outcome. See `Lock.acquire` for the
+        arguments.
 
         Raises:
-            LockTimeoutError: Somebody else is at it for all the wait.
-            LockContendedError: Somebody else is at it, and the wait is zero.
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: An argument is wrong; ``field`` names it. Nothing was sent.
+            LockTimeoutError: Another caller was still running the job after ``wait``.
+            LockContendedError: Another caller is running the job, and ``wait`` is zero.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -88,11 +91,11 @@ class Once:
         return None if native is None else Guard(self._client, native, on_lost)
 
     def is_done(self) -> bool:
-        """True where the job is done. It may be begun by somebody right after the answer.
+        """Returns whether the job is done. After ``False``, another caller may start it at any time.
 
         Raises:
-            QuorumUnavailableError: Too few nodes answered.
-            InvalidArgumentError: The name or the retention is out of bounds.
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: The name or the retention is out of range.
             ClientClosedError: The client was closed.
         """
         done: bool = self._client._run(self._native.is_done)

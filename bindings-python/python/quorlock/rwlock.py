@@ -1,4 +1,4 @@
-"""A lock that many readers or one writer have at a time, for threads."""
+"""Read/write locks for the blocking client."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ __all__ = ["ModeLock", "RwLock"]
 
 
 class RwLock:
-    """A lock that many readers or one writer have at a time, over all processes.
+    """A lock for many readers or one writer, across all processes. Create it with `Client.rwlock`.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://rwlock-doc"])
-    >>> page = client.rwlock("page:7")
-    >>> with page.read(), page.read():
-    ...     page.write().try_acquire() is None
-    True
-    >>> with page.upgradeable().using(wait=1) as guard:
-    ...     guard.upgrade(wait=5)  # waits until the readers have left
-    ...     guard.mode
-    'write'
-    >>> client.close()
-    True
+    The lock is phase-fair. A waiting writer blocks new readers, and those readers are served before the
+    next writer. A read/write lock does not exclude a mutex of the same name.
 
-    It is phase-fair: while a writer waits no new reader comes in, and the readers that it kept out
-    go before the next writer. A read/write lock and a mutex of the same name are two locks, which do
-    not exclude each other. Making one does no I/O.
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://rwlock-doc"])
+        >>> page = client.rwlock("page:7")
+        >>> with page.read(), page.read():
+        ...     page.write().try_acquire() is None
+        True
+        >>> with page.upgradeable().using(wait=1) as guard:
+        ...     guard.upgrade(wait=5)  # waits until the readers have left
+        ...     guard.mode
+        'write'
+        >>> client.close()
+        True
     """
 
     def __init__(self, client: Client, name: str) -> None:
@@ -46,17 +46,17 @@ class RwLock:
         return self._name
 
     def read(self) -> ModeLock:
-        """To read, beside other readers. No I/O."""
+        """Returns the lock in read mode, which is shared with other readers. Does no I/O."""
         return ModeLock(self._client, self._native.read(), "read")
 
     def write(self) -> ModeLock:
-        """To write, alone. No I/O."""
+        """Returns the lock in write mode, which is exclusive. Does no I/O."""
         return ModeLock(self._client, self._native.write(), "write")
 
     def upgradeable(self) -> ModeLock:
-        """To read beside readers, with the right to become a writer by `Guard.upgrade`. No I/O.
+        """Returns the lock in a read mode that `Guard.upgrade` can turn into write mode. Does no I/O.
 
-        One holder at a time.
+        There is only one upgradeable holder at a time. It shares the lock with ordinary readers.
         """
         return ModeLock(self._client, self._native.upgradeable(), "upgradeable")
 
@@ -65,7 +65,7 @@ class RwLock:
 
 
 class ModeLock(Lock):
-    """A read/write lock to be held in one mode, from `RwLock`."""
+    """One mode of a read/write lock. Get it from `RwLock`, and acquire it like any other lock."""
 
     def __init__(self, client: Client, native: NativeLock, mode: Mode) -> None:
         super().__init__(client, native)
@@ -73,7 +73,7 @@ class ModeLock(Lock):
 
     @property
     def mode(self) -> Mode:
-        """How it will be held."""
+        """The mode in which this lock is acquired."""
         return self._mode
 
     def __repr__(self) -> str:

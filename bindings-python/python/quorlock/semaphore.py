@@ -1,4 +1,4 @@
-"""A lock that several may hold at a time, for threads."""
+"""Semaphores for the blocking client."""
 
 from __future__ import annotations
 
@@ -22,24 +22,27 @@ __all__ = ["Semaphore"]
 
 
 class Semaphore(Lock):
-    """A lock that so many permits may be taken of at a time, over all processes.
+    """A lock with a limited number of permits, across all processes. Create it with `Client.semaphore`.
 
-    >>> from quorlock import Client
-    >>> client = Client(["memory://semaphore-doc"])
-    >>> printers = client.semaphore("printers", 3)
-    >>> two = printers.acquire(permits=2)
-    >>> len(two.slots)
-    2
-    >>> with printers.using(wait=1):
-    ...     printers.try_acquire() is None
-    True
-    >>> client.close()
-    True
+    Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more
+    holders than slots. Waiters are served in order, but smaller requests may overtake a request for
+    more permits than are free, up to 16 times.
 
-    It consists of numbered slots, each a lock of its own on a majority of the nodes, so that there
-    are never more holders than slots; a permit is a slot. First in, first out; one that wants more
-    than is free may be passed by smaller ones sixteen times. Clients with different limits together
-    have at most the largest, and each at most its own.
+    If clients use different limits, each client holds at most its own limit, and all clients together
+    hold at most the largest limit.
+
+    Examples:
+        >>> from quorlock import Client
+        >>> client = Client(["memory://semaphore-doc"])
+        >>> printers = client.semaphore("printers", 3)
+        >>> two = printers.acquire(permits=2)
+        >>> len(two.slots)
+        2
+        >>> with printers.using(wait=1):
+        ...     printers.try_acquire() is None
+        True
+        >>> client.close()
+        True
     """
 
     def __init__(self, client: Client, name: str, limit: int) -> None:
@@ -48,19 +51,19 @@ class Semaphore(Lock):
 
     @property
     def limit(self) -> int:
-        """How many permits there are in all."""
+        """The total number of permits."""
         return self._limit
 
     @property
     def permits(self) -> int:
-        """The older name of ``limit``."""
+        """Deprecated alias of `limit`."""
         return self._limit
 
     def inspect(self) -> Inspection:
-        """Shows who holds which slot, as `Client.inspect` does for other locks: read-only.
+        """Returns the holder of each slot. Changes nothing.
 
         Raises:
-            InvalidArgumentError: The name or the number of permits is out of bounds.
+            InvalidArgumentError: The name or the limit is out of range.
             ClientClosedError: The client was closed.
         """
         client = self._client
@@ -77,12 +80,12 @@ class Semaphore(Lock):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Takes ``permits``, one unless given, all or none; waits for them.
+        """Acquires ``permits`` permits (default: 1) together, and returns their guard.
 
-        The other arguments and the exceptions are those of `Lock.acquire`.
+        See `Lock.acquire` for the other arguments and errors.
 
         Raises:
-            InvalidArgumentError: Also where permits or the limit are out of bounds: field ``permits``.
+            InvalidArgumentError: ``permits`` or the limit is out of range. ``field`` is ``permits``.
         """
         callback_of("on_lost", on_lost)
         native = self._client._run(
@@ -105,7 +108,7 @@ class Semaphore(Lock):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """Takes permits if they can be had at once; ``None`` where too few are free or others wait."""
+        """Acquires permits without waiting. Returns ``None`` if too few are free or others wait."""
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.try_acquire, permits=permits, ttl=ttl, renew=renew, hold_max=hold_max

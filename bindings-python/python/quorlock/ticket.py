@@ -1,4 +1,4 @@
-"""The right to a held lock, as text that travels inside a job."""
+"""Tickets, which pass a held lock to another process inside a job."""
 
 from __future__ import annotations
 
@@ -11,17 +11,19 @@ __all__ = ["Ticket"]
 
 @final
 class Ticket:
-    """The right to take over one held lock: made by ``guard.detach()``, used up by ``adopt``.
+    """The right to take over a held lock. `Guard.detach` creates it, and `Client.adopt` uses it.
 
-    ``encode`` gives printable text for a job's data. Whoever has that text, or a pickled ticket,
-    can take the lock: treat both like a password. ``str`` and ``repr`` show resource and id only.
+    Store the result of `encode` in the job. Any process that has this string or a pickled ticket can
+    take over the lock, so treat both like a password. ``str`` and ``repr`` show only the resource and
+    the ID.
 
-    >>> from quorlock import Client, Ticket
-    >>> with Client(["memory://ticket-doc"]) as client:
-    ...     text = client.mutex("invoice:42").acquire().detach().encode()
-    ...     with client.adopt(Ticket.decode(text)) as guard:
-    ...         guard.is_adopted
-    True
+    Examples:
+        >>> from quorlock import Client, Ticket
+        >>> with Client(["memory://ticket-doc"]) as client:
+        ...     text = client.mutex("invoice:42").acquire().detach().encode()
+        ...     with client.adopt(Ticket.decode(text)) as guard:
+        ...         guard.is_adopted
+        True
     """
 
     __slots__ = ("_native",)
@@ -31,20 +33,20 @@ class Ticket:
 
     @staticmethod
     def decode(text: str) -> Ticket:
-        """Reads a ticket's text. No I/O.
+        """Parses a string from `encode`. Does no I/O.
 
         Raises:
-            InvalidArgumentError: It is no ticket, or not the whole of one; the field is ``ticket``.
+            InvalidArgumentError: ``text`` is not a complete ticket. ``field`` is ``ticket``.
         """
         return Ticket(NativeTicket.decode(text))
 
     def encode(self) -> str:
-        """The ticket as printable ASCII without spaces or quotes."""
+        """Returns the ticket as printable ASCII without spaces or quotes."""
         return self._native.encode()
 
     @property
     def id(self) -> str:
-        """The hand-over's id: safe to log, the same for every delivery of the ticket."""
+        """The ticket's ID. It is safe to log, and is the same for every delivery of the ticket."""
         return self._native.id
 
     @property
@@ -54,12 +56,12 @@ class Ticket:
 
     @property
     def ttl(self) -> float:
-        """Seconds it is good for, from when it was made, until somebody adopts it."""
+        """The time in seconds, from its creation, within which the ticket must be adopted."""
         return self._native.ttl
 
     @property
     def fencing_token(self) -> int | None:
-        """The fencing token of the lease that was handed over; the adopter gets a larger one."""
+        """The fencing token of the detached guard. The guard that adopts the ticket has a larger one."""
         return self._native.fencing_token
 
     def __eq__(self, other: object) -> bool:

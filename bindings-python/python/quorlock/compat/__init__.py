@@ -1,1 +1,1 @@
-"""Quorlock behind the interfaces of other libraries, for programs that move over."""
+"""Drop-in replacements for the locks of redis-py and valkey-py."""

@@ -29,11 +29,12 @@ __all__ = ["AsyncLock", "Lock"]
 class Lock(BlockingDropIn, redis.lock.Lock):
     """Replaces `redis.lock.Lock`. For a valkey-py client, returns a `quorlock.compat.valkey.Lock`.
 
-    >>> import redis
-    >>> from quorlock.compat.redis import Lock
-    >>> def charge(r: redis.Redis, invoice: int) -> None:
-    ...     with r.lock(f"invoice:{invoice}", timeout=10, lock_class=Lock) as lock:
-    ...         lock.extend(10)
+    Examples:
+        >>> import redis
+        >>> from quorlock.compat.redis import Lock
+        >>> def charge(r: redis.Redis, invoice: int) -> None:
+        ...     with r.lock(f"invoice:{invoice}", timeout=10, lock_class=Lock) as lock:
+        ...         lock.extend(10)
     """
 
     redis: Any

@@ -14,58 +14,45 @@ higher than the longest time in the queue, and let the job check whether its wor
 
 All queues behave in the same way:
 
-==================================  =============================================================
-The lock is held when publishing    publishing returns ``None``
-Publishing fails                    the lock is released immediately
-The job has no ticket               ``unlocked``: ``"lock"`` acquires ``key`` when the job runs,
-                                    ``"fail"`` fails the job, ``"run"`` runs it without a lock
-The job runs                        ``Guard.current()`` returns its guard
-The job succeeds                    the lock is released and the ticket is consumed, before the
-                                    queue's callbacks run
-The job returns unfinished work     a future, thread or process keeps the lock until it finishes,
-                                    unless ``inspect_result=False``
-The job will be retried             a new ticket keeps the lock; if that ticket cannot be created
-                                    or expires, the next attempt acquires the lock again
-The job fails permanently           the lock is released
-A completed job is redelivered      the job does nothing, and its result is kept
-The lock is held when the job       ``when_held``: ``"retry"`` requeues the job, ``"skip"`` drops
-starts                              it, ``"wait"`` waits in the worker, ``"fail"`` fails it
-The job is requeued                 the delay has jitter and grows to 5 s, unless ``busy_delay``
-                                    sets a fixed delay
-The function is called directly     with a ``key``, it acquires or re-enters the lock, and
-                                    ``"retry"`` acts as ``"wait"``; otherwise it runs without a lock
-The ticket has expired              ``expired``: ``"relock"`` acquires the lock again, ``"fail"``
-                                    raises `NotHeldError`, ``"skip"`` drops the job
-There is no quorum, or the nodes    the job is requeued, unless ``when_held="fail"``
-reject the credentials
-The ticket is from a newer version  the job is requeued for an upgraded worker
-The job runs for a long time        it keeps the lock until its time limit, or without a limit for
-                                    the client's ``hold_max`` (default: one hour)
-The lock is lost during the job     ``Guard.current().check()`` raises `LeaseLostError`, and so does
-                                    the job when it returns
-The worker dies                     the lock expires after its TTL; with ``"skip"``, a redelivered
-                                    job waits for that instead of being dropped
-==================================  =============================================================
+| Situation | Behaviour |
+|---|---|
+| The lock is held when publishing | Publishing returns `None`. |
+| Publishing fails | The lock is released immediately. |
+| The job has no ticket | The `unlocked` option decides: `"lock"`, `"fail"` or `"run"`. |
+| The job runs | `Guard.current()` returns its guard. |
+| The job succeeds | The lock is released and the ticket is consumed, before the queue's callbacks run. |
+| The job returns a future, thread or process | That work keeps the lock, unless `inspect_result=False`. |
+| The job will be retried | A new ticket keeps the lock. Without a valid one, the retry reacquires it. |
+| The job fails permanently | The lock is released. |
+| A completed job is redelivered | The job does nothing, and its result is kept. |
+| The lock is held when the job starts | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
+| The job is requeued | The delay has jitter and grows to 5 s, unless `busy_delay` sets a fixed delay. |
+| A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
+| A function without a `key` is called directly | It runs without a lock. |
+| The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |
+| There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
+| The ticket is from a newer version | The job is requeued for an upgraded worker. |
+| The job runs for a long time | It keeps the lock until its time limit, or else `hold_max` (1 hour). |
+| The lock is lost during the job | `check()` raises `LeaseLostError`, as does the job when it returns. |
+| The worker dies | The lock expires after its TTL. Even with `"skip"`, a redelivery waits for that. |
 
-**Jobs that never run** keep their lock until their ticket runs out, unless somebody gives it back:
+**A job that never runs** keeps its lock until its ticket expires, unless the lock is released earlier:
 
-* *Celery*: a worker that leaves a task out, because it was revoked or has expired, gives its lock back.
-  ``purge_locked(app)`` empties queues with their locks, ``charge.give_back(task_id)`` is for what is
-  gone. A revoked task with a ``countdown`` or ``eta`` is left out only when it is due: call
-  ``give_back`` after ``revoke``.
-* *RQ, arq*: who enqueues the same work again finds that the job was cancelled, aborted, deleted or
-  emptied with its queue, and takes its lock. For everybody else there is ``give_back(queue, client,
-  job_id)``.
-* *Dramatiq*: a message that is too old or that another middleware skips gives its lock back.
-  ``flush_locked(client, broker, queue)`` empties a queue with its locks, ``give_back(client, message)``
-  is for a message that was kept.
+* *Celery*: a worker releases the lock when it discards a revoked or expired task. A revoked task with a
+  `countdown` or `eta` is only discarded when it is due, so call `task.give_back(task_id)` after
+  `revoke`. Also call `give_back` for a task that was removed from its queue. `purge_locked(app)`
+  empties queues and releases their locks.
+* *RQ, arq*: enqueueing the same work again takes over the lock of a job that was cancelled, aborted,
+  deleted or removed from its queue. To only release the lock, call `give_back(queue, client, job_id)`.
+* *Dramatiq*: the lock is released when a message is too old or another middleware skips it.
+  `flush_locked(client, broker, queue)` empties a queue and releases its locks.
+  `give_back(client, message)` releases the lock of one message.
 
-A job that expires in its queue (``expires``, ``ttl``, ``_expires``, ``max_age``) has a ticket that runs
-out then.
+If a job has an expiry (`expires`, `ttl`, `_expires` or `max_age`), its ticket expires at the same time.
 
-**How long done work is remembered.** A queue brings a job again whose worker died before it said that
-it was done: Celery after the broker's ``visibility_timeout``, the others after their own times. The
-nodes remember a used ticket for that time, for as long as the job may wait in its queue, and for the
-client's ``ticket_retention`` (an hour by default) beyond that. Raise the latter where queues stand
-still for longer, as over a weekend without workers.
+**How long completed jobs are remembered.** A queue redelivers a job if the worker died before it
+acknowledged the job. Celery, for example, does so after the broker's `visibility_timeout`. The nodes
+remember a consumed ticket for that redelivery time, plus the ticket's TTL, plus the client's
+`ticket_retention` (default: one hour). Increase `ticket_retention` if a queue can be without workers
+for longer, such as over a weekend.
 """

@@ -1,4 +1,9 @@
-"""What all queues have in common: taking a lock for a job, and what a refused ticket means."""
+"""The logic that all queue adapters share: publishing a job with a lock, and locking it in the worker.
+
+A ticket is the string in a job that lets a worker take over (adopt) the publisher's lock. If a job must
+not run, these functions raise `JobRejected`, and the adapter requeues or drops the job. Queued jobs
+contain the field names defined here, so the names must never change.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +53,10 @@ Expired: TypeAlias = Literal["relock", "fail", "skip"]
 Unlocked: TypeAlias = Literal["fail", "run", "lock"]
 
 FIELD = "quorlock_ticket"
-"""Under this name a ticket travels in a job."""
+"""The job field that contains the ticket."""
 
 TRIED = f"{FIELD}_tried"
-"""Under this name a job says that a try of it had the lock, where its queue counts others as well."""
+"""The job field that records that an attempt has held the lock. A queue's retry count may not."""
 
 REQUEUES = f"{FIELD}_requeues"
 """The job field that counts how many times in a row the job was requeued."""
@@ -60,7 +65,7 @@ _TICKET_SECONDS_MAX = 86_400.0
 _TICKET_SECONDS_MIN = 0.01
 _REDELIVERY_SECONDS_MAX = 366 * 86_400.0
 
-# Jobs that may run for longer need their lock for longer than a client holds one by default.
+# A job with a longer time limit could outlast the default `hold_max` of one hour.
 _LONG_SECONDS = 3500.0
 _ENDING_SECONDS = 60.0
 
@@ -73,15 +78,15 @@ _POLL_SECONDS = 0.25
 
 @dataclass(frozen=True)
 class Policy:
-    """What to do with a job whose ticket is refused, or that has none."""
+    """What to do with a job whose lock is held, or whose ticket has expired or is missing."""
 
     when_held: WhenHeld = "retry"
     expired: Expired = "relock"
     unlocked: Unlocked = "fail"
     came_before: bool = False
-    """Whether it was delivered before, to a worker that may have died and have its lock still."""
+    """Whether the job was delivered before. A dead worker's lease may then still hold the lock."""
     has_queue: bool = True
-    """Whether there is a queue that the job can be put back into."""
+    """Whether the job can be requeued."""
     inspect_result: bool = True
     """Whether unfinished work in the job's result keeps the lock."""
 
@@ -94,9 +99,9 @@ class Policy:
         key: Any = None,
         inspect_result: bool = True,
     ) -> Policy:
-        """The options of an adapter, checked together; ``busy`` is the older name of ``when_held``."""
+        """Validates an adapter's options. ``busy`` is a deprecated alias of ``when_held``."""
         if busy is not None and when_held is not None:
-            raise invalid("busy", "is the older name of when_held: give only one of them")
+            raise invalid("busy", "is a deprecated alias of when_held. Pass only when_held")
         held = when_held or busy or "retry"
         if held not in ("retry", "skip", "wait", "fail"):
             field = "busy" if when_held is None else "when_held"
@@ -108,46 +113,50 @@ class Policy:
         if unlocked not in ("fail", "run", "lock"):
             raise invalid("unlocked", "must be fail, run or lock")
         if (unlocked == "lock") != (key is not None):
-            raise invalid("key", 'says what unlocked="lock" locks: give both, or the key alone')
+            raise invalid(
+                "key",
+                'is required with unlocked="lock", and cannot be combined with "fail" or "run"',
+            )
         return Policy(held, expired, unlocked, inspect_result=flag_of("inspect_result", inspect_result))
 
     def after(self, tries: int) -> Policy:
-        """The policy after so many tries: the work has begun, so the next one takes the lock afresh."""
+        """Returns the policy after ``tries`` attempts. A started job always relocks an expired ticket."""
         return replace(self, expired="relock") if tries else self
 
     def delivered(self, before: bool) -> Policy:
-        """The policy for a job that may have been delivered before."""
+        """Returns the policy with ``is_redelivery`` set to ``before``."""
         return replace(self, came_before=before)
 
     def in_place(self) -> Policy:
-        """The policy where the job runs without a queue that it could be put back into: it waits."""
+        """Returns the policy for a call that cannot be requeued. ``"retry"`` becomes ``"wait"``."""
         when_held = "wait" if self.when_held == "retry" else self.when_held
         return replace(self, when_held=when_held, has_queue=False)
 
     def without_lock(self, message: str) -> None:
-        """For a job that was published without a lock.
+        """Checks that a job without a ticket or key may run.
 
         Raises:
-            NotHeldError: With this message, unless such jobs may run.
+            NotHeldError: ``unlocked`` is ``"fail"``. The error has the text ``message``.
         """
         if self.unlocked == "fail":
             raise NotHeldError(message)
 
 
 def check_client(client: Any, kind: type) -> None:
-    """Refuses what is certainly no client of this kind.
+    """Rejects common mistakes in an adapter's ``client`` argument. Mocks are accepted.
 
     Raises:
-        InvalidArgumentError: It is one of the other kind, or a function that is being decorated.
+        InvalidArgumentError: ``client`` is a string, the other client class, or a function. A
+            function means that a decorator was used without parentheses.
     """
     if isinstance(client, FunctionType):
-        raise invalid("client", "is missing: name it in parentheses, before what is decorated")
+        raise invalid("client", "is missing. Call the decorator with a client: @locked_job(client)")
     if isinstance(client, (str, Client, AsyncClient)) and not isinstance(client, kind):
         raise invalid("client", f"must be {kind.__name__}, is {type(client).__name__}")
 
 
 class Refused(Exception):
-    """The job must not run now: try it again later, or not at all."""
+    """The job must not run now. The adapter requeues it if ``requeue`` is true, or else drops it."""
 
     def __init__(self, again: bool) -> None:
         super().__init__(again)
@@ -155,11 +164,11 @@ class Refused(Exception):
 
 
 class Held(Refused):
-    """Somebody has the job's lock: try it again later."""
+    """Another holder has the job's lock, and the job should be retried later."""
 
 
 class LeftOut(Refused):
-    """Somebody has the job's lock: it is left out."""
+    """Another holder has the job's lock, and the job should be dropped."""
 
 
 def publish(
@@ -170,10 +179,10 @@ def publish(
     delay: float = 0.0,
     expires: float | None = None,
 ) -> T | None:
-    """Locks ``key`` and has the ticket sent; ``None`` where somebody has the lock already.
+    """Locks ``key`` and passes the ticket to ``send``. Returns ``None`` if the lock is held.
 
-    Where the job may begin only after ``delay`` seconds, the ticket is good for so much longer; and no
-    longer than it ``expires``, after which its queue drops it.
+    ``delay`` is the time in seconds before the job may start, and is added to the ticket's TTL.
+    ``expires`` is the time in seconds after which the queue drops the job, and limits that TTL.
     """
     guard = client.mutex(key).try_acquire()
     if guard is None:
@@ -183,7 +192,7 @@ def publish(
     try:
         return send(ticket.encode())
     except BaseException:
-        # Whether the job is in the queue all the same is not known: its work is not done.
+        # The job may have been enqueued anyway, so release the lock without consuming the ticket.
         with contextlib.suppress(QuorlockError):
             client.adopt(ticket).abandon()
         raise
@@ -197,7 +206,7 @@ async def publish_async(
     delay: float = 0.0,
     expires: float | None = None,
 ) -> T | None:
-    """As `publish`."""
+    """The asyncio version of `publish`."""
     guard = await client.mutex(key).try_acquire()
     if guard is None:
         return None
@@ -214,19 +223,19 @@ async def publish_async(
 def _lasting(
     guard: Guard | AsyncGuard, ttl: Span | None, delay: float, expires: float | None
 ) -> Span | None:
-    """How long a ticket is good whose job begins after ``delay`` seconds, and before it ``expires``."""
+    """Returns a ticket's TTL: ``ttl`` plus ``delay``, limited by ``expires``."""
     if delay <= 0 and expires is None:
         return ttl
-    # A lock that was taken a moment ago has its whole ttl before it.
+    # The lock was just acquired, so its remaining time is close to the client's TTL.
     seconds = guard.remaining if ttl is None else seconds_of("ticket_ttl", ttl)
     seconds = max(seconds, min(seconds + max(delay, 0.0), _TICKET_SECONDS_MAX))
     return seconds if expires is None else max(min(seconds, expires), _TICKET_SECONDS_MIN)
 
 
 def abandon(client: Client, text: str) -> bool:
-    """Gives back the lock of a job that will not run; false where the job does not have it any more.
+    """Releases the lock of a job that will not run. Returns ``False`` if the ticket does not hold it.
 
-    A worker that has taken it over keeps it, and a ticket that is used up stays so.
+    A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed.
     """
     try:
         client.adopt(Ticket.decode(text), wait=0).abandon()
@@ -236,7 +245,7 @@ def abandon(client: Client, text: str) -> bool:
 
 
 async def abandon_async(client: AsyncClient, text: str) -> bool:
-    """As `abandon`."""
+    """The asyncio version of `abandon`."""
     try:
         (await client.adopt(Ticket.decode(text), wait=0)).abandon()
     except (NotHeldError, LockContendedError):
@@ -246,32 +255,32 @@ async def abandon_async(client: AsyncClient, text: str) -> bool:
 
 @dataclass(frozen=True)
 class Delivery:
-    """What a queue says of a job that it has delivered."""
+    """The queue's timing for one delivery of a job."""
 
     redelivery: float = 0.0
-    """Seconds after which it may deliver the job again, not counted how long that waits then."""
+    """Seconds until the queue may redeliver the job, excluding the wait for a worker."""
     limit: float | None = None
-    """Seconds after which it ends the job, where it does."""
+    """The job's time limit in seconds, if it has one."""
 
     def terms(self, ticket: Ticket | None = None) -> dict[str, Any]:
-        """How to take the job's lock."""
+        """Returns the keyword arguments for acquiring or adopting the job's lock."""
         terms: dict[str, Any] = {}
         if ticket is not None:
             terms["redelivery"] = min(self.redelivery + ticket.ttl, _REDELIVERY_SECONDS_MAX)
         if self.limit is not None and self.limit > _LONG_SECONDS:
-            # Else the lock of a long job is lost after an hour. No ttl is longer than a day.
+            # Otherwise a long job loses its lock after an hour. `hold_max` must cover any TTL: one day.
             terms["hold_max"] = max(self.limit + _ENDING_SECONDS, _TICKET_SECONDS_MAX)
         return terms
 
 
 def _read(text: str, policy: Policy) -> Ticket:
-    """The ticket of a job. One that only a newer version can read is put back, for its workers."""
+    """Decodes a job's ticket. If the ticket is from a newer version, requests a requeue."""
     try:
         return Ticket.decode(text)
     except InvalidArgumentError as error:
         if error.ticket_state != "newer" or not policy.has_queue:
             raise
-        logger.warning("a job is put back for a worker that is upgraded: %s", error)
+        logger.warning("requeued a job for a worker with a newer version of Quorlock: %s", error)
         raise Refused(again=True) from error
 
 
@@ -307,7 +316,7 @@ def take(
             except LockContendedError as error:
                 _refuse(error, policy)
             except NotHeldError as error:
-                # Another delivery was first.
+                # Another delivery of the job adopted the ticket first.
                 _relocks(error, policy)
                 raise
 
@@ -345,7 +354,7 @@ async def take_async(
             except LockContendedError as error:
                 _refuse(error, policy)
             except NotHeldError as error:
-                # Another delivery was first.
+                # Another delivery of the job adopted the ticket first.
                 _relocks(error, policy)
                 raise
 
@@ -360,17 +369,17 @@ async def take_async(
 
 
 def lock_of(client: Any, key: Any, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
-    """What a job of ``function`` locks that was published without a lock, by its arguments.
+    """Returns a function that maps the arguments of ``function`` to the lock for ``key``.
 
     Raises:
-        InvalidArgumentError: The key cannot be made of them.
+        InvalidArgumentError: ``key`` is invalid for ``function``.
     """
     kind = Lock if isinstance(client, Client) else AsyncLock
     return Locking(client, kind, key, "wait", {})._lock_of(function)
 
 
 def check_ticket(text: str, own: Callable[[], Lock | AsyncLock]) -> None:
-    """As `check_key`, for the lock of a job's ticket; what is wrong with the ticket, `take` tells."""
+    """Applies `check_key` to a ticket's resource. An invalid ticket is left to `adopt_ticket`."""
     try:
         ticket = Ticket.decode(text)
     except InvalidArgumentError:
@@ -379,12 +388,12 @@ def check_ticket(text: str, own: Callable[[], Lock | AsyncLock]) -> None:
 
 
 def check_key(key: str, lock: Lock | AsyncLock) -> None:
-    """Refuses a job that comes with the lock of ``key``, where by its own key it has another one.
+    """Checks that a job is published with the lock that its declared key produces.
 
-    An ordinary job of the same work would run at the same time.
+    Otherwise the job could run concurrently with a job that has the same arguments and no ticket.
 
     Raises:
-        InvalidArgumentError: It names both.
+        InvalidArgumentError: ``lock`` is not the mutex named ``key``.
     """
     is_exclusive = isinstance(lock, (Mutex, Multi, AsyncMutex, AsyncMulti))
     if is_exclusive and lock.names == (key,):
@@ -392,8 +401,8 @@ def check_key(key: str, lock: Lock | AsyncLock) -> None:
     own = repr(lock.names[0]) if is_exclusive and len(lock.names) == 1 else repr(lock)
     raise invalid(
         "key",
-        f"is {key!r}, but the key that the job was declared with makes {own} of its arguments: "
-        "both would run at once",
+        f"is {key!r}, but the job's declared key is {own} for these arguments. "
+        "Use the same key, or two such jobs could run concurrently",
     )
 
 
@@ -445,10 +454,9 @@ def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy, fun
 
 
 def hand_on(guard: Guard, seconds: float) -> str | None:
-    """A ticket for the next try of a job; ``None`` where that has to take the lock afresh.
+    """Returns a ticket for a job's next attempt, or ``None`` if that attempt must reacquire the lock.
 
-    No error of a lock comes out of it: it would take the place of the job's own, and with that of its
-    next try.
+    Never raises `QuorlockError`, which would replace the job's own error and prevent its retry.
     """
     try:
         return guard.detach(min(seconds, _TICKET_SECONDS_MAX)).encode()
@@ -458,7 +466,7 @@ def hand_on(guard: Guard, seconds: float) -> str | None:
 
 
 async def hand_on_async(guard: AsyncGuard, seconds: float) -> str | None:
-    """As `hand_on`."""
+    """The asyncio version of `detach_for_retry`."""
     try:
         return (await guard.detach(min(seconds, _TICKET_SECONDS_MAX))).encode()
     except QuorlockError:
@@ -467,15 +475,15 @@ async def hand_on_async(guard: AsyncGuard, seconds: float) -> str | None:
 
 
 def _late(error: NotHeldError) -> NotHeldError:
-    """The error of a job that waited for too long: it names the option that let it fail."""
-    hint = 'the job waited for longer than its ticket was good; expired="relock" would lock afresh'
+    """Returns a copy of an expired ticket's error that also mentions the ``expired`` option."""
+    hint = 'the ticket expired while the job was queued. Increase ticket_ttl, or set expired="relock"'
     late = NotHeldError(f"{error}; {hint}")
     late.__dict__.update(error.__dict__, message=f"{error.message}; {hint}")
     return late
 
 
 def _relocks(error: NotHeldError, policy: Policy) -> bool:
-    """True where a refused ticket's lock is to be taken afresh; else the job is refused or fails."""
+    """Returns whether to reacquire a rejected ticket's lock. Raises if the job must not run now."""
     if error.ticket_state == "spent":
         raise Refused(again=False) from error
     if error.ticket_state == "adopted":
@@ -486,9 +494,9 @@ def _relocks(error: NotHeldError, policy: Policy) -> bool:
 
 
 def _refuse(error: QuorlockError, policy: Policy) -> NoReturn:
-    """Refuses a job whose lock others have."""
+    """Raises the exception that ``when_held`` specifies for a job whose lock is held."""
     if policy.when_held == "fail":
-        # Also where another delivery of its ticket is at it: as for `locked`.
+        # Like `locked`, report contention even if the holder is another delivery of this job.
         contended = LockContendedError(str(error))
         contended.__dict__.update(error.__dict__)
         raise contended from error
@@ -499,18 +507,18 @@ def _refuse(error: QuorlockError, policy: Policy) -> NoReturn:
 
 @contextlib.contextmanager
 def _nodes_answering(policy: Policy) -> Generator[None, None, None]:
-    """Puts a job back while too few nodes answer: it would fail for that, perhaps for good.
+    """Requests a requeue if there is no quorum. Otherwise an outage could fail the job permanently.
 
-    Also where they refuse a login or a right: passwords are rotated, and whoever mends them must not
-    find that the queue has failed meanwhile.
+    Rejected credentials and ACL errors are treated alike, so that a mistake in a password rotation does
+    not fail every queued job.
     """
     try:
         yield
     except (QuorumUnavailableError, ConfigError) as error:
-        is_of_nodes = isinstance(error, QuorumUnavailableError) or bool(error.outcomes)
-        if not is_of_nodes or policy.when_held == "fail" or not policy.has_queue:
+        is_node_error = isinstance(error, QuorumUnavailableError) or bool(error.outcomes)
+        if not is_node_error or policy.when_held == "fail" or not policy.has_queue:
             raise
-        logger.warning("a job is put back until its lock can be had: %s", error)
+        logger.warning("requeued a job because the lock servers are unavailable: %s", error)
         raise Refused(again=True) from error
 
 
@@ -585,5 +593,5 @@ def under(guard: Any, job: object = None) -> Generator[None, None, None]:
 
 
 def is_under(job: object) -> bool:
-    """True in the work of ``job``, which has its lock already."""
+    """Returns whether the calling code runs inside ``job``, which already holds its lock."""
     return _job.get() == job

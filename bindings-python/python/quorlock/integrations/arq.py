@@ -1,20 +1,21 @@
-"""arq jobs that come with their lock; see `quorlock.integrations`.
+"""Locks for arq jobs. `quorlock.integrations` describes the behaviour that all queues share.
 
->>> from quorlock import AsyncClient, AsyncGuard
->>> from quorlock.integrations.arq import enqueue_locked, locked_job
->>> client = AsyncClient(["memory://arq-doc"])
->>> @locked_job(client, when_held="retry")
-... async def charge(ctx: dict[str, object], invoice: int) -> None:
-...     AsyncGuard.current().check()
+Examples:
+    >>> from quorlock import AsyncClient, AsyncGuard
+    >>> from quorlock.integrations.arq import enqueue_locked, locked_job
+    >>> client = AsyncClient(["memory://arq-doc"])
+    >>> @locked_job(client, when_held="retry")
+    ... async def charge(ctx: dict[str, object], invoice: int) -> None:
+    ...     AsyncGuard.current().check()
 
-``await enqueue_locked(pool, client, "invoice:42", "charge", 42)`` publishes it; ``None``: it is
-scheduled already, or arq knows a job of this id.
+    Publish the job with ``await enqueue_locked(pool, client, "invoice:42", "charge", 42)``. The call
+    returns ``None`` if the lock is held or the job ID already exists.
 
-An ordinary job, enqueued by ``enqueue_job()`` or by arq's cron, takes its lock when it runs:
+    A job with a ``key`` acquires its lock when it runs, also after ``enqueue_job()`` or from cron:
 
->>> @locked_job(client, key="report:{day}", when_held="skip")
-... async def report(ctx: dict[str, object], day: str) -> str:
-...     return "written"
+    >>> @locked_job(client, key="report:{day}", when_held="skip")
+    ... async def report(ctx: dict[str, object], day: str) -> str:
+    ...     return "written"
 """
 
 from __future__ import annotations
@@ -74,8 +75,8 @@ if TYPE_CHECKING:
 
 __all__ = ["enqueue_locked", "give_back", "locked_job"]
 
-# As long as arq counts the tries of a job. The first ticket says that its work is done once there is a
-# newer one, which therefore has to be found though it has run out itself.
+# How long a retry's ticket is stored: as long as arq stores the job's retry count. The first ticket
+# reads as consumed once a newer one exists, so the newer one must be found even after it has expired.
 _KEPT_SECONDS = 88_400
 
 # A job's requeue count expires this long after its last requeue.
@@ -88,7 +89,7 @@ _TEST_ADVICE = (
 
 
 class _NotEnqueued(Exception):
-    """arq knows a job of this id already."""
+    """arq did not enqueue the job, because its ID already exists."""
 
 
 async def enqueue_locked(
@@ -100,25 +101,25 @@ async def enqueue_locked(
     ticket_ttl: Span | None = None,
     **options: Any,
 ) -> Job | None:
-    """Takes the lock of ``key`` and enqueues the job with it.
+    """Acquires the lock ``key`` and enqueues a job that carries its ticket.
 
-    ``None`` where the lock is taken already, or arq knows a job of this ``_job_id``. A job that has the
-    lock and will not run any more, because it was aborted or taken out of the queue, gives it up for
-    this one.
+    If the lock belongs to a job that was aborted or removed from its queue, the new job takes it over.
 
     Args:
-        pool: Where to.
-        client: Takes the lock.
-        key: The resource to lock: where `locked_job` has a ``key``, what that makes of the arguments.
-            The job fails in the worker where it is another one.
-        function: The name of a function decorated with `locked_job`. arq knows no more of it here: one
-            without the decorator fails in the worker, for an argument ``quorlock_ticket``, and keeps
-            the lock until its ticket runs out or the same work is enqueued again.
-        *args: For the function.
-        ticket_ttl: How long the job may wait in the queue, its delay not counted: the client's ttl by
-            default, 24 h at most in all, and no longer than it ``_expires``. After it the lock is free,
-            though the job still waits.
-        **options: For ``pool.enqueue_job``.
+        pool: The arq connection.
+        client: Acquires the lock.
+        key: The resource to lock. If `locked_job` has a ``key``, this must equal that key for the given
+            arguments. Otherwise the job fails in the worker.
+        function: The name of a function that is decorated with `locked_job`. An undecorated function
+            fails in the worker on the unexpected argument ``quorlock_ticket``. Its lock then stays held
+            until the ticket expires or the same work is enqueued again.
+        *args: Passed to the function.
+        ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: the
+            client's ``ttl``. The job's delay is added, up to 24 h in total, and ``_expires`` limits it.
+        **options: Passed to ``pool.enqueue_job``.
+
+    Returns:
+        The job, or ``None`` if the lock is held or a job with this ``_job_id`` exists.
     """
 
     async def send(ticket: str) -> Job:
@@ -126,7 +127,7 @@ async def enqueue_locked(
         job = await pool.enqueue_job(function, *args, **given)
         if job is None:
             raise _NotEnqueued
-        # It is enqueued: whatever fails here must not look as if it were not.
+        # The job is enqueued, so an error here must not be reported as a failure to enqueue.
         with contextlib.suppress(Exception):
             queue = options.get("_queue_name") or pool.default_queue_name
             await _note(pool, job.job_id, ticket, queue)
@@ -144,18 +145,21 @@ async def enqueue_locked(
 
 
 async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool:
-    """Gives back the lock of a job that will not run, as of one that was aborted; from any process.
+    """Releases the lock of a job that will not run, such as an aborted job. Works in any process.
 
-    False where the job does not have it any more: it is done, or its ticket has run out. While it runs
-    it keeps its lock. Should it run after all, it takes the lock afresh.
+    A running job keeps its lock. If the job runs after all, it acquires the lock again.
 
     Args:
-        pool: Where it was enqueued.
-        client: One like that which took the lock.
-        job: The job or its id; arq may have forgotten it.
+        pool: The arq connection on which the job was enqueued.
+        client: A client with the same nodes and settings as the publisher's.
+        job: The job or its ID. The job may already be deleted.
+
+    Returns:
+        ``True`` if the lock was released. ``False`` if the job is running or complete, or its ticket
+        has expired.
 
     Raises:
-        QuorumUnavailableError: Too few nodes answered.
+        QuorumUnavailableError: Too few nodes responded.
     """
     job_id = job if isinstance(job, str) else job.job_id
     noted = await pool.hget(_noted_under(job_id), "ticket")
@@ -163,7 +167,7 @@ async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool
 
 
 async def _note(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:
-    """Keeps the ticket where it outlives the job, and which job has the lock."""
+    """Stores the ticket and the lock's job ID in separate keys, which survive the job's deletion."""
     ticket = Ticket.decode(text)
     lives_ms = int(ticket.ttl * 1000) + 1
     noted: dict[Any, Any] = {"ticket": text} if queue is None else {"ticket": text, "queue": queue}
@@ -187,7 +191,7 @@ def _text(value: bytes | str) -> str:
 
 
 async def _is_left(pool: ArqRedis, client: AsyncClient, key: str) -> bool:
-    """Gives back the lock of ``key`` where the job that has it will not run any more."""
+    """Releases the lock ``key`` if its job will never run. Returns whether it was released."""
     holder = await pool.get(_holder_of(key))
     if holder is None:
         return False
@@ -198,7 +202,7 @@ async def _is_left(pool: ArqRedis, client: AsyncClient, key: str) -> bool:
     is_known = await pool.exists(job_key_prefix + job_id)
     if is_known and await pool.zscore(_text(queue), job_id) is not None:
         return False
-    # What a newer version has published is for that to give back.
+    # A ticket from a newer version cannot be decoded. Only that version can release its lock.
     with contextlib.suppress(InvalidArgumentError):
         return await give_back(pool, client, job_id)
     return False
@@ -207,7 +211,7 @@ async def _is_left(pool: ArqRedis, client: AsyncClient, key: str) -> bool:
 def _delay_of(
     _defer_by: Span | None = None, _defer_until: datetime | None = None, **_: object
 ) -> float:
-    """Seconds before arq lets a job begin."""
+    """Returns the seconds before arq lets a job with these options start."""
     if _defer_until is not None:
         return _defer_until.timestamp() - time.time()
     return 0.0 if _defer_by is None else seconds_of("_defer_by", _defer_by)
@@ -257,11 +261,11 @@ def locked_job(
         function: Callable[..., Coroutine[Any, Any, Any]],
     ) -> Callable[..., Coroutine[Any, Any, Any]]:
         if _is_plain(function):
-            raise invalid("function", "is no coroutine function, as arq needs it")
+            raise invalid("function", "must be a coroutine function for arq. Make it `async def`")
         lock = None if key is None else lock_of(client, key, function)
 
-        async def taken(ctx: dict[str, Any], first: str | None, call: Any) -> AsyncGuard:
-            """The lock of a job: that of its newest ticket, or of the key that its arguments make."""
+        async def acquire(ctx: dict[str, Any], first: str | None, call: Any) -> AsyncGuard:
+            """Adopts the job's newest ticket, or acquires the job's key if it has no ticket."""
             # arq does not distinguish a redelivery from a retry.
             delivered = policy.delivered(ctx.get("job_try", 1) > 1)
             if first is None and lock is not None:
@@ -312,7 +316,7 @@ def locked_job(
             attempts = itertools.count()
             while True:
                 try:
-                    guard = await taken(ctx, first, ((ctx, *args), kwargs))
+                    guard = await acquire(ctx, first, ((ctx, *args), kwargs))
                     break
                 except Refused as refused:
                     if not refused.again:
@@ -341,7 +345,7 @@ def locked_job(
 
 
 async def _check_ticket(client: AsyncClient, ticket: str, own: Callable[[], AsyncLock]) -> None:
-    """Fails a job that came with another lock than its own, and gives that back."""
+    """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
     try:
         check_ticket(ticket, own)
     except Exception:
@@ -360,9 +364,9 @@ async def _count_requeue(ctx: dict[str, Any]) -> int:
 
 
 def _kept_under(ctx: dict[str, Any], first: str) -> str:
-    """Where the newest ticket of a job is: arq tries it again with the same arguments.
+    """Returns the Redis key of a job's newest ticket. arq cannot change a job's arguments for a retry.
 
-    It is named by the first one as well, because a later job may have the same id.
+    The key includes the first ticket, because a later job may reuse the job ID.
     """
     return f"arq:{FIELD}:{ctx['job_id']}:{first}"
 
@@ -399,15 +403,15 @@ async def _keep(ctx: dict[str, Any], guard: AsyncGuard, first: str, retry_ttl: f
 
 
 async def _result_of(ctx: dict[str, Any]) -> Any:
-    """What a job that is left out ends with: the result of the delivery that did it."""
+    """Returns the result of the delivery that completed the job, so that a skipped one keeps it."""
     redis = ctx["redis"]
     info = await Job(ctx["job_id"], redis, _deserializer=redis.job_deserializer).result_info()
     return info.result if info is not None and info.success else None
 
 
 async def _delivery(ctx: dict[str, Any]) -> Delivery:
-    """When arq gives a job to another worker if this one dies: after the longest time limit of all."""
-    # What stands in for the pool in a test need not have it.
+    """Derives the redelivery time from arq's in-progress key, which lasts for the longest timeout."""
+    # A test's mock of the pool may not have `pttl`.
     pttl = getattr(ctx["redis"], "pttl", None)
     left_ms: int = await _cancellable(pttl(in_progress_key_prefix + ctx["job_id"])) if pttl else 0
     seconds = max(left_ms, 0) / 1000
@@ -415,22 +419,22 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
 
 
 class _Run:
-    """How a worker runs a job, which arq does not tell the job itself."""
+    """The worker's retry settings for one attempt. arq does not expose them to the job."""
 
-    def __init__(self, job_id: str, known: dict[str, Any], task: asyncio.Task[Any] | None) -> None:
+    def __init__(self, job_id: str, variables: dict[str, Any], task: asyncio.Task[Any] | None) -> None:
         self._job_id = job_id
         self._task = task
-        self._worker: Worker | None = known.get("self")
-        self._tries_max: float = known.get("max_tries", math.inf)
-        self._try: int = known.get("job_try", 0)
+        self._worker: Worker | None = variables.get("self")
+        self._tries_max: float = variables.get("max_tries", math.inf)
+        self._try: int = variables.get("job_try", 0)
 
     @property
     def retries(self) -> bool:
-        """False where the worker tries no job a second time."""
+        """Whether the worker retries jobs."""
         return self._worker is None or self._worker.retry_jobs
 
     def comes_again(self, error: BaseException) -> bool:
-        """True where arq tries the job again: it asked for that, or a shutdown cut it short."""
+        """Returns whether arq will retry the job, after a retry request or a worker shutdown."""
         if not self.retries or self._try >= self._tries_max:
             return False
         if not isinstance(error, asyncio.CancelledError) or self._worker is None or self._task is None:
@@ -460,11 +464,11 @@ def _has_timed_out(task: asyncio.Task[Any], worker: Worker) -> bool:
 
 
 def _run_of(ctx: dict[str, Any]) -> _Run:
-    """The run of a worker's job: its own task calls `Worker.run_job`."""
+    """Finds the job's `Worker.run_job` call among the running tasks, and reads its local variables."""
     for task in asyncio.all_tasks():
         frame = getattr(task.get_coro(), "cr_frame", None)
         if frame is not None and frame.f_code is Worker.run_job.__code__:
-            known = frame.f_locals
-            if known.get("job_id") == ctx["job_id"]:
-                return _Run(ctx["job_id"], known, task)
+            variables = frame.f_locals
+            if variables.get("job_id") == ctx["job_id"]:
+                return _Run(ctx["job_id"], variables, task)
     return _Run(ctx["job_id"], {}, None)

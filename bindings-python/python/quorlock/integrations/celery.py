@@ -1,31 +1,32 @@
 """Locked Celery tasks. See ``docs/celery.md`` and `quorlock.integrations`.
 
->>> from celery import Celery
->>> from quorlock import Client, Guard
->>> from quorlock.integrations.celery import locked_task
->>> client = Client(["memory://celery-doc"])
->>> app = Celery(broker="memory://")
->>> @app.task(base=locked_task(client), acks_late=True, reject_on_worker_lost=True)
-... def charge(invoice: int) -> None:
-...     Guard.current().check()
->>> result = charge.lock_and_apply("invoice:42", args=(42,))  # None if already scheduled
+Examples:
+    >>> from celery import Celery
+    >>> from quorlock import Client, Guard
+    >>> from quorlock.integrations.celery import locked_task
+    >>> client = Client(["memory://celery-doc"])
+    >>> app = Celery(broker="memory://")
+    >>> @app.task(base=locked_task(client), acks_late=True, reject_on_worker_lost=True)
+    ... def charge(invoice: int) -> None:
+    ...     Guard.current().check()
+    >>> result = charge.lock_and_apply("invoice:42", args=(42,))  # None if already scheduled
 
-With these two options, Celery redelivers the task if its worker dies.
+    With these two options, Celery redelivers the task if its worker dies.
 
-A task with a ``key`` acquires its lock whenever its body runs, for example after ``delay()``:
+    A task with a ``key`` acquires its lock whenever its body runs, for example after ``delay()``:
 
->>> @app.task(base=locked_task(client, key="report:{day}", when_held="skip"))
-... def report(day: str) -> str:
-...     return "written"
->>> report.apply(args=("monday",)).get()
-'written'
+    >>> @app.task(base=locked_task(client, key="report:{day}", when_held="skip"))
+    ... def report(day: str) -> str:
+    ...     return "written"
+    >>> report.apply(args=("monday",)).get()
+    'written'
 
-A client made in the parent of prefork workers works in each of them. All pools are supported that run
-tasks in processes, threads or greenlets of their own.
+    A client that is created before the prefork workers start works in each worker. Process, thread and
+    greenlet pools are supported.
 """
 
 # pyright: basic
-# The queue's own types are incomplete.
+# Celery's type information is incomplete.
 
 from __future__ import annotations
 
@@ -98,10 +99,10 @@ if TYPE_CHECKING:
 
 __all__ = ["LockedTask", "locked_task", "purge_locked"]
 
-# After so long brokers deliver a task again that nobody acknowledged, unless the application says
-# otherwise: Redis after an hour, SQS after half of it, RabbitMQ at once or after half an hour.
+# The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
+# an hour, and RabbitMQ at most half an hour.
 _VISIBLE_SECONDS = 3600.0
-# With Redis the workers look for such tasks, as often as these say.
+# With Redis, workers poll for such tasks. These are the defaults of the polling interval and throttle.
 _LOOK_SECONDS, _LOOK_EVERY = 10.0, 10.0
 
 
@@ -171,20 +172,23 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         ticket_ttl: Span | None = None,
         **options: Any,
     ) -> AsyncResult | None:
-        """Takes the lock of ``key`` and sends the task with it; ``None`` where it is taken already.
+        """Acquires the lock ``key`` and sends the task with its ticket.
 
         Args:
-            key: The resource to lock: where `locked_task` has a ``key``, what that makes of the
-                arguments.
-            args: For the task.
-            kwargs: For the task.
-            ticket_ttl: How long the task may wait in the queue, its delay not counted: the client's
-                ttl by default, 24 h at most in all, and no longer than it ``expires``. After it the
-                lock is free, though the task may still wait.
-            **options: For ``apply_async``.
+            key: The resource to lock. If `locked_task` has a ``key``, this must equal that key for the
+                given arguments.
+            args: The task's positional arguments.
+            kwargs: The task's keyword arguments.
+            ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: the
+                client's ``ttl``. The task's delay is added, up to 24 h in total, and ``expires`` limits
+                it.
+            **options: Passed to ``apply_async``.
+
+        Returns:
+            The task's result, or ``None`` if the lock is held.
 
         Raises:
-            InvalidArgumentError: The task's own key makes another one of the arguments.
+            InvalidArgumentError: ``key`` differs from the task's declared key.
         """
         if (lock := self._lock_for(args or (), kwargs or {})) is not None:
             check_key(key, lock)
@@ -199,38 +203,40 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return publish(self.quorlock_client, key, ticket_ttl, send, delay, expires)
 
     def give_back(self, task: AsyncResult | str | Mapping[str, Any]) -> bool:
-        """Gives back the lock of a task that will not run, as of one that was purged; from any process.
+        """Releases the lock of a task that will not run, such as a purged task. Works in any process.
 
-        False where the task does not have it any more: it is done, or its ticket has run out. While it
-        runs it keeps its lock. Should it run after all, it takes the lock afresh. A task that is
-        revoked or expires gives its lock back by itself, when a worker leaves it out.
+        A running task keeps its lock. If the task runs after all, it acquires the lock again. A worker
+        automatically releases the lock of a revoked or expired task when it discards the task.
 
         Args:
-            task: What `lock_and_apply` returned; or the headers of the task's message, as of one in a
-                dead-letter queue; or its id, where the application has a result backend that keeps keys
-                and values, such as Redis.
+            task: The result of `lock_and_apply`, or the headers of the task's message. A task ID also
+                works if the result backend is a key-value store, such as Redis.
+
+        Returns:
+            ``True`` if the lock was released. ``False`` if the task is running or complete, or its
+            ticket has expired.
 
         Raises:
-            InvalidArgumentError: The task's ticket is not known.
-            QuorumUnavailableError: Too few nodes answered.
+            InvalidArgumentError: The task's ticket was not found.
+            QuorumUnavailableError: Too few nodes responded.
         """
         if isinstance(task, Mapping):
             ticket = task.get(FIELD)
         else:
             task_id: Any = getattr(task, "id", task)
-            # Where it is tried again, the result backend has a newer one.
+            # After a retry, the result backend has a newer ticket than the result object.
             ticket = self._noted(task_id) or getattr(task, FIELD, None)
         if ticket is None:
             raise invalid(
                 "task",
-                "has no ticket that is known here: it came without a lock or ended long ago, or the "
-                "result backend keeps none; the headers of its message have it",
+                "has no ticket in the result backend. The task was sent without a lock, its result has "
+                "expired, or the backend is not a key-value store. Pass the headers of its message",
             )
         return abandon(self.quorlock_client, ticket)
 
     def _note(self, sent: Any, ticket: str) -> None:
-        """Keeps the ticket where every process finds it, as long as the task's result."""
-        # It is sent: whatever fails here must not look as if it were not.
+        """Stores the ticket for `give_back`, on the result object and in the result backend."""
+        # The task is sent, so an error here must not be reported as a failure to send.
         with contextlib.suppress(Exception):
             setattr(sent, FIELD, ticket)
             if isinstance(self.backend, BaseKeyValueStoreBackend):
@@ -243,22 +249,22 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return ticket.decode() if isinstance(ticket, bytes) else ticket
 
     def _delay_of(self, options: dict[str, Any]) -> float:
-        """Seconds before Celery lets a task begin that is sent with these options."""
+        """Returns the seconds before Celery lets a task with these options start."""
         if options.get("countdown"):
             return float(options["countdown"])
         return self._seconds_until(options.get("eta")) or 0.0
 
     def _expires_after(self, options: dict[str, Any]) -> float | None:
-        """Seconds after which neither Celery nor the broker lets it begin any more."""
+        """Returns the seconds after which Celery or the broker discards a task with these options."""
         limits = [options.get("expires", self.expires), options.get("expiration")]
         found = [self._seconds_until(limit) for limit in limits]
         return min((seconds for seconds in found if seconds is not None), default=None)
 
     def _seconds_until(self, moment: Any) -> float | None:
-        """Seconds until a moment that is given as Celery takes it: as such, or as seconds from now."""
+        """Converts a datetime or ISO 8601 string to seconds from now. Numbers are returned unchanged."""
         if moment is None or isinstance(moment, (int, float)):
             return moment
-        # As the worker reads it.
+        # Apply the time zone in the same way as the worker.
         at: Any = maybe_iso8601(moment)
         at = maybe_make_aware(at, self.app.conf.timezone)
         return float((at - self.app.now()).total_seconds())
@@ -266,11 +272,11 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def _delivery(self, request: Any) -> Delivery:
         """Returns the broker's redelivery time and the time limit of ``request``."""
         options = self.app.conf.broker_transport_options or {}
-        looks = float(options.get("unacked_restore_interval") or _LOOK_SECONDS)
-        looks *= float(options.get("unacked_restore_throttle") or _LOOK_EVERY)
-        visible = float(options.get("visibility_timeout") or _VISIBLE_SECONDS)
+        poll_delay = float(options.get("unacked_restore_interval") or _LOOK_SECONDS)
+        poll_delay *= float(options.get("unacked_restore_throttle") or _LOOK_EVERY)
+        visibility_timeout = float(options.get("visibility_timeout") or _VISIBLE_SECONDS)
         hard, soft = request.timelimit or (None, None)
-        return Delivery(visible + looks, hard or self.time_limit or soft or self.soft_time_limit)
+        return Delivery(visibility_timeout + poll_delay, hard or self.time_limit or soft or self.soft_time_limit)
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Sends the task. An eager task fails in the same cases as a task in a worker."""
@@ -522,21 +528,21 @@ def locked_task(
         "quorlock_client": client,
         "quorlock_policy": Policy.of(when_held, busy, expired, unlocked, key, inspect_result),
         "quorlock_busy_delay": check_delay(busy_delay),
-        # A function in a class would be a method.
+        # Without `staticmethod`, a function in a class would become a method.
         "quorlock_key": staticmethod(key) if callable(key) else key,
     }
     return type("LockedTask", (LockedTask,), settings)
 
 
 def purge_locked(app: Celery, *queues: str) -> int:
-    """Empties queues as ``app.control.purge()`` does, and gives back the locks of their tasks.
+    """Empties queues like ``app.control.purge()``, and releases the locks of their tasks.
 
     Args:
-        app: Knows the tasks, whose locks are those of their own clients.
-        *queues: Names; all that the application consumes from by default.
+        app: The application that defines the tasks. Each task's own client releases its lock.
+        *queues: The queue names. Default: all queues that the application consumes.
 
     Returns:
-        How many messages there were.
+        The number of messages that were removed.
     """
     count = 0
     with app.connection_for_write() as connection:
@@ -551,7 +557,7 @@ def purge_locked(app: Celery, *queues: str) -> int:
 
 
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
-    """A worker has left out a task that was revoked or has expired."""
+    """Releases the lock of a revoked or expired task that a worker has discarded."""
     _leave_out(sender, _ticket_of(request))
 
 
@@ -566,7 +572,7 @@ signals.task_failure.connect(_failed)
 
 
 def _leave_out(task: Any, ticket: str | None) -> None:
-    """Gives back the lock of a task that does not run; where that fails, its ticket runs out."""
+    """Releases the lock of a task that will not run. After an error, the ticket is left to expire."""
     if isinstance(task, LockedTask) and ticket is not None:
         with contextlib.suppress(QuorlockError):
             abandon(task.quorlock_client, ticket)

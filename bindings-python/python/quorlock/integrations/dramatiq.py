@@ -1,30 +1,31 @@
-"""Dramatiq messages that come with their lock; see `quorlock.integrations`.
+"""Locks for Dramatiq actors. `quorlock.integrations` describes the behaviour that all queues share.
 
->>> import dramatiq
->>> from dramatiq.brokers.stub import StubBroker
->>> from quorlock import Client, Guard
->>> from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
->>> client = Client(["memory://dramatiq-doc"])
->>> broker = StubBroker()
->>> broker.add_middleware(QuorlockMiddleware(client), after=dramatiq.middleware.Retries)
->>> dramatiq.set_broker(broker)
->>> @dramatiq.actor(unlocked="fail")
-... def charge(invoice: int) -> None:
-...     Guard.current().check()
->>> sent = send_locked(client, "invoice:42", charge.message(42))  # None: it is scheduled already
+Examples:
+    >>> import dramatiq
+    >>> from dramatiq.brokers.stub import StubBroker
+    >>> from quorlock import Client, Guard
+    >>> from quorlock.integrations.dramatiq import QuorlockMiddleware, send_locked
+    >>> client = Client(["memory://dramatiq-doc"])
+    >>> broker = StubBroker()
+    >>> broker.add_middleware(QuorlockMiddleware(client), after=dramatiq.middleware.Retries)
+    >>> dramatiq.set_broker(broker)
+    >>> @dramatiq.actor(unlocked="fail")
+    ... def charge(invoice: int) -> None:
+    ...     Guard.current().check()
+    >>> sent = send_locked(client, "invoice:42", charge.message(42))  # None if the lock is held
 
-The middleware serves all actors of the broker. ``unlocked="fail"`` says that this one needs its lock:
-``charge.send(42)`` raises `NotLockedError`. Without it such a message runs, and without a lock.
+    The middleware applies to all actors of the broker. ``unlocked="fail"`` makes this actor require a
+    lock, so ``charge.send(42)`` raises `NotLockedError`. By default, that message would run unlocked.
 
-An ordinary message, sent by ``send()``, takes a lock when it runs where its actor names one:
+    An actor with a ``lock_key`` acquires its lock when it runs, also after a plain ``send()``:
 
->>> @dramatiq.actor(lock_key="report:{day}", when_held="skip")
-... def report(day: str) -> str:
-...     return "written"
+    >>> @dramatiq.actor(lock_key="report:{day}", when_held="skip")
+    ... def report(day: str) -> str:
+    ...     return "written"
 """
 
 # pyright: basic
-# The queue's own types are incomplete.
+# Dramatiq's type information is incomplete.
 
 from __future__ import annotations
 
@@ -87,19 +88,19 @@ if TYPE_CHECKING:
 
 __all__ = ["NotLockedError", "QuorlockMiddleware", "flush_locked", "give_back", "send_locked"]
 
-# A message does not say which broker its actor has.
+# The brokers that have this middleware. A message does not refer to its actor's broker.
 _brokers: WeakSet[Broker] = WeakSet()
 
-# Says that this middleware has skipped a message, and not another one.
+# The message option that marks a message as skipped by this middleware, and not by another one.
 _LEFT_OUT = f"{FIELD}_left_out"
 
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"
 
-# RabbitMQ waits for so long for a worker that is silent.
+# RabbitMQ redelivers a message that a worker has not acknowledged within this time.
 _SILENT_SECONDS = 1800.0
-# With Redis each look for a message may find those of dead workers, at random; after so many times the
-# average one of them has.
+# With Redis, each poll requeues dead workers' messages with a probability of `maintenance_chance` in a
+# million. After seven times the expected number of polls, that has almost certainly happened.
 _LOOKS, _LOOKS_SCALE = 7, 1_000_000
 
 
@@ -112,62 +113,72 @@ def send_locked(
     delay: int | None = None,
     broker: Broker | None = None,
 ) -> Message[Any] | None:
-    """Takes the lock of ``key`` and sends ``message`` with it; ``None`` where it is taken already.
+    """Acquires the lock ``key`` and sends ``message`` with its ticket.
 
     Args:
-        client: Takes the lock.
-        key: The resource to lock: where the actor has a ``lock_key``, what that makes of the arguments.
-        message: As made by ``actor.message(…)``.
-        ticket_ttl: How long it may wait in the queue, its delay not counted: the client's ttl by
-            default, 24 h at most in all, and no longer than its ``max_age``. After it the lock is free,
-            though it still waits.
-        delay: Milliseconds before it may run, as for ``broker.enqueue``.
-        broker: Where to: the actor's own broker by default, or else Dramatiq's default one.
+        client: Acquires the lock.
+        key: The resource to lock. If the actor has a ``lock_key``, this must equal that key for the
+            message's arguments.
+        message: The result of ``actor.message(...)``.
+        ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: the
+            client's ``ttl``. ``delay`` is added, up to 24 h in total, and ``max_age`` limits it.
+        delay: Milliseconds before the message may run, as for ``broker.enqueue``.
+        broker: The broker to send to. Default: the actor's broker, or else Dramatiq's global broker.
+
+    Returns:
+        The enqueued message, or ``None`` if the lock is held.
 
     Raises:
-        InvalidArgumentError: The broker has no `QuorlockMiddleware`: nobody would take over the lock.
-            Or several brokers have an actor of this name. Or its ``lock_key`` makes another key.
+        InvalidArgumentError: The broker has no `QuorlockMiddleware`, several brokers have an actor of
+            this name, or ``key`` differs from the actor's ``lock_key``.
     """
-    to = broker or _broker_of(message)
-    if not _has(to, QuorlockMiddleware):
-        raise invalid("broker", "has no QuorlockMiddleware: nobody would take over the lock")
-    actor = to.actors.get(message.actor_name)
+    target = broker or _broker_of(message)
+    if not _has(target, QuorlockMiddleware):
+        raise invalid(
+            "broker",
+            "has no QuorlockMiddleware, so no worker would adopt the lock. "
+            "Call broker.add_middleware(QuorlockMiddleware(client), after=Retries)",
+        )
+    actor = target.actors.get(message.actor_name)
     if actor is not None and actor.options.get("lock_key") is not None:
         own = lock_of(client, actor.options["lock_key"], _body(actor))
         check_key(key, own(message.args, message.kwargs))
 
     def send(ticket: str) -> Message[Any]:
-        return to.enqueue(message.copy(options={FIELD: ticket}), delay=delay)
+        return target.enqueue(message.copy(options={FIELD: ticket}), delay=delay)
 
-    return publish(client, key, ticket_ttl, send, (delay or 0) / 1000, _expires_after(to, message))
+    return publish(client, key, ticket_ttl, send, (delay or 0) / 1000, _expires_after(target, message))
 
 
 def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> bool:
-    """Gives back the lock of a message that will not run, as of one that was flushed; from any process.
+    """Releases the lock of a message that will not run, such as a flushed one. Works in any process.
 
-    False where it does not have the lock any more: it is done, or its ticket has run out. While it runs
-    it keeps its lock. Should it run after all, it takes the lock afresh.
+    A running message keeps its lock. If the message runs after all, it acquires the lock again.
 
     Args:
-        client: One like that which took the lock.
-        message: As `send_locked` returned it, or as its queue has it: ``message.encode()``.
+        client: A client with the same nodes and settings as the publisher's.
+        message: The result of `send_locked`, or the encoded message from the queue.
+
+    Returns:
+        ``True`` if the lock was released. ``False`` if the message is running or complete, or its
+        ticket has expired.
 
     Raises:
-        InvalidArgumentError: The message came without a lock.
-        QuorumUnavailableError: Too few nodes answered.
+        InvalidArgumentError: The message was sent without a lock.
+        QuorumUnavailableError: Too few nodes responded.
     """
-    known = Message.decode(message) if isinstance(message, bytes) else message
-    ticket = known.options.get(FIELD)
+    decoded = Message.decode(message) if isinstance(message, bytes) else message
+    ticket = decoded.options.get(FIELD)
     if ticket is None:
         raise invalid("message", "has no ticket: it was sent without a lock")
     return abandon(client, ticket)
 
 
 def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
-    """Empties a queue as ``broker.flush()`` does, and gives back the locks of its messages.
+    """Empties a queue like ``broker.flush()``, and releases the locks of its messages.
 
     Returns:
-        How many messages there were.
+        The number of messages that were removed.
     """
     count = 0
     for name in (queue_name, dq_name(queue_name)):
@@ -183,15 +194,18 @@ def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
 
 
 class NotLockedError(MiddlewareError):
-    """A message without its lock is not sent, or fails and is retried like any that fails."""
+    """A message requires a lock that it does not have.
+
+    When sending, the message is not enqueued. In a worker, the message fails and is retried as usual.
+    """
 
 
 class _WrongOptionError(InvalidArgumentError, MiddlewareError):
-    """An option of an actor is wrong. Dramatiq lets no other error of a middleware through."""
+    """An actor option is invalid. Dramatiq only propagates a `MiddlewareError` from middleware."""
 
 
 class QuorlockMiddleware(Middleware):
-    """Adopts the lock of each message that comes with one.
+    """Runs each message under its lock, if it has a ticket or its actor has a ``lock_key``.
 
     Add it after ``Retries``: ``broker.add_middleware(QuorlockMiddleware(client), after=Retries)``.
     """
@@ -207,21 +221,20 @@ class QuorlockMiddleware(Middleware):
         retry_ttl: Span = 600.0,
         inspect_result: bool = True,
     ) -> None:
-        """Locks are those of ``client``.
+        """Creates the middleware.
 
         Args:
-            client: Adopts the locks.
-            when_held: What a message does while others have its lock, or another delivery of it works:
-                ``"retry"`` puts it back and looks again later, ``"skip"`` leaves it out, ``"wait"``
-                waits in the worker for as long as the client's ``wait``, ``"fail"`` fails it.
-                ``"retry"`` by default; an actor may say otherwise.
-            busy: An older name of ``when_held``.
-            expired: What a message does whose ticket has run out in the queue: ``"relock"`` takes the
-                lock afresh, ``"fail"`` fails it, ``"skip"`` leaves it out.
+            client: Acquires and adopts the locks.
+            when_held: What a message does if its lock is held. ``"retry"`` (default) requeues the
+                message, ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's
+                ``wait``, and ``"fail"`` fails it. An actor can override this option.
+            busy: Deprecated alias of ``when_held``.
+            expired: What a message does if its ticket expired in the queue. ``"relock"`` acquires the
+                lock again, ``"fail"`` fails the message, and ``"skip"`` drops it.
             busy_delay: A fixed delay in seconds for requeued messages. By default, the delay has
                 jitter and grows from 0.2 s to 5 s.
-            retry_ttl: How long the lock of a message that failed is kept for its next try, 24 h at
-                most. A later try takes it afresh.
+            retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
+                24 h. A later attempt acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
                 keeps the lock until it finishes. An actor can override this option.
         """
@@ -230,18 +243,19 @@ class QuorlockMiddleware(Middleware):
         self._policy = Policy.of(when_held, busy, expired, inspect_result=inspect_result)
         self._busy_delay = check_delay(busy_delay)
         self._retry_seconds = seconds_of("retry_ttl", retry_ttl)
-        # By thread as well: a message may be delivered again while it works.
+        # The key includes the thread, because a message can be redelivered while it is running.
         self._running: dict[tuple[int, str], tuple[Guard, Token[Any]]] = {}
 
     @property
     def actor_options(self) -> set[str]:
-        """What actors may say.
+        """The options that this middleware adds to ``@dramatiq.actor``.
 
-        ``lock_key``: what a message locks that was sent without a lock, a template over its arguments,
-        a lock or a callable, as for `Client.locked`. ``when_held`` and ``inspect_result``: as for the
-        middleware.
-        ``unlocked``: what such a message does: ``"lock"`` takes the lock of ``lock_key``, ``"fail"`` is
-        not sent, ``"run"`` runs unlocked. ``"lock"`` where there is a ``lock_key``, else ``"run"``.
+        * ``lock_key``: the lock that a message without a ticket acquires. It is a template over the
+          actor's arguments, a lock or a callable, as for `Client.locked`.
+        * ``unlocked``: what happens to a message without a ticket. ``"lock"`` acquires ``lock_key``,
+          ``"fail"`` raises `NotLockedError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
+          with a ``lock_key``, otherwise ``"run"``.
+        * ``when_held`` and ``inspect_result``: override the middleware's options.
         """
         return {"unlocked", "lock_key", "when_held", "inspect_result"}
 
@@ -284,15 +298,15 @@ class QuorlockMiddleware(Middleware):
             actor.fn = locked_body
 
     def before_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
-        """Refuses a message without the lock that its actor needs."""
+        """Rejects a message without a ticket if its actor has ``unlocked="fail"``."""
         if FIELD not in message.options:
             _check_unlocked(broker, message.actor_name)
 
     def before_process_message(self, broker: Broker, message: MessageProxy) -> None:
-        """Takes the lock."""
+        """Adopts or acquires the message's lock. Requeues or skips the message if it must not run."""
         actor = broker.actors.get(message.actor_name)
         if FIELD not in message.options and (actor is None or actor.options.get("lock_key") is None):
-            # Its publisher may have another broker, without this middleware.
+            # Check again, because the publisher's broker may not have this middleware.
             _check_unlocked(broker, message.actor_name)
             return
         while True:
@@ -308,17 +322,17 @@ class QuorlockMiddleware(Middleware):
                         time.sleep(delay)
                         continue
                 message.options[_LEFT_OUT] = True
-                # Else `Results` would store `None`, also over the result of another delivery.
+                # Otherwise `Results` would overwrite the result of another delivery with `None`.
                 message.options["store_results"] = False
                 raise SkipMessage from None
             except Exception as error:
-                # Dramatiq logs any other exception here and runs the message all the same.
+                # Dramatiq logs any other exception from this hook and runs the message anyway.
                 raise NotLockedError(str(error)) from error
         message.options.pop(REQUEUES, None)
         self._running[get_ident(), message.message_id] = (guard, _work.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
-        """What the actor says, and else the middleware."""
+        """Returns the middleware's policy, overridden by the actor's options."""
         if actor is None:
             return self._policy
         key, unlocked = actor.options.get("lock_key"), actor.options.get("unlocked")
@@ -356,17 +370,17 @@ class QuorlockMiddleware(Middleware):
         result: Any = None,
         exception: BaseException | None = None,
     ) -> None:
-        """Gives the lock back, or keeps it for the next try."""
+        """Releases the lock, or keeps it for the next attempt if the message failed."""
         guard = self._ended(message)
         if guard is None:
             return
         if exception is None:
             self._complete(guard, broker.actors.get(message.actor_name), message, result)
             if guard.loss is not None:
-                # The message ran and cannot fail any more; Dramatiq logs this as critical.
+                # The message has run and can no longer fail. Dramatiq logs this error as critical.
                 raise lost_in_block(guard)
         elif FIELD in message.options and _has(broker, Retries):
-            # Whether there is a next try is decided next, by Retries; `after_nack` hears if not.
+            # `Retries` decides after this hook. If it does not retry, `after_nack` releases the lock.
             message.options[TRIED] = True
             ticket = hand_on(guard, self._retry_seconds)
             if ticket is not None:
@@ -390,7 +404,7 @@ class QuorlockMiddleware(Middleware):
                 raise
 
     def after_skip_message(self, broker: Broker, message: MessageProxy) -> None:
-        """Gives back the lock of a message that another middleware has skipped."""
+        """Releases the lock of a message that another middleware has skipped."""
         guard = self._ended(message)
         if guard is not None:
             guard.abandon()
@@ -398,19 +412,19 @@ class QuorlockMiddleware(Middleware):
             _leave_out(self._client, message)
 
     def _ended(self, message: MessageProxy) -> Guard | None:
-        """The guard of a message that runs no more on this thread, if it had one."""
+        """Ends the message's scope on this thread. Returns its guard, if it had one."""
         guard, begun = self._running.pop((get_ident(), message.message_id), (None, None))
         if begun is not None:
             _work.end(begun)
         return guard
 
     def after_nack(self, broker: Broker, message: MessageProxy) -> None:
-        """Gives back the lock of a message that failed for good."""
+        """Releases the lock of a message that has failed permanently."""
         _leave_out(self._client, message)
 
 
 def _leave_out(client: Client, message: MessageProxy) -> None:
-    """Gives back the lock of a message that does not run; where that fails, its ticket runs out."""
+    """Releases the lock of a message that will not run. After an error, the ticket is left to expire."""
     ticket = message.options.get(FIELD)
     if ticket is not None:
         try:
@@ -434,53 +448,53 @@ def _check_unlocked(broker: Broker, name: str) -> None:
 
 
 def _broker_of(message: Message[Any]) -> Broker:
-    """The broker of the message's actor."""
+    """Returns the broker of the message's actor."""
 
-    def known() -> list[Broker]:
+    def candidates() -> list[Broker]:
         return [broker for broker in list(_brokers) if message.actor_name in broker.actors]
 
-    found = known()
+    found = candidates()
     if len(found) == 1:
         return found[0]
     default = dramatiq.get_broker()
     if not found or default in found:
         return default
-    # Some may be left over, as of earlier tests.
+    # Some brokers may be uncollected garbage, for example from earlier tests.
     del found
     gc.collect()
-    found = known()
+    found = candidates()
     if len(found) > 1:
         raise invalid("broker", f"is needed: several brokers have an actor {message.actor_name!r}")
     return found[0]
 
 
 def _expires_after(broker: Broker, message: Message[Any]) -> float | None:
-    """Seconds after which `AgeLimit` drops the message."""
+    """Returns the seconds after which `AgeLimit` drops the message."""
     return _seconds_of("max_age", AgeLimit, broker, message)
 
 
 def _limit_of(broker: Broker, message: MessageProxy) -> float | None:
-    """Seconds after which `TimeLimit` ends the actor."""
+    """Returns the seconds after which `TimeLimit` interrupts the actor."""
     return _seconds_of("time_limit", TimeLimit, broker, message)
 
 
 def _seconds_of(option: str, kind: type[Middleware], broker: Broker, message: Any) -> float | None:
-    """An option of a message, or else of its actor or a middleware, which is in milliseconds."""
+    """Returns a millisecond option in seconds, from the message, its actor or the middleware."""
     actor = broker.actors.get(message.actor_name)
     limits = [message.options.get(option), actor and actor.options.get(option)]
-    limits += [getattr(one, option) for one in broker.middleware if isinstance(one, kind)]
+    limits += [getattr(each, option) for each in broker.middleware if isinstance(each, kind)]
     limit = next((limit for limit in limits if limit), math.inf)
     return None if limit == math.inf else limit / 1000
 
 
 def _redelivery(broker: Any) -> float:
-    """Seconds after which the broker has delivered a message again whose worker died."""
+    """Returns the seconds within which the broker redelivers the message of a dead worker."""
     chance = getattr(broker, "maintenance_chance", None)
     if not chance:
         return _SILENT_SECONDS
-    # A worker looks into each of its queues once a second, or more often.
+    # A worker polls each of its queues at least once per second.
     return float(broker.heartbeat_timeout / 1000 + _LOOKS * _LOOKS_SCALE / chance)
 
 
 def _has(broker: Broker, kind: type[Middleware]) -> bool:
-    return any(isinstance(one, kind) for one in broker.middleware)
+    return any(isinstance(each, kind) for each in broker.middleware)

@@ -1,24 +1,25 @@
-"""RQ jobs that come with their lock; see `quorlock.integrations`.
+"""Locks for RQ jobs. `quorlock.integrations` describes the behaviour that all queues share.
 
->>> from quorlock import Client, Guard
->>> from quorlock.integrations.rq import enqueue_locked, locked_job
->>> client = Client(["memory://rq-doc"])
->>> @locked_job(client, when_held="retry")
-... def charge(invoice: int) -> None:
-...     Guard.current().check()
+Examples:
+    >>> from quorlock import Client, Guard
+    >>> from quorlock.integrations.rq import enqueue_locked, locked_job
+    >>> client = Client(["memory://rq-doc"])
+    >>> @locked_job(client, when_held="retry")
+    ... def charge(invoice: int) -> None:
+    ...     Guard.current().check()
 
-``enqueue_locked(queue, client, "invoice:42", charge, 42)`` publishes it; ``None``: it is scheduled
-already.
+    Publish the job with ``enqueue_locked(queue, client, "invoice:42", charge, 42)``. The call returns
+    ``None`` if the lock is held.
 
-An ordinary job, published by ``queue.enqueue()``, takes its lock when it runs:
+    A job with a ``key`` acquires its lock when it runs, also after a plain ``queue.enqueue()``:
 
->>> @locked_job(client, key="report:{day}", when_held="skip")
-... def report(day: str) -> str:
-...     return "written"
+    >>> @locked_job(client, key="report:{day}", when_held="skip")
+    ... def report(day: str) -> str:
+    ...     return "written"
 """
 
 # pyright: basic
-# The queue's own types are incomplete.
+# RQ's type information is incomplete.
 
 from __future__ import annotations
 
@@ -93,22 +94,22 @@ __all__ = ["enqueue_locked", "give_back", "locked_job"]
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Under this name a decorated function has the one that was decorated.
+# The attribute of a decorated function that holds the original function.
 _LOCKED = "quorlock_locked"
 
-# Under this name it has what makes the lock of its own key, if it has one.
+# The attribute of a decorated function that maps arguments to its lock, or `None` without a key.
 _OWN = "quorlock_own"
 
-# Under this name a job that was put off keeps the number of its tries.
+# The `meta` field that saves a job's retry count while the job is requeued for its lock.
 _TRIES = f"{FIELD}_tries"
 
-# Under this name a job says that a worker has begun it.
+# The `meta` field that records that a worker has started the job.
 _BEGUN = f"{FIELD}_begun"
 
-# What RQ does not run any more. Whoever requeues such a job by hand has it lock afresh.
+# RQ does not run jobs in these states. Such a job acquires its lock again if it is requeued manually.
 _ENDED = (JobStatus.FINISHED, JobStatus.FAILED, JobStatus.STOPPED, JobStatus.CANCELED)
 
-# RQ takes a job for abandoned when its worker was silent for up to 90 s, and looks every 10 minutes.
+# RQ considers a job abandoned after up to 90 s without a heartbeat, and checks every 10 minutes.
 _ABANDONED_SECONDS = 900
 
 # RQ schedules in whole seconds. With jitter, this makes the first delay 1 or 2 s.
@@ -130,29 +131,30 @@ def enqueue_locked(
     kwargs: dict[str, Any] | None = None,
     **options: Any,
 ) -> Job | None:
-    """Takes the lock of ``key`` and enqueues the job with it; ``None`` where it is taken already.
+    """Acquires the lock ``key`` and enqueues a job that carries its ticket.
 
-    A job that has the lock and will not run any more, because it was cancelled or deleted or its queue
-    was emptied, gives it up for this one.
+    If the lock belongs to a job that was cancelled or deleted, the new job takes it over.
 
     Args:
-        queue: Where to.
-        client: Takes the lock.
-        key: The resource to lock: where `locked_job` has a ``key``, what that makes of the arguments.
-        function: Decorated with `locked_job`.
-        *args: For the function.
-        ticket_ttl: How long the job may wait in the queue, for those it depends on as well: the
-            client's ttl by default, and no longer than its ``ttl`` in the queue. After it the lock is
-            free, though the job still waits.
-        kwargs: For the function.
-        **options: For ``queue.enqueue``.
+        queue: The queue for the job.
+        client: Acquires the lock.
+        key: The resource to lock. If `locked_job` has a ``key``, this must equal that key for the given
+            arguments.
+        function: A function that is decorated with `locked_job`.
+        *args: Passed to the function.
+        ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
+            in seconds. Default: the client's ``ttl``. The job's own ``ttl`` limits it.
+        kwargs: Passed to the function.
+        **options: Passed to ``queue.enqueue``.
+
+    Returns:
+        The job, or ``None`` if the lock is held.
 
     Raises:
-        InvalidArgumentError: The function is not decorated: nobody would take over its lock. Or its own
-            key makes another one of the arguments.
+        InvalidArgumentError: The function is not decorated, or ``key`` differs from its declared key.
     """
     if callable(function) and not hasattr(function, _LOCKED):
-        raise invalid("function", "is not decorated with locked_job: nobody would take over its lock")
+        raise invalid("function", "is not decorated with locked_job, so no worker would adopt its lock")
     if (own := getattr(function, _OWN, None)) is not None:
         owner = (function.__self__,) if inspect.ismethod(function) else ()
         check_key(key, own((*owner, *args), kwargs or {}))
@@ -163,7 +165,7 @@ def enqueue_locked(
         job = queue.enqueue(
             function, args=args, kwargs=kwargs or {}, meta={**meta, FIELD: ticket}, **options
         )
-        # It is enqueued: whatever fails here must not look as if it were not.
+        # The job is enqueued, so an error here must not be reported as a failure to enqueue.
         with contextlib.suppress(Exception):
             _note(options.get("pipeline") or queue.connection, job.id, ticket)
         return job
@@ -178,18 +180,21 @@ def enqueue_locked(
 
 
 def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
-    """Gives back the lock of a job that will not run, as of one that was cancelled; from any process.
+    """Releases the lock of a job that will not run, such as a cancelled job. Works in any process.
 
-    False where the job does not have it any more: it is done, or its ticket has run out. While it runs
-    it keeps its lock. Should it run after all, it takes the lock afresh.
+    A running job keeps its lock. If the job runs after all, it acquires the lock again.
 
     Args:
-        queue: Where it was enqueued.
-        client: One like that which took the lock.
-        job: The job or its id; it may be deleted.
+        queue: The queue on which the job was enqueued.
+        client: A client with the same nodes and settings as the publisher's.
+        job: The job or its ID. The job may already be deleted.
+
+    Returns:
+        ``True`` if the lock was released. ``False`` if the job is running or complete, or its ticket
+        has expired.
 
     Raises:
-        QuorumUnavailableError: Too few nodes answered.
+        QuorumUnavailableError: Too few nodes responded.
     """
     job_id = job if isinstance(job, str) else job.id
     noted: Any = queue.connection.get(_noted_under(job_id))
@@ -197,7 +202,7 @@ def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
 
 
 def _note(connection: Redis, job_id: str, text: str) -> None:
-    """Keeps the ticket where it outlives the job, and which job has the lock."""
+    """Stores the ticket and the lock's job ID in separate keys, which survive the job's deletion."""
     ticket = Ticket.decode(text)
     lives_ms = int(ticket.ttl * 1000) + 1
     connection.set(_noted_under(job_id), text, px=lives_ms)
@@ -213,7 +218,7 @@ def _holder_of(resource: str) -> str:
 
 
 def _is_left(queue: Queue, client: Client, key: str) -> bool:
-    """Gives back the lock of ``key`` where the job that has it will not run any more."""
+    """Releases the lock ``key`` if its job will never run. Returns whether it was released."""
     holder: Any = queue.connection.get(_holder_of(key))
     if holder is None:
         return False
@@ -222,7 +227,7 @@ def _is_left(queue: Queue, client: Client, key: str) -> bool:
         job = queue.job_class.fetch(job_id, connection=queue.connection, serializer=queue.serializer)
         if job.get_status(refresh=False) not in _ENDED:
             return False
-    # What a newer version has published is for that to give back.
+    # A ticket from a newer version cannot be decoded. Only that version can release its lock.
     with contextlib.suppress(InvalidArgumentError):
         return give_back(queue, client, job_id)
     return False
@@ -270,7 +275,7 @@ def locked_job(
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
-        """Has the next try of a job find its lock, whatever the job made of its own ``meta``."""
+        """Stores a ticket for the job's next attempt, even if the job has overwritten its ``meta``."""
         newer = hand_on(guard, retry_seconds)
         job.meta.update({TRIED: True, FIELD: newer or ticket})
         if newer is not None:
@@ -305,7 +310,7 @@ def locked_job(
             if ticket is None and not _is_job_of(job, function):
                 # The job's function, or its class, calls this function.
                 return cast("R | None", call_directly(args, kwargs))
-            # A queue with is_async=False runs its jobs itself, and none a second time.
+            # A queue with is_async=False runs each job inline, and cannot requeue it.
             is_in_place = getattr(job, "worker_name", None) == "sync"
             policy = declared.in_place() if is_in_place else declared
             policy = policy.delivered(job.meta.get(_BEGUN, False))
@@ -313,7 +318,7 @@ def locked_job(
             try:
                 if ticket is not None:
                     if lock is not None:
-                        # Where it was enqueued, only its name may have been known.
+                        # A publisher that enqueues by name cannot check the key, so check it here.
                         _check_ticket(client, ticket, functools.partial(lock, args, kwargs))
                     policy = policy.after(job.meta.get(TRIED, 0))
                     guard = take(client, ticket, policy, _delivery(job))
@@ -328,7 +333,7 @@ def locked_job(
             except Refused as refused:
                 if refused.again:
                     return _later(job, delay)
-                # RQ keeps what is returned here as the job's result: that of the delivery that did it.
+                # RQ stores the return value, so keep the result of the delivery that completed the job.
                 done: R | None = job.return_value()
                 return done
             with guard, under(guard, job.id):
@@ -349,10 +354,10 @@ def locked_job(
                     if (job.number_of_retries or 0) < result.max:
                         keep(job, guard, ticket)
                     else:
-                        # RQ fails it.
+                        # The retries are exhausted, so RQ fails the job.
                         guard.abandon()
                 elif getattr(job, "repeats_left", None):
-                    # Its next run is work of its own.
+                    # Each repetition needs a new ticket, or it would be skipped as a redelivery.
                     keep(job, guard, ticket)
                 return result
 
@@ -370,7 +375,7 @@ def _is_job_of(job: Job, function: Any) -> bool:
 
 
 def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
-    """Fails a job that came with another lock than its own, and gives that back."""
+    """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
     try:
         check_ticket(ticket, own)
     except Exception:
@@ -403,8 +408,8 @@ def _ended(result: R, guard: Guard, policy: Policy, function: Any) -> R:
 
 
 def _delivery(job: Job) -> Delivery:
-    """When RQ has brought a job again whose worker died, and its time limit, if it has one."""
-    # What stands in for the job in a test need not have them.
+    """Returns the time within which RQ redelivers a dead worker's job, and the job's time limit."""
+    # A test's mock of the job may not have these attributes.
     limit = max(getattr(job, "timeout", None) or 0, 0)
     intervals = getattr(job, "retry_intervals", None) or [0]
     return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None)
@@ -421,7 +426,7 @@ def _later(job: Job, busy_delay: float) -> Retry:
     else:
         text += ". No worker runs with --with-scheduler, so the job will not return until one does"
         logger.warning(text, job.id, delay)
-    # RQ counts what is returned here from version 2.8 on, and did not before.
+    # Since version 2.8, RQ counts a returned `Retry`. Save the count, so that it can be restored.
     tries = job.number_of_retries or 0
     job.meta[_TRIES] = tries
     job.save_meta()  # type: ignore[no-untyped-call]
@@ -429,7 +434,7 @@ def _later(job: Job, busy_delay: float) -> Retry:
 
 
 def _count_on(job: Job) -> None:
-    """Has a job that was put off the number of tries that it had before."""
+    """Restores the retry count that a job had before it was requeued for its lock."""
     if _TRIES in job.meta:
         job.number_of_retries = job.meta.pop(_TRIES)
         job.save_meta()  # type: ignore[no-untyped-call]
