@@ -1,7 +1,7 @@
-//! The bridge to an event loop, or to the thread that runs callbacks where there is no loop.
+//! Delivers the engine's results to a Python event loop, or to the callback thread of the blocking clients.
 //!
-//! One per loop. The engine's thread fills the outbox; the loop watches its descriptor and calls
-//! [`NativeBridge::drain`], which resolves everything that has come in one go.
+//! Each loop has one bridge. The engine's thread pushes to its outbox. The loop watches the outbox's descriptor and
+//! calls [`NativeBridge::drain`], which handles everything that is queued.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::outbox::{Delivery, Outbox};
 use crate::reports::{CallResult, event_to_python};
 use crate::slots::{SlotId, Slots};
 
-/// How long the callback thread waits before it looks whether it shall end.
-const SLICE: Duration = Duration::from_millis(500);
+/// How long the callback thread blocks before it checks whether the interpreter is exiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The bridge of one loop.
+/// The outbox and the calls in progress of one event loop.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeBridge {
     outbox: Arc<Outbox>,
@@ -38,8 +38,9 @@ impl NativeBridge {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives the result of the call `id` to its future. A lock that nobody takes any more is
-    /// dropped, which gives it back.
+    /// Passes the result of the call `id` to its future.
+    ///
+    /// If the future was cancelled, the result is dropped, which releases an acquired lock.
     fn resolve(&self, py: Python<'_>, id: SlotId, done: Result<CallResult>) -> PyResult<()> {
         let Some(future) = self.slots().end(id) else {
             return Ok(());
@@ -75,12 +76,12 @@ impl NativeBridge {
         })
     }
 
-    /// The descriptor to watch for reading.
+    /// Returns the descriptor that becomes readable when there is something to drain.
     fn fileno(&self) -> i32 {
         self.outbox.wake.fileno()
     }
 
-    /// Has the result of `call` given to `future` by a later `drain`. Returns its id for `cancel`.
+    /// Registers `future` to receive the result of `call` in a later `drain`. Returns the ID for `cancel`.
     fn begin(&self, call: &NativeCall, future: Py<PyAny>) -> PyResult<u64> {
         let id = self.slots().open(future);
         let outbox = Arc::clone(&self.outbox);
@@ -95,53 +96,58 @@ impl NativeBridge {
         Ok(id.to_number())
     }
 
-    /// Gives up a call: what it had begun is undone, what it wins is given back.
+    /// Cancels a call. The engine rolls back partial work, and releases a lock that the call still acquires.
     fn cancel(&self, number: u64) {
-        let given_up = self.slots().give_up(SlotId::of_number(number));
-        if let Some((Some(canceller), _)) = &given_up {
+        let cancelled = self.slots().give_up(SlotId::of_number(number));
+        if let Some((Some(canceller), _)) = &cancelled {
             canceller.cancel();
         }
     }
 
-    /// Resolves the futures of all calls that ended and answers the engine's questions. Returns the
-    /// rest: `("lost", guard key, reason)`, `("event", client key, (fields, log level,
-    /// log message))`, `("asked", client key, credentials to be given)` and `("dropped", 0, number of events)`.
+    /// Resolves the futures of all finished calls, and responds to the engine's liveness checks.
+    ///
+    /// Returns the remaining notifications for Python to dispatch:
+    ///
+    /// - `("lost", guard key, reason)`
+    /// - `("event", client key, (fields, log level, log message))`
+    /// - `("asked", client key, credential request)`
+    /// - `("dropped", 0, number of events)`
     fn drain(&self, py: Python<'_>) -> PyResult<Vec<Py<PyAny>>> {
         let drained = self.outbox.drain();
-        let mut rest = Vec::new();
+        let mut notifications = Vec::new();
         for delivery in drained.deliveries {
             match delivery {
                 Delivery::Ended(id, done) => {
                     if let Err(error) = self.resolve(py, id, done) {
-                        // One future that cannot be resolved keeps no other from it.
+                        // Continue, so that one failing future does not block the others.
                         error.write_unraisable(py, None);
                     }
                 }
                 Delivery::Lost(key, loss) => {
-                    rest.push(("lost", key, loss.name()).into_py_any(py)?);
+                    notifications.push(("lost", key, loss.name()).into_py_any(py)?);
                 }
                 Delivery::Happened(key, event) => {
-                    rest.push(("event", key, event_to_python(py, &event)?).into_py_any(py)?);
+                    notifications
+                        .push(("event", key, event_to_python(py, &event)?).into_py_any(py)?);
                 }
                 Delivery::Asked(key, asked) => {
-                    rest.push(("asked", key, NativeAsked(asked)).into_py_any(py)?);
+                    notifications.push(("asked", key, NativeAsked(asked)).into_py_any(py)?);
                 }
                 Delivery::Pulse(host) => host.answered(&self.outbox),
             }
         }
         if drained.events_dropped > 0 {
-            rest.push(("dropped", 0, drained.events_dropped).into_py_any(py)?);
+            notifications.push(("dropped", 0, drained.events_dropped).into_py_any(py)?);
         }
-        Ok(rest)
+        Ok(notifications)
     }
 
-    /// True where a `drain` would find nothing.
+    /// Returns whether there is nothing to drain.
     fn is_empty(&self) -> bool {
         self.outbox.is_empty()
     }
 
-    /// Blocks the calling thread until there is something to drain; false once the bridge is
-    /// closed. For the callback thread.
+    /// Blocks until there is something to drain. Returns `false` once the bridge is closed.
     fn wait(&self, py: Python<'_>) -> PyResult<bool> {
         loop {
             if self.outbox.has_closed() {
@@ -150,23 +156,23 @@ impl NativeBridge {
             if !self.outbox.is_empty() {
                 return Ok(true);
             }
-            Detached::begin()?.run(py, || self.outbox.wake.wait(SLICE));
+            Detached::begin()?.run(py, || self.outbox.wake.wait(POLL_INTERVAL));
         }
     }
 
-    /// Gives up every call, as `cancel` does. What has ended, and waits to be drained, is for nobody any more.
+    /// Cancels every call. Results that are already queued are dropped by the next `drain`.
     fn give_up(&self) {
         if self.outbox.is_elsewhere() {
             return;
         }
-        // Dropped behind the lock: it may run code of Python.
+        // Drop the futures after unlocking the mutex, because dropping them can run Python code.
         let (cancellers, _futures) = self.slots().give_up_all();
         for canceller in cancellers {
             canceller.cancel();
         }
     }
 
-    /// Ends the bridge: every call under way is given up.
+    /// Closes the bridge, and cancels every call in progress.
     fn close(&self) {
         if self.outbox.is_elsewhere() {
             return;

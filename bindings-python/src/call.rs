@@ -1,4 +1,4 @@
-//! A call that was begun: to be waited for by a thread, or delivered to an event loop.
+//! An engine call in progress. A thread blocks on it, or a bridge delivers its result to an event loop.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,19 +11,19 @@ use crate::errors::raised;
 use crate::exit::Detached;
 use crate::reports::CallResult;
 
-/// How long a thread waits before it looks for signals.
-const SLICE: Duration = Duration::from_millis(50);
+/// How long a thread blocks before it checks for signals.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What takes the result of a call.
+/// A callback that receives the result of a call.
 pub(crate) type Sink = Box<dyn FnOnce(Result<CallResult>) + Send>;
 
-/// A call of the engine under way, whatever it ends with.
-trait Begun: Send {
+/// A [`Pending`] call whose result type is erased.
+trait PendingCall: Send {
     fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>>;
     fn deliver(self: Box<Self>, sink: Sink) -> Canceller;
 }
 
-impl<T: Into<CallResult> + Send + 'static> Begun for Pending<T> {
+impl<T: Into<CallResult> + Send + 'static> PendingCall for Pending<T> {
     fn wait_for(&mut self, limit: Duration) -> Option<Result<CallResult>> {
         Pending::wait_for(self, limit).map(|done| done.map(Into::into))
     }
@@ -33,30 +33,30 @@ impl<T: Into<CallResult> + Send + 'static> Begun for Pending<T> {
     }
 }
 
-/// A call under way. Dropped before its result is taken, it is cancelled and leaves nothing behind.
+/// A call in progress. Dropping it before its result is taken cancels it, without leaking a lock.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeCall {
-    begun: Mutex<Option<Box<dyn Begun>>>,
+    call: Mutex<Option<Box<dyn PendingCall>>>,
 }
 
 impl NativeCall {
     pub(crate) fn new<T: Into<CallResult> + Send + 'static>(pending: Pending<T>) -> Self {
         NativeCall {
-            begun: Mutex::new(Some(Box::new(pending))),
+            call: Mutex::new(Some(Box::new(pending))),
         }
     }
 
-    fn begun(&self) -> MutexGuard<'_, Option<Box<dyn Begun>>> {
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+    fn call(&self) -> MutexGuard<'_, Option<Box<dyn PendingCall>>> {
+        self.call.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self) -> PyResult<Box<dyn Begun>> {
-        self.begun()
+    fn take(&self) -> PyResult<Box<dyn PendingCall>> {
+        self.call()
             .take()
-            .ok_or_else(|| PyRuntimeError::new_err("the result of this call was taken before"))
+            .ok_or_else(|| PyRuntimeError::new_err("the result of this call was already taken"))
     }
 
-    /// Has the result given to `sink`, on the engine's thread or here and now.
+    /// Registers `sink` for the result. It runs on the engine's thread, or immediately if the call has finished.
     pub(crate) fn deliver(&self, sink: Sink) -> PyResult<Canceller> {
         Ok(self.take()?.deliver(sink))
     }
@@ -64,26 +64,27 @@ impl NativeCall {
 
 #[pymethods]
 impl NativeCall {
-    /// Blocks this thread until the result is there, for a slice of 50 ms at most; other threads
-    /// run meanwhile. `...` where the call is still under way: the caller asks again, and between
-    /// two slices Python looks for signals and for exceptions from other threads.
+    /// Waits for the result for up to 50 ms, without the GIL.
+    ///
+    /// Returns `...` if the call is still in progress, and the caller then calls again. Between two calls, Python
+    /// handles signals and asynchronous exceptions.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let mut begun = self.take()?;
-        let done = Detached::begin()?.run(py, || begun.wait_for(SLICE));
+        let mut call = self.take()?;
+        let done = Detached::begin()?.run(py, || call.wait_for(POLL_INTERVAL));
         match done {
             Some(Ok(value)) => value.into_python(py),
             Some(Err(error)) => Err(raised(py, &error)),
             None => {
-                *self.begun() = Some(begun);
+                *self.call() = Some(call);
                 py.check_signals()?;
                 Ok(py.Ellipsis())
             }
         }
     }
 
-    /// Gives the call up: it leaves nothing behind.
+    /// Cancels the call.
     fn cancel(&self) {
-        let begun = self.begun().take();
-        drop(begun);
+        let call = self.call().take();
+        drop(call);
     }
 }

@@ -1,4 +1,4 @@
-//! A client: options checked, calls begun.
+//! The compiled client. Its methods convert Python arguments and start engine calls, without waiting for them.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::ticket::NativeTicket;
 
 type Argument<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
 
-/// A client of the engine, for threads and event loops alike.
+/// The engine's client, which both `Client` and `AsyncClient` wrap.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeClient {
     client: Client,
@@ -33,10 +33,10 @@ impl NativeClient {
     }
 }
 
-/// True in a process that `multiprocessing` has started: the others of its pool do the same work.
+/// Returns whether `multiprocessing` started this process. Its siblings then probably use the same locks.
 fn is_worker(py: Python<'_>) -> bool {
     let parent = || -> PyResult<bool> {
-        // Who has not imported it is none.
+        // This fails if the module was never imported, in which case the process is not a worker.
         let modules = py.import("sys")?.getattr("modules")?;
         let process = modules.get_item("multiprocessing.process")?;
         Ok(!process.call_method0("parent_process")?.is_none())
@@ -71,8 +71,9 @@ fn connect(
 
 #[pymethods]
 impl NativeClient {
-    /// `key` names the client in events, which are told from `level_min` on. With `silence_max` the
-    /// event loop's pulse is felt; where it `asks`, connections get their credentials from the listener of `key`.
+    /// Creates a client whose notifications carry `key`. Events below the log level `level_min` are discarded.
+    ///
+    /// `silence_max` enables the event-loop watchdog. If `asks` is true, credentials are requested from Python.
     #[new]
     #[pyo3(signature = (urls, options, key, level_min, silence_max, asks))]
     fn new(
@@ -88,12 +89,12 @@ impl NativeClient {
         Ok(NativeClient { client, host })
     }
 
-    /// From now on `bridge` is told of events and asked for the pulse.
+    /// Sends future events and liveness checks to `bridge`.
     fn attach(&self, bridge: &NativeBridge) {
         self.host.attach(bridge.outbox());
     }
 
-    /// From now on events of `level_min` and above are told.
+    /// Sets the minimum log level of the events that are delivered.
     fn listen(&self, level_min: u8) {
         self.host.listen(level_min);
     }
@@ -147,7 +148,7 @@ impl NativeClient {
         Ok(NativeCall::new(pending))
     }
 
-    /// With `limit`, of the semaphore of this name.
+    /// Starts to inspect the lock `name`, or the semaphore of that name if `limit` is given.
     #[pyo3(signature = (name, limit=None))]
     fn inspect(
         &self,

@@ -1,4 +1,4 @@
-//! Credentials that Python is asked for.
+//! Passes a connection's request for credentials to Python, and the reply back to the engine.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use quorlock::{Credentials, CredentialsReply, CredentialsRequest};
 use crate::arguments::{span, text};
 use crate::errors::Raising;
 
-/// A connection that waits for its credentials. Let go without any, it has none for now.
+/// A connection's pending request for credentials. Dropping it without a reply fails the connection attempt.
 pub(crate) struct Asked {
     request: CredentialsRequest,
     reply: CredentialsReply,
@@ -20,7 +20,7 @@ impl Asked {
     }
 }
 
-/// The same for Python.
+/// The Python handle of a pending request for credentials.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeAsked(pub(crate) Arc<Asked>);
 
@@ -36,17 +36,17 @@ impl NativeAsked {
         self.0.request.was_refused()
     }
 
-    /// There are none for now; calls fail with `why`, which must hold no secret.
+    /// Fails the request. `why` appears in the errors of calls, so it must not contain a secret.
     fn fail(&self, why: String) {
         self.0.reply.fail(why);
     }
 
-    /// There are none for now, unless some were given. Said, because an exception may keep this object.
+    /// Fails the request unless it has a reply. Dropping is not enough, because a traceback can keep this object alive.
     fn refuse(&self) {
         self.0.reply.refuse();
     }
 
-    /// Gives what was found; `certificate` and its key are in PEM.
+    /// Replies with credentials. `certificate` is the certificate and its private key, in PEM format.
     #[pyo3(signature = (user, password, valid_for, certificate))]
     fn give(
         &self,
@@ -55,20 +55,20 @@ impl NativeAsked {
         valid_for: Option<&Bound<'_, PyAny>>,
         certificate: Option<(Bound<'_, PyAny>, Bound<'_, PyAny>)>,
     ) -> Raising<()> {
-        let mut found = Credentials::new();
+        let mut credentials = Credentials::new();
         if let Some(user) = user {
-            found = found.user(text("user", user)?);
+            credentials = credentials.user(text("user", user)?);
         }
         if let Some(password) = password {
-            found = found.password(text("password", password)?);
+            credentials = credentials.password(text("password", password)?);
         }
         if let Some(time) = valid_for {
-            found = found.valid_for(span("valid_for", time)?);
+            credentials = credentials.valid_for(span("valid_for", time)?);
         }
         if let Some((cert, key)) = &certificate {
-            found = found.certificate(text("cert_pem", cert)?, text("key_pem", key)?);
+            credentials = credentials.certificate(text("cert_pem", cert)?, text("key_pem", key)?);
         }
-        self.0.reply.give(found);
+        self.0.reply.give(credentials);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! A candidate for a leadership.
+//! The compiled part of `Election` and `AsyncElection`.
 
 use pyo3::prelude::*;
 use quorlock::Election;
@@ -7,15 +7,15 @@ use crate::arguments::span;
 use crate::call::NativeCall;
 use crate::errors::{Raising, exception};
 
-/// A candidate of the engine. Freed, it hands over in the background.
+/// A candidate in a leader election. Dropping it resigns in the background.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeElection {
     pub(crate) election: Election,
 }
 
 impl NativeElection {
-    /// Begins to wait for the lead, for `limit` at most, which the caller calls `name`.
-    fn led_within(
+    /// Starts to wait for leadership for at most `limit`. Errors call that argument `name`.
+    fn start_wait(
         &self,
         limit: Option<&Bound<'_, PyAny>>,
         name: &'static str,
@@ -43,7 +43,7 @@ impl NativeElection {
         self.election.fencing_token().map(|token| token.get())
     }
 
-    /// Why it could not be elected lately.
+    /// Returns the error that recently prevented an election, if any.
     fn trouble<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let trouble = self.election.trouble();
         trouble.map(|error| exception(py, &error)).transpose()
@@ -51,12 +51,12 @@ impl NativeElection {
 
     #[pyo3(signature = (wait))]
     fn wait_until_leader(&self, wait: Option<&Bound<'_, PyAny>>) -> Raising<NativeCall> {
-        self.led_within(wait, "wait")
+        self.start_wait(wait, "wait")
     }
 
     #[pyo3(signature = (timeout))]
     fn won(&self, timeout: Option<&Bound<'_, PyAny>>) -> Raising<NativeCall> {
-        self.led_within(timeout, "timeout")
+        self.start_wait(timeout, "timeout")
     }
 
     fn leader(&self) -> NativeCall {

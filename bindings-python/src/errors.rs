@@ -1,17 +1,17 @@
-//! Errors of the engine as exceptions of `quorlock.errors`.
+//! Converts the engine's errors to the exceptions of `quorlock.errors`.
 
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyTuple;
 use quorlock::{Error, ErrorKind, Fault, NodeOutcome, NodeStatus, TicketState};
 
-/// `quorlock.errors.from_native`, which picks the class by the code.
+/// The function `quorlock.errors.from_native`, which chooses the exception class by the error code.
 static FROM_NATIVE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
-/// What a method gives Python; the engine's error, which `?` turns into this one, is raised there.
+/// The result of a method that Python calls. `?` converts an engine error, which pyo3 then raises.
 pub(crate) type Raising<T> = Result<T, Raised>;
 
-/// An error of the engine on its way to Python.
+/// An engine error that converts to a [`PyErr`].
 pub(crate) struct Raised(Error);
 
 impl From<Error> for Raised {
@@ -26,11 +26,11 @@ impl From<Raised> for PyErr {
     }
 }
 
-/// The exception that stands for `error`.
+/// Converts `error` to a [`PyErr`].
 pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
     match exception(py, error) {
         Ok(exception) => PyErr::from_value(exception),
-        // Only where the package itself cannot be imported.
+        // This only happens if `quorlock.errors` cannot be imported.
         Err(broken) => broken,
     }
 }
@@ -54,7 +54,7 @@ fn python_name(option: &str) -> String {
     }
 }
 
-/// As [`raised`], not to be raised yet.
+/// Creates the Python exception object for `error`, without raising it.
 pub(crate) fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyAny>> {
     let outcomes = error
         .outcomes()
@@ -77,7 +77,7 @@ pub(crate) fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'
     ))
 }
 
-/// One node's outcome: `(node, status, fault, remaining, is_foreign, elapsed)`.
+/// Converts one node's outcome to `(node, status, fault, remaining, is_foreign, elapsed)`.
 pub(crate) fn outcome<'py>(
     py: Python<'py>,
     outcome: &NodeOutcome,
@@ -103,12 +103,12 @@ pub(crate) fn outcome<'py>(
         .into_pyobject(py)
 }
 
-/// A fault: `(class, detail, may_have_run)`.
+/// Converts a fault to `(class, detail, may_have_run)`.
 pub(crate) fn fault(fault: &Fault) -> (&'static str, &str, bool) {
     (fault.class.name(), &fault.detail, fault.may_have_run)
 }
 
-/// The error table: `(name, number, code, is_retryable)` for each kind.
+/// Returns `(name, number, code, is_retryable)` for each kind of error.
 pub(crate) fn table(py: Python<'_>) -> PyResult<Bound<'_, PyTuple>> {
     let rows = ErrorKind::ALL
         .iter()

@@ -1,9 +1,8 @@
-//! The end of the interpreter.
+//! Stops threads from blocking in Rust while the interpreter exits.
 //!
-//! A thread that comes back from waiting while the interpreter is torn down is ended by CPython
-//! below 3.14 in the middle of Rust's frames, which aborts the process. So the exit handler calls
-//! [`leave`] while everything still stands: waiting threads come back with `SystemExit`, which ends a
-//! thread without a word, and none waits detached from then on.
+//! Before 3.14, CPython terminates a thread that reacquires the GIL during finalization. That unwinds through Rust
+//! frames and aborts the process. The `atexit` handler therefore calls [`leave`] before finalization. From then on,
+//! other threads get `SystemExit` instead of blocking, which ends them silently.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,37 +11,36 @@ use std::time::{Duration, Instant};
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 
-static IS_LEAVING: AtomicBool = AtomicBool::new(false);
-/// Threads that wait in Rust, detached from the interpreter.
+static IS_EXITING: AtomicBool = AtomicBool::new(false);
+/// The number of threads that are blocked in Rust without the GIL.
 static WAITING: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// True on the thread that ends the interpreter: it alone may still wait.
-    static IS_LAST: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread runs the exit handler. Only that thread may still block.
+    static IS_EXIT_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A thread's right to wait detached from the interpreter.
+/// A thread's permission to block without the GIL. The thread counts as waiting until this is dropped.
 pub(crate) struct Detached {
-    is_last: bool,
+    is_exit_thread: bool,
 }
 
 impl Detached {
-    /// Refused where the interpreter is about to end.
+    /// Returns the permission, or raises `SystemExit` if another thread is exiting the interpreter.
     pub(crate) fn begin() -> PyResult<Self> {
         WAITING.fetch_add(1, Ordering::SeqCst);
-        let begun = Detached {
-            is_last: IS_LAST.get(),
+        let permission = Detached {
+            is_exit_thread: IS_EXIT_THREAD.get(),
         };
-        if IS_LEAVING.load(Ordering::SeqCst) && !begun.is_last {
+        if IS_EXITING.load(Ordering::SeqCst) && !permission.is_exit_thread {
             return Err(PySystemExit::new_err(()));
         }
-        Ok(begun)
+        Ok(permission)
     }
 
-    /// Runs `wait` while other threads of Python run. The last thread stays attached: nobody else
-    /// is left to run.
+    /// Runs `wait` without the GIL. The exiting thread keeps the GIL, because no other thread needs to run.
     pub(crate) fn run<T: Send>(&self, py: Python<'_>, wait: impl FnOnce() -> T + Send) -> T {
-        if self.is_last {
+        if self.is_exit_thread {
             wait()
         } else {
             py.detach(wait)
@@ -56,20 +54,19 @@ impl Drop for Detached {
     }
 }
 
-/// Ends all waiting of other threads, for good. Returns when none waits any more, after `limit`
-/// seconds at most.
+/// Permanently stops other threads from blocking. Waits up to `limit` seconds for blocked threads to return.
 #[pyfunction]
 pub(crate) fn leave(py: Python<'_>, limit: f64) {
-    IS_LAST.set(true);
-    IS_LEAVING.store(true, Ordering::SeqCst);
+    IS_EXIT_THREAD.set(true);
+    IS_EXITING.store(true, Ordering::SeqCst);
     let limit = Duration::try_from_secs_f64(limit).unwrap_or_default();
-    let begun = Instant::now();
-    while WAITING.load(Ordering::SeqCst) > 0 && begun.elapsed() < limit {
+    let start = Instant::now();
+    while WAITING.load(Ordering::SeqCst) > 0 && start.elapsed() < limit {
         py.detach(|| std::thread::sleep(Duration::from_millis(1)));
     }
 }
 
-/// In a forked child: the threads that waited do not exist here.
+/// Resets the count in a forked child, which does not have the parent's waiting threads.
 #[pyfunction]
 pub(crate) fn after_fork() {
     WAITING.store(0, Ordering::SeqCst);

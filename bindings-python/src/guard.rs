@@ -1,4 +1,4 @@
-//! A held lock.
+//! The compiled part of `Guard` and `AsyncGuard`, which represent a held lock.
 
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::errors::Raising;
 use crate::exit::Detached;
 use crate::outbox::Delivery;
 
-/// How long a thread waits for a loss before it looks for signals.
-const SLICE: Duration = Duration::from_millis(50);
+/// How long a thread waits for a loss before it checks for signals.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A guard of the engine. Freed while it holds the lock, it releases it in the background.
+/// The engine's guard. Dropping it releases the lock in the background.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeGuard {
     guard: Guard,
-    bell: OnceLock<Arc<Bell>>,
+    loss_signal: OnceLock<Arc<LossSignal>>,
 }
 
 /// Wakes the threads that wait for a loss.
 #[derive(Default)]
-struct Bell {
-    rung: Mutex<bool>,
-    ring: Condvar,
+struct LossSignal {
+    is_set: Mutex<bool>,
+    changed: Condvar,
 }
 
-impl Bell {
-    fn ring(&self) {
-        *self.rung.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.ring.notify_all();
+impl LossSignal {
+    fn set(&self) {
+        *self.is_set.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.changed.notify_all();
     }
 
     fn wait(&self, limit: Duration) {
-        let rung = self.rung.lock().unwrap_or_else(PoisonError::into_inner);
-        // Rung or not, the caller looks at the guard.
-        drop(self.ring.wait_timeout_while(rung, limit, |rung| !*rung));
+        let is_set = self.is_set.lock().unwrap_or_else(PoisonError::into_inner);
+        // The caller checks the guard, whether or not this timed out.
+        drop(self.changed.wait_timeout_while(is_set, limit, |set| !*set));
     }
 }
 
@@ -49,20 +49,20 @@ impl NativeGuard {
     pub(crate) fn new(guard: Guard) -> Self {
         NativeGuard {
             guard,
-            bell: OnceLock::new(),
+            loss_signal: OnceLock::new(),
         }
     }
 
-    fn bell(&self) -> &Arc<Bell> {
-        self.bell.get_or_init(|| {
-            let bell = Arc::new(Bell::default());
-            let rung = Arc::clone(&bell);
-            self.guard.on_lost(move |_| rung.ring());
-            bell
+    fn loss_signal(&self) -> &Arc<LossSignal> {
+        self.loss_signal.get_or_init(|| {
+            let loss_signal = Arc::new(LossSignal::default());
+            let notifier = Arc::clone(&loss_signal);
+            self.guard.on_lost(move |_| notifier.set());
+            loss_signal
         })
     }
 
-    /// True where it can still be lost: neither lost nor released nor handed over.
+    /// Returns whether the lock is held: not lost, released or detached.
     fn is_open(&self) -> bool {
         self.guard.check().is_ok()
     }
@@ -79,7 +79,7 @@ impl NativeGuard {
         self.guard.is_held()
     }
 
-    /// Seconds.
+    /// Returns the seconds until the lease expires.
     fn remaining(&self) -> f64 {
         self.guard.remaining().as_secs_f64()
     }
@@ -94,7 +94,7 @@ impl NativeGuard {
         self.guard.is_adopted()
     }
 
-    /// True where releasing it says that a job is done.
+    /// Returns whether releasing the lock marks a run-once job as done.
     #[getter]
     fn is_once(&self) -> bool {
         self.guard.is_once()
@@ -110,7 +110,7 @@ impl NativeGuard {
         self.guard.slots().to_vec()
     }
 
-    /// How a read/write lock is held.
+    /// Returns the mode of a read/write lock.
     #[getter]
     fn mode(&self) -> Option<&'static str> {
         self.guard.mode().map(Mode::name)
@@ -130,7 +130,7 @@ impl NativeGuard {
         Ok(NativeGuard::new(self.guard.reenter()?))
     }
 
-    /// Why it was lost.
+    /// Returns the reason why the lock was lost, if it was.
     fn loss(&self) -> Option<&'static str> {
         self.guard.loss().map(|loss| loss.name())
     }
@@ -159,12 +159,12 @@ impl NativeGuard {
         }))
     }
 
-    /// What stands in the lock's key on every node.
+    /// Returns the value that is stored in the lock's key on every node.
     fn value(&self) -> &str {
         self.guard.value()
     }
 
-    /// True in a process that was forked from the guard's own.
+    /// Returns whether this process is a fork of the process that acquired the lock.
     fn is_elsewhere(&self) -> bool {
         self.guard
             .check()
@@ -177,28 +177,27 @@ impl NativeGuard {
         Ok(NativeCall::new(self.guard.start_detach(ttl)))
     }
 
-    /// Has the loss told to `bridge` under `key`, or where the `client` was used last if that has ended.
+    /// Reports a loss to `bridge` with `key`. If that bridge has closed, reports it to the client's latest loop.
     fn watch(&self, bridge: &NativeBridge, client: &NativeClient, key: u64) {
         let (outbox, host) = (Arc::clone(bridge.outbox()), Arc::clone(client.host()));
         self.guard.on_lost(move |loss| {
-            let told = Delivery::Lost(key, loss);
+            let delivery = Delivery::Lost(key, loss);
             if outbox.has_closed() {
-                host.tell(told);
+                host.tell(delivery);
             } else {
-                outbox.push(told);
+                outbox.push(delivery);
             }
         });
     }
 
-    /// Blocks this thread until the lock is lost, released or handed over: true. For `limit`
-    /// seconds and for a slice of 50 ms at most; then false.
+    /// Waits for `limit` seconds, but at most 50 ms. Returns whether the lock is lost, released or detached.
     fn wait_over(&self, py: Python<'_>, limit: f64) -> PyResult<bool> {
         let slice = Duration::try_from_secs_f64(limit)
-            .unwrap_or(SLICE)
-            .min(SLICE);
-        let bell = self.bell();
+            .unwrap_or(POLL_INTERVAL)
+            .min(POLL_INTERVAL);
+        let loss_signal = self.loss_signal();
         if self.is_open() {
-            Detached::begin()?.run(py, || bell.wait(slice));
+            Detached::begin()?.run(py, || loss_signal.wait(slice));
             py.check_signals()?;
         }
         Ok(!self.is_open())

@@ -1,5 +1,7 @@
-//! Python's side of one client: which events it wants to hear, where it hears them, and the pulse
-//! of its event loop.
+//! Routes one client's events and credential requests to Python, and checks that its event loop is responsive.
+//!
+//! A client can be used on several event loops. Notifications go to the loop that used it last. The engine's watchdog
+//! ([`Pulse`]) pings all of them, and a response from any one keeps the client's locks alive.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -11,38 +13,39 @@ use crate::credentials::Asked;
 use crate::outbox::{Delivery, Outbox};
 use crate::reports::log_level;
 
-/// As many connections have asked at a time at most: one for each node. Older ones have given up.
+/// Limits the credential requests that are kept until a loop is attached. Each node needs only its latest request.
 const EARLY_MAX: usize = 31;
 
-/// One client's host. Nothing of it needs the GIL, and nothing waits for a lock: the engine's thread uses it,
-/// and a process may be forked meanwhile.
+/// The Python side of one client.
+///
+/// It needs neither the GIL nor a mutex, because the engine's thread uses it and the process can fork at any time.
 pub(crate) struct Host {
-    /// How Python finds the client.
+    /// The key by which Python finds the client.
     key: u64,
-    /// Events below this level of `logging` are not told.
+    /// The minimum `logging` level of the events that are delivered.
     level_min: AtomicU8,
-    /// The loops that the client is used on, the one it was used on last at the end.
+    /// The loops on which the client is used, with the most recent last.
     loops: ArcSwap<Vec<Arc<HostLoop>>>,
-    /// What happened before there was a loop to tell: while the client was made.
+    /// The events that occurred before the first loop was attached.
     early: ArcSwap<Vec<Event>>,
-    /// Connections that have waited for credentials since then.
-    early_asked: ArcSwap<Vec<Arc<Asked>>>,
+    /// The credential requests that were made before the first loop was attached.
+    early_requests: ArcSwap<Vec<Arc<Asked>>>,
     pulse: OnceLock<Pulse>,
 }
 
-/// An event loop, or the thread that calls callbacks.
+/// An event loop, or the callback thread of the blocking clients.
 struct HostLoop {
     outbox: Weak<Outbox>,
-    /// True where it was asked whether it runs and has not answered.
-    owes: AtomicBool,
+    /// Whether the loop has not yet responded to the last ping.
+    is_ping_pending: AtomicBool,
 }
 
 impl HostLoop {
-    fn is_there(&self) -> bool {
-        !self.owes.load(Ordering::Acquire) && self.outbox.strong_count() > 0
+    fn is_responsive(&self) -> bool {
+        !self.is_ping_pending.load(Ordering::Acquire) && self.outbox.strong_count() > 0
     }
 
-    fn is_of(&self, outbox: &Arc<Outbox>) -> bool {
+    fn has_outbox(&self, outbox: &Arc<Outbox>) -> bool {
         self.outbox.as_ptr() == Arc::as_ptr(outbox)
     }
 }
@@ -54,52 +57,53 @@ impl Host {
             level_min: AtomicU8::new(level_min),
             loops: ArcSwap::default(),
             early: ArcSwap::default(),
-            early_asked: ArcSwap::default(),
+            early_requests: ArcSwap::default(),
             pulse: OnceLock::new(),
         })
     }
 
-    /// A pulse that asks every loop this client is used on. One that runs is enough.
+    /// Returns the watchdog that pings every loop of this client.
     pub(crate) fn pulse(self: &Arc<Self>) -> &Pulse {
         self.pulse.get_or_init(|| {
             let host = Arc::downgrade(self);
             Pulse::new(move || {
                 if let Some(host) = host.upgrade() {
-                    host.ask();
+                    host.ping();
                 }
             })
         })
     }
 
-    fn ask(self: &Arc<Self>) {
-        // Another has answered since a loop was asked that still owes an answer: it has ended, or comes
-        // back with that answer.
-        if !self.loops.load().iter().all(|one| one.is_there()) {
-            let there = |one: &&Arc<HostLoop>| one.is_there();
+    fn ping(self: &Arc<Self>) {
+        // The engine only pings again after some loop has responded. Remove the loops that have not: they have
+        // ended, or their late response attaches them again.
+        if !self.loops.load().iter().all(|entry| entry.is_responsive()) {
+            let responsive = |entry: &&Arc<HostLoop>| entry.is_responsive();
             self.loops
-                .rcu(|all| all.iter().filter(there).cloned().collect::<Vec<_>>());
+                .rcu(|all| all.iter().filter(responsive).cloned().collect::<Vec<_>>());
         }
-        for one in self.loops.load().iter() {
-            one.owes.store(true, Ordering::Release);
-            if let Some(outbox) = one.outbox.upgrade() {
+        for entry in self.loops.load().iter() {
+            entry.is_ping_pending.store(true, Ordering::Release);
+            if let Some(outbox) = entry.outbox.upgrade() {
                 outbox.push(Delivery::Pulse(Arc::clone(self)));
             }
         }
     }
 
-    /// The client is used on the loop that drains `outbox`, which takes what is for it from now on.
+    /// Makes the loop that drains `outbox` the receiver of notifications, and sends it the buffered ones.
     pub(crate) fn attach(&self, outbox: &Arc<Outbox>) {
-        let made = Arc::new(HostLoop {
+        let added = Arc::new(HostLoop {
             outbox: Arc::downgrade(outbox),
-            owes: AtomicBool::new(false),
+            is_ping_pending: AtomicBool::new(false),
         });
-        let is_last = |one: &Arc<HostLoop>| one.is_of(outbox) && one.is_there();
+        let is_last = |entry: &Arc<HostLoop>| entry.has_outbox(outbox) && entry.is_responsive();
         if !self.loops.load().last().is_some_and(is_last) {
             self.loops.rcu(|all| {
-                let other =
-                    |one: &&Arc<HostLoop>| one.outbox.strong_count() > 0 && !one.is_of(outbox);
+                let other = |entry: &&Arc<HostLoop>| {
+                    entry.outbox.strong_count() > 0 && !entry.has_outbox(outbox)
+                };
                 let others = all.iter().filter(other).cloned();
-                others.chain([Arc::clone(&made)]).collect::<Vec<_>>()
+                others.chain([Arc::clone(&added)]).collect::<Vec<_>>()
             });
         }
         if !self.early.load().is_empty() {
@@ -107,16 +111,21 @@ impl Host {
                 outbox.push(Delivery::Happened(self.key, event.clone()));
             }
         }
-        for asked in self.early_asked.swap(Arc::default()).iter() {
+        for asked in self.early_requests.swap(Arc::default()).iter() {
             outbox.push(Delivery::Asked(self.key, Arc::clone(asked)));
         }
         self.beat();
     }
 
-    /// The loop that drains `outbox` runs.
+    /// Records that the loop that drains `outbox` has responded to a ping.
     pub(crate) fn answered(&self, outbox: &Arc<Outbox>) {
-        match self.loops.load().iter().find(|one| one.is_of(outbox)) {
-            Some(one) => one.owes.store(false, Ordering::Release),
+        match self
+            .loops
+            .load()
+            .iter()
+            .find(|entry| entry.has_outbox(outbox))
+        {
+            Some(entry) => entry.is_ping_pending.store(false, Ordering::Release),
             None => return self.attach(outbox),
         }
         self.beat();
@@ -128,15 +137,15 @@ impl Host {
         }
     }
 
-    /// From now on events of `level_min` and above are told.
+    /// Sets the minimum `logging` level of the events that are delivered.
     pub(crate) fn listen(&self, level_min: u8) {
         self.level_min.store(level_min, Ordering::Relaxed);
     }
 
-    /// Has Python asked for credentials; where there is no loop yet, the first is to be asked.
+    /// Requests credentials from Python. Buffers the request if no loop is attached yet.
     pub(crate) fn ask_for(&self, asked: Arc<Asked>) {
         if self.loops.load().is_empty() {
-            self.early_asked.rcu(|early| {
+            self.early_requests.rcu(|early| {
                 let latest = early.iter().rev().take(EARLY_MAX).rev();
                 latest.chain([&asked]).cloned().collect::<Vec<_>>()
             });
@@ -145,7 +154,7 @@ impl Host {
         self.tell(Delivery::Asked(self.key, asked));
     }
 
-    /// Passes on `event` if anybody wants to hear it.
+    /// Delivers `event` unless it is below the minimum level. Buffers it if no loop is attached yet.
     pub(crate) fn observe(&self, event: &Event) {
         if log_level(event) < self.level_min.load(Ordering::Relaxed) {
             return;
@@ -158,12 +167,15 @@ impl Host {
         self.tell(Delivery::Happened(self.key, event.clone()));
     }
 
-    /// Tells the loop that the client was used on last, of those that have not ended.
-    pub(crate) fn tell(&self, told: Delivery) {
+    /// Pushes to the most recently used loop that is still open.
+    pub(crate) fn tell(&self, delivery: Delivery) {
         let loops = self.loops.load();
-        let mut last_first = loops.iter().rev().filter_map(|one| one.outbox.upgrade());
+        let mut last_first = loops
+            .iter()
+            .rev()
+            .filter_map(|entry| entry.outbox.upgrade());
         if let Some(outbox) = last_first.find(|outbox| !outbox.has_closed()) {
-            outbox.push(told);
+            outbox.push(delivery);
         }
     }
 }

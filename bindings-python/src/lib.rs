@@ -1,7 +1,8 @@
-//! Python binding of Quorlock: the compiled module `quorlock._quorlock`.
+//! The compiled module `quorlock._quorlock` of the Python binding.
 //!
-//! It converts, calls, maps errors and frees. Public classes, exceptions and documentation are the
-//! Python package around it.
+//! It converts arguments, results and errors, and contains no locking logic. The Python package wraps it in the
+//! public classes. A method that does I/O returns a `NativeCall`, which a thread blocks on or an event loop awaits
+//! through a `NativeBridge`.
 #![forbid(unsafe_code)]
 
 mod arguments;
@@ -26,8 +27,7 @@ mod wake;
 
 use pyo3::prelude::*;
 
-/// Every class and function of the module. No state here needs the GIL: what threads share stands
-/// behind a mutex of its own.
+/// Registers the module's classes and functions. The module needs no GIL, because all shared state is synchronized.
 #[pymodule(gil_used = false)]
 fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;

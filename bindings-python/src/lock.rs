@@ -1,4 +1,4 @@
-//! The locks that can be taken: whatever they are of, they are taken alike.
+//! The compiled part of the lock classes. Every kind of lock is acquired through [`NativeLock`].
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -8,7 +8,7 @@ use crate::arguments::acquire_options;
 use crate::call::NativeCall;
 use crate::errors::Raising;
 
-/// A lock of the engine: a description without state.
+/// A mutex, multi-resource lock, semaphore or one mode of a read/write lock. It has no mutable state.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeLock {
     lock: Lock,
@@ -40,7 +40,7 @@ impl NativeLock {
     }
 }
 
-/// A read/write lock of the engine: a lock for each mode.
+/// A read/write lock, which provides a [`NativeLock`] for each mode.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeRwLock {
     pub(crate) lock: RwLock,

@@ -1,4 +1,4 @@
-//! A job that is done once.
+//! The compiled part of `Once` and `AsyncOnce`.
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -8,7 +8,7 @@ use crate::arguments::acquire_options;
 use crate::call::NativeCall;
 use crate::errors::Raising;
 
-/// A job of the engine: a description without state.
+/// A job that runs only once. It has no mutable state.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeOnce {
     pub(crate) once: Once,

@@ -1,7 +1,7 @@
-//! From the engine's thread to Python's: a queue and a descriptor that wakes whoever drains it.
+//! The queue from the engine's thread to Python, with a descriptor that wakes the reader.
 //!
-//! The engine's thread never takes the GIL. It pushes, and writes the descriptor only where the
-//! queue was empty: however much happens while the interpreter is busy, it is woken once.
+//! The engine's thread never takes the GIL. It signals the descriptor only if the queue was empty, so a busy
+//! interpreter is woken once for any number of items.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,24 +14,24 @@ use crate::reports::CallResult;
 use crate::slots::SlotId;
 use crate::wake::Wake;
 
-/// The most events that wait to be told; beyond them events are dropped and counted.
+/// The maximum number of queued events. Further events are dropped and counted. Other deliveries have no limit.
 const EVENTS_MAX: usize = 10_000;
 
-/// Something for Python.
+/// An item for Python.
 pub(crate) enum Delivery {
-    /// A call ended.
+    /// A call has finished.
     Ended(SlotId, Result<CallResult>),
-    /// The guard of this key lost its lock.
+    /// The guard with this key has lost its lock.
     Lost(u64, Loss),
-    /// Something happened to a lock of the client of this key.
+    /// The client with this key has emitted an event.
     Happened(u64, Event),
-    /// A connection of the client of this key waits for its credentials.
+    /// A connection of the client with this key needs credentials.
     Asked(u64, Arc<Asked>),
-    /// The engine asks whether the loop runs.
+    /// The engine checks whether the event loop is responsive.
     Pulse(Arc<Host>),
 }
 
-/// The queue, in one process.
+/// The queue. It is only valid in the process that created it.
 pub(crate) struct Outbox {
     process: Process,
     items: Mutex<Items>,
@@ -46,7 +46,7 @@ struct Items {
     is_closed: bool,
 }
 
-/// What a drain takes: everything that waited, and how many events there was no room for.
+/// The result of a drain: the queued items, and the number of events that were dropped.
 pub(crate) struct Drained {
     pub(crate) deliveries: Vec<Delivery>,
     pub(crate) events_dropped: u64,
@@ -61,13 +61,12 @@ impl Outbox {
         })
     }
 
-    /// True in a forked child: the queue's lock may be held by a thread that does not exist there.
+    /// Returns whether this is a forked child. The mutex may then be held by a thread that no longer exists.
     pub(crate) fn is_elsewhere(&self) -> bool {
         self.process != Process::current()
     }
 
-    /// Queues `delivery`. Where nobody drains any more it is dropped here and now, which gives back
-    /// a lock that was won.
+    /// Queues `delivery`. If the outbox is closed, drops it instead, which releases an acquired lock.
     pub(crate) fn push(&self, delivery: Delivery) {
         if self.is_elsewhere() {
             mem::forget(delivery);
@@ -93,7 +92,7 @@ impl Outbox {
         }
     }
 
-    /// Takes what waits.
+    /// Removes and returns all queued items.
     pub(crate) fn drain(&self) -> Drained {
         self.wake.settle();
         let mut items = self.items();
@@ -104,7 +103,7 @@ impl Outbox {
         }
     }
 
-    /// Ends it: what waits and whatever still comes is dropped.
+    /// Closes the outbox. Queued and future items are dropped.
     pub(crate) fn close(&self) {
         let mut items = self.items();
         items.is_closed = true;

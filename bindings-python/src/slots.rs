@@ -1,10 +1,9 @@
-//! The calls of one event loop that are under way.
+//! The table of one event loop's calls in progress, which maps each call to its Python future.
 
 use pyo3::prelude::*;
 use quorlock::Canceller;
 
-/// Names one call. The generation tells it from earlier calls in the same place, so that a late
-/// cancel hits nobody else.
+/// The ID of a call. Slots are reused, so the generation keeps a late cancellation from affecting a newer call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SlotId {
     index: u32,
@@ -12,7 +11,7 @@ pub(crate) struct SlotId {
 }
 
 impl SlotId {
-    /// As Python keeps it.
+    /// Packs the ID into an integer for Python.
     pub(crate) fn to_number(self) -> u64 {
         u64::from(self.generation) << 32 | u64::from(self.index)
     }
@@ -32,7 +31,7 @@ struct Slot {
     canceller: Option<Canceller>,
 }
 
-/// The table of calls.
+/// The calls in progress, and the indexes of the free slots.
 #[derive(Default)]
 pub(crate) struct Slots {
     slots: Vec<Slot>,
@@ -40,11 +39,11 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// A place for a call whose result goes to `future`.
+    /// Allocates a slot for a call whose result goes to `future`.
     pub(crate) fn open(&mut self, future: Py<PyAny>) -> SlotId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
-            // 2^32 calls under way would need far more memory than there is.
+            // The cast cannot truncate, because 2^32 concurrent calls would not fit in memory.
             (self.slots.len() - 1) as u32
         });
         let slot = &mut self.slots[index as usize];
@@ -55,20 +54,20 @@ impl Slots {
         }
     }
 
-    /// Keeps what gives up the call `id`.
+    /// Stores the canceller of the call `id`.
     pub(crate) fn arm(&mut self, id: SlotId, canceller: Canceller) {
         if let Some(slot) = self.get(id) {
             slot.canceller = Some(canceller);
         }
     }
 
-    /// What gives up the call `id`, if it is under way. Its future hears nothing more.
+    /// Takes the canceller and the future of the call `id`. The slot stays allocated until the call finishes.
     pub(crate) fn give_up(&mut self, id: SlotId) -> Option<(Option<Canceller>, Option<Py<PyAny>>)> {
         let slot = self.get(id)?;
         Some((slot.canceller.take(), slot.future.take()))
     }
 
-    /// Frees the place of `id` and tells whom its result is for.
+    /// Frees the slot of `id`, and returns the future for its result.
     pub(crate) fn end(&mut self, id: SlotId) -> Option<Py<PyAny>> {
         let slot = self.get(id)?;
         slot.generation = slot.generation.wrapping_add(1);
@@ -78,13 +77,13 @@ impl Slots {
         future
     }
 
-    /// Everything that is under way, to be given up. No future hears anything more.
+    /// Takes the cancellers and the futures of all calls in progress.
     pub(crate) fn give_up_all(&mut self) -> (Vec<Canceller>, Vec<Py<PyAny>>) {
         let slots = &mut self.slots;
-        let armed = slots.iter_mut().filter_map(|slot| slot.canceller.take());
-        let armed = armed.collect();
+        let cancellers = slots.iter_mut().filter_map(|slot| slot.canceller.take());
+        let cancellers = cancellers.collect();
         let futures = slots.iter_mut().filter_map(|slot| slot.future.take());
-        (armed, futures.collect())
+        (cancellers, futures.collect())
     }
 
     fn get(&mut self, id: SlotId) -> Option<&mut Slot> {

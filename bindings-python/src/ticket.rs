@@ -1,4 +1,4 @@
-//! A ticket: the right to a held lock, as text.
+//! The compiled part of `Ticket`, which passes a held lock to another process.
 
 use pyo3::prelude::*;
 use quorlock::Ticket;
@@ -6,7 +6,7 @@ use quorlock::Ticket;
 use crate::arguments::text;
 use crate::errors::Raising;
 
-/// A ticket of the engine.
+/// The engine's ticket.
 #[pyclass(frozen, module = "quorlock._quorlock")]
 pub(crate) struct NativeTicket {
     pub(crate) ticket: Ticket,
@@ -40,7 +40,7 @@ impl NativeTicket {
         self.ticket.resource()
     }
 
-    /// Seconds.
+    /// Returns the ticket's TTL in seconds.
     #[getter]
     fn ttl(&self) -> f64 {
         self.ticket.ttl().as_secs_f64()

@@ -1,5 +1,4 @@
-//! A file descriptor that becomes readable when somebody has something to say: an eventfd, or a
-//! socket pair where there is none.
+//! A file descriptor that wakes an event loop: an eventfd on Linux, and a socket pair on other Unix systems.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -11,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 #[cfg(target_os = "linux")]
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-/// The descriptor, and its other end.
+/// A wake-up signal that an event loop can poll.
 pub(crate) struct Wake {
     #[cfg(target_os = "linux")]
     event: EventFd,
@@ -28,12 +27,12 @@ impl Wake {
         })
     }
 
-    /// Makes it readable. It can fail only where it is readable beyond measure already.
+    /// Makes the descriptor readable. The write only fails if the counter is full, and it is then readable anyway.
     pub(crate) fn up(&self) {
         let _ = self.event.write(1);
     }
 
-    /// Makes it unreadable.
+    /// Clears the signal.
     pub(crate) fn settle(&self) {
         let _ = self.event.read();
     }
@@ -48,12 +47,12 @@ impl Wake {
         Ok(Wake { pair })
     }
 
-    /// Makes it readable. It can fail only where it is readable beyond measure already.
+    /// Makes the descriptor readable. The write only fails if the buffer is full, and it is then readable anyway.
     pub(crate) fn up(&self) {
         let _ = io::Write::write(&mut &self.pair.1, &[1]);
     }
 
-    /// Makes it unreadable.
+    /// Clears the signal.
     pub(crate) fn settle(&self) {
         let mut bytes = [0; 64];
         while io::Read::read(&mut &self.pair.0, &mut bytes).is_ok_and(|read| read == bytes.len()) {}
@@ -61,25 +60,28 @@ impl Wake {
 }
 
 impl Wake {
-    /// What a loop watches.
+    /// Returns the descriptor for an event loop to watch.
     pub(crate) fn fileno(&self) -> RawFd {
-        self.end().as_raw_fd()
+        self.read_end().as_raw_fd()
     }
 
-    /// Blocks until it is readable, or for `limit`.
+    /// Blocks until the descriptor is readable, for at most `limit`.
     pub(crate) fn wait(&self, limit: Duration) {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
-        // Interrupted or not, the caller looks again.
-        let _ = poll(&mut [PollFd::new(self.end(), PollFlags::POLLIN)], timeout);
+        // The caller checks the queue again, even after an interruption.
+        let _ = poll(
+            &mut [PollFd::new(self.read_end(), PollFlags::POLLIN)],
+            timeout,
+        );
     }
 
     #[cfg(target_os = "linux")]
-    fn end(&self) -> BorrowedFd<'_> {
+    fn read_end(&self) -> BorrowedFd<'_> {
         self.event.as_fd()
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn end(&self) -> BorrowedFd<'_> {
+    fn read_end(&self) -> BorrowedFd<'_> {
         self.pair.0.as_fd()
     }
 }

@@ -1,14 +1,15 @@
-//! What somebody waits for who is to drain a queue. Windows has no descriptor that every event loop can watch, so
-//! there is none: a thread waits here and tells the loop.
+//! The wake-up signal on Windows, which has no descriptor that every event loop can watch.
+//!
+//! A Python thread blocks on a condition variable instead, and notifies the loop.
 
 use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Up while somebody has something to say.
+/// A flag that is set while the outbox has items.
 #[derive(Default)]
 pub(crate) struct Wake {
-    is_up: Mutex<bool>,
+    is_set: Mutex<bool>,
     changed: Condvar,
 }
 
@@ -17,32 +18,32 @@ impl Wake {
         Ok(Wake::default())
     }
 
-    /// Wakes whoever waits, and whoever will.
+    /// Sets the flag and wakes the waiting threads.
     pub(crate) fn up(&self) {
-        *self.is_up() = true;
+        *self.is_set() = true;
         self.changed.notify_all();
     }
 
-    /// Lets the next one wait.
+    /// Clears the flag.
     pub(crate) fn settle(&self) {
-        *self.is_up() = false;
+        *self.is_set() = false;
     }
 
-    /// None: whoever watches it is refused.
+    /// Returns an invalid descriptor, because there is none to watch.
     pub(crate) fn fileno(&self) -> i32 {
         -1
     }
 
-    /// Blocks until somebody has something to say, or for `limit`.
+    /// Blocks until the flag is set, for at most `limit`.
     pub(crate) fn wait(&self, limit: Duration) {
-        // In time or not, the caller looks again.
+        // The caller checks the queue again, even after a timeout.
         let waited = self
             .changed
-            .wait_timeout_while(self.is_up(), limit, |is_up| !*is_up);
+            .wait_timeout_while(self.is_set(), limit, |is_set| !*is_set);
         drop(waited);
     }
 
-    fn is_up(&self) -> MutexGuard<'_, bool> {
-        self.is_up.lock().unwrap_or_else(PoisonError::into_inner)
+    fn is_set(&self) -> MutexGuard<'_, bool> {
+        self.is_set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

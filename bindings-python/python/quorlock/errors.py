@@ -1,7 +1,7 @@
-"""Exceptions: one class per row of the error table that all languages share.
+"""Quorlock's exceptions. Each class has an error code that is the same in all languages.
 
-Every exception can be pickled with all it carries, so that it travels through Celery and
-``multiprocessing``. No message holds a password or a lock token.
+Every exception can be pickled with its attributes, so it passes through Celery and ``multiprocessing``.
+Messages never contain a password or a lock token.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ OutcomeParts: TypeAlias = tuple[str, str, FaultParts | None, float | None, bool,
 
 @dataclass(frozen=True)
 class Fault:
-    """Why one node could not serve a command."""
+    """The reason why a command failed on one node."""
 
     kind: str
     """``unreachable``, ``disconnected``, ``timeout``, ``stalled``, ``transient``, ``operator``,
     ``permission``, ``topology``, ``unsupported``, ``foreign_format``, ``protocol``, ``tls``,
-    ``unknown``, ``closed`` or ``guarded``, which is not voting."""
+    ``unknown``, ``closed`` or ``guarded`` (the restart guard excludes the node from voting)."""
     detail: str
-    """A few words for a human: never the server's own text, never a secret."""
+    """A short description. It never contains the server's own message or a secret."""
     may_have_run: bool
-    """False only where the command certainly had no effect."""
+    """Whether the command may have taken effect. ``False`` means that it certainly did not."""
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.detail}"
@@ -50,7 +50,7 @@ class Fault:
 
 @dataclass(frozen=True)
 class NodeOutcome:
-    """What one node said in an operation."""
+    """One node's response in an operation."""
 
     node: str
     """The node's address without user, password or query."""
@@ -58,13 +58,13 @@ class NodeOutcome:
     """``granted``, ``held_by_another``, ``queued``, ``missing``, ``spent``, ``faulted``,
     ``unheard`` or ``not_asked``."""
     fault: Fault | None
-    """Set where the status is ``faulted``."""
+    """The failure, if the status is ``faulted``."""
     remaining: float | None
-    """``held_by_another``: seconds the other's key still lives on that node, if it told."""
+    """For ``held_by_another``: the seconds until the holder's key expires on this node, if known."""
     is_foreign: bool
-    """``held_by_another``: true where the value is not one of Quorlock's."""
+    """For ``held_by_another``: whether another library wrote the key."""
     elapsed: float
-    """Seconds from sending to the answer, or to the end of waiting for one."""
+    """Seconds from sending the command until the response, or until the client stopped waiting."""
 
 
 class QuorlockError(Exception):
@@ -75,18 +75,18 @@ class QuorlockError(Exception):
 
     Attributes:
         code: The stable code, the same in all languages, such as ``QUORLOCK_TIMEOUT``.
-        message: What went wrong, in words; ``str(error)`` adds the rest of what is known.
-        field: The path of the argument or option that is wrong, if one is, such as
-            ``acquire.wait_ms``: the same in all languages.
-        argument: The same as it was typed here, such as ``timeout`` or ``nodes[2]``.
-        resource: The resource the operation was about.
+        message: A description of the failure. ``str(error)`` adds the context.
+        field: The path of the invalid argument or option, if any, such as ``acquire.wait_ms``. It is
+            the same in all languages.
+        argument: The Python name of that argument, such as ``timeout`` or ``nodes[2]``.
+        resource: The resource of the operation.
         operation: The operation, such as ``acquire``.
-        attempts: How many rounds were tried.
-        elapsed: Seconds the operation ran.
-        outcomes: What each node said in the last round; empty where no node was asked.
-        ticket_state: What became of the ticket, where one was refused: ``spent`` (its work is done),
-            ``adopted`` (it is in use), ``expired`` (its lock can be acquired afresh), or ``newer``:
-            only a newer version of Quorlock can read it, so put its job off for a worker of that.
+        attempts: The number of attempts that were made.
+        elapsed: The duration of the operation in seconds.
+        outcomes: Each node's response to the last attempt. Empty if no node was contacted.
+        ticket_state: Why a ticket was rejected: ``spent`` (its job is done), ``adopted`` (it is in
+            use), ``expired`` (its lock can be acquired again) or ``newer`` (it requires a newer version
+            of Quorlock, so requeue the job for an upgraded worker).
     """
 
     code: ClassVar[str] = "QUORLOCK_INTERNAL"
@@ -124,43 +124,43 @@ class QuorlockError(Exception):
 
 
 class LockContendedError(QuorlockError):
-    """Somebody else holds the lock and the caller did not want to wait."""
+    """The lock is held, and the caller chose not to wait."""
 
     code = "QUORLOCK_CONTENDED"
 
 
 class LockTimeoutError(QuorlockError, TimeoutError):
-    """The wait ended before the lock became free."""
+    """The wait timed out before the lock was acquired."""
 
     code = "QUORLOCK_TIMEOUT"
 
 
 class QuorumUnavailableError(QuorlockError, ConnectionError):
-    """Too few nodes answered, so nobody can tell who holds the lock."""
+    """Too few nodes responded to form a quorum, so the state of the lock is unknown."""
 
     code = "QUORLOCK_QUORUM_UNAVAILABLE"
 
 
 class LeaseLostError(QuorlockError):
-    """The lease ended while it was in use."""
+    """The lock was lost while it was in use. Another client may hold it now."""
 
     code = "QUORLOCK_LEASE_LOST"
 
 
 class NotHeldError(QuorlockError):
-    """The caller does not hold it: released, handed over, a ticket that cannot be used, or none."""
+    """The guard was released or detached, or a job's ticket is missing or cannot be adopted."""
 
     code = "QUORLOCK_NOT_HELD"
 
 
 class InvalidArgumentError(QuorlockError, ValueError):
-    """An argument is outside its bounds; nothing was sent."""
+    """An argument is invalid. Nothing was sent to the servers."""
 
     code = "QUORLOCK_INVALID_ARGUMENT"
 
 
 class ConfigError(QuorlockError, ValueError):
-    """The client's configuration is wrong, or the servers contradict it."""
+    """The client's configuration is invalid, or does not match the servers."""
 
     code = "QUORLOCK_INVALID_CONFIG"
 
@@ -178,7 +178,7 @@ class ForkedProcessError(QuorlockError, RuntimeError):
 
 
 class ProtocolError(QuorlockError):
-    """A server broke the protocol."""
+    """A server sent a response that violates the protocol."""
 
     code = "QUORLOCK_PROTOCOL"
 
@@ -208,6 +208,7 @@ _BY_CODE: dict[str, type[QuorlockError]] = {
 }
 
 
+# Pickled errors refer to this function by name, so it must not be renamed or moved.
 def _rebuilt(kind: type[QuorlockError], text: str, state: dict[str, Any]) -> QuorlockError:
     error = kind(text)
     error.__dict__.update(state)
@@ -215,12 +216,12 @@ def _rebuilt(kind: type[QuorlockError], text: str, state: dict[str, Any]) -> Quo
 
 
 def fault_of(parts: FaultParts | None) -> Fault | None:
-    """The fault the engine tells of in parts."""
+    """Converts the engine's tuple to a `Fault`."""
     return None if parts is None else Fault(*parts)
 
 
 def outcomes_of(parts: list[OutcomeParts]) -> tuple[NodeOutcome, ...]:
-    """The outcomes the engine tells of in parts."""
+    """Converts the engine's tuples to `NodeOutcome` objects."""
     return tuple(
         NodeOutcome(node, status, fault_of(fault), remaining, is_foreign, elapsed)
         for node, status, fault, remaining, is_foreign, elapsed in parts
@@ -240,7 +241,7 @@ def from_native(
     outcomes: list[OutcomeParts],
     ticket_state: str | None = None,
 ) -> BaseException:
-    """The exception for an error of the engine. Called by the compiled module."""
+    """Returns the exception for an engine error. The compiled module calls this function."""
     if code == _CANCELLED:
         return asyncio.CancelledError(text)
     return _BY_CODE.get(code, InternalError)(
@@ -258,5 +259,5 @@ def from_native(
 
 
 def invalid(field: str, message: str) -> InvalidArgumentError:
-    """The error for an argument that Python lets through and Quorlock does not."""
+    """Returns the error for an invalid argument that the Python code detects."""
     return InvalidArgumentError(f"{field}: {message}", message=message, field=field)
