@@ -534,7 +534,7 @@ def test_a_loop_that_ends_keeps_no_lock(memory: list[str]) -> None:
         await client.mutex("a").acquire(timeout=60)
         asyncio.get_running_loop().create_task(client.mutex("a").acquire(timeout=60))
 
-    with pytest.warns(ResourceWarning, match="nobody kept its guard"):
+    with pytest.warns(ResourceWarning, match="its guard was garbage-collected"):
         asyncio.run(leave())
 
     async def take() -> None:

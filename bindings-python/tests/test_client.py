@@ -115,7 +115,7 @@ def test_one_mutex_object_serves_many_threads(client: Client) -> None:
 def test_a_guard_that_nobody_keeps_gives_the_lock_back_and_is_told(
     client: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
-    said = "the lock on 'forgotten' was given back because nobody kept its guard"
+    said = "the lock on 'forgotten' was released because its guard was garbage-collected"
 
     def as_of_other_locks() -> None:
         if client.mutex("forgotten").acquire():
@@ -141,7 +141,7 @@ def test_a_guard_that_was_given_up_is_not_told(
     outer.release()
     with client.elect("crown") as election:
         election.won(10)
-    assert not [one for one in caplog.records if "nobody kept" in one.getMessage()]
+    assert not [one for one in caplog.records if "garbage-collected" in one.getMessage()]
 
 
 def test_release_tells_the_same_each_time(client: Client) -> None:
@@ -261,7 +261,7 @@ def test_a_client_and_its_locks_stay_in_their_process(
         async_client,
         async_client.rwlock("a"),
     ):
-        with pytest.raises(TypeError, match="make one in each process"):
+        with pytest.raises(TypeError, match="Create a client in each process"):
             copied(thing)
 
 

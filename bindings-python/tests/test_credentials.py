@@ -132,9 +132,12 @@ def raises(_: CredentialsRequest) -> Credentials:
     ("credentials", "why"),
     [
         (raises, "the function failed with PermissionError"),
-        (gives_another_class, "the function must give Credentials, gave dict"),
+        (gives_another_class, "the function must return Credentials, but returned dict"),
         (gives_another_argument, "unexpected keyword argument 'username'"),
-        (gives_another_type, "the function gave wrong Credentials: password: must be a str, is bytes"),
+        (
+            gives_another_type,
+            "the function returned invalid Credentials: password: must be a str, is bytes",
+        ),
         (gives_no_password, "neither a password nor a certificate"),
     ],
 )
@@ -154,7 +157,7 @@ def test_what_is_no_answer_is_named_and_logged_once(
         with pytest.raises(QuorumUnavailableError, match=f"credentials: .*{re.escape(why)}"):
             client.mutex("a").acquire()
         eventually(lambda: len(asked) > 2)
-    logged = [text for text in caplog.messages if "no credentials for" in text]
+    logged = [text for text in caplog.messages if "cannot get credentials for" in text]
     has_failed = credentials is not gives_no_password
     assert len(logged) == has_failed
     # Whoever fails is left alone for a while: each call may be a request that costs.

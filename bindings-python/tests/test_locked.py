@@ -150,7 +150,7 @@ def test_a_call_does_not_wait_for_itself(client: Client) -> None:
         def between(go_on: Callable[[], None] = again) -> None:
             go_on()
 
-        with pytest.raises(InvalidArgumentError, match="is held by this very call") as error:
+        with pytest.raises(InvalidArgumentError, match="is already held by an enclosing call") as error:
             client.locked(outer)(between)()
         assert error.value.field == "key"
         again()

@@ -128,7 +128,7 @@ def test_coroutines_behind_other_decorators(async_client: AsyncClient) -> None:
         return asyncio.create_task(asyncio.sleep(0.05))
 
     asyncio.run(main())
-    with pytest.raises(InvalidArgumentError, match="is no coroutine function"):
+    with pytest.raises(InvalidArgumentError, match="is not a coroutine function"):
         async_client.locked("a")(test_coroutines_behind_other_decorators)  # type: ignore[arg-type]
 
 
@@ -167,7 +167,7 @@ def test_a_forgotten_key_is_told_at_the_call_at_the_latest(client: Client) -> No
     @indirectly
     def charge(invoice: int) -> None: ...
 
-    with pytest.raises(InvalidArgumentError, match="`locked` comes with its key"):
+    with pytest.raises(InvalidArgumentError, match="Put `locked` with its key"):
         charge(42)
 
 

@@ -60,8 +60,8 @@ class Basket:
 ADDRESS, ORDER, BYTES, MISSING = (
     "address in memory",
     "order differs",
-    "decode it",
-    "one and the same lock",
+    "Decode it",
+    "would share one lock",
 )
 UNSTABLE = [
     (Customer(7), ADDRESS),
@@ -186,7 +186,7 @@ def test_a_function_that_takes_anything_is_judged_by_its_calls(client: Client) -
     request = SimpleNamespace(user="ada")
     assert dispatch(request=request, pk=7) == "order:7:ada"
     with pytest.raises(
-        InvalidArgumentError, match="names 'pk', which this call does not give by its name"
+        InvalidArgumentError, match="uses 'pk', which this call must pass as a keyword argument"
     ):
         dispatch(request, 7)
 
@@ -215,7 +215,7 @@ def test_a_key_names_what_a_wrapped_function_takes(client: Client) -> None:
         return Guard.current().resource
 
     assert [charge(7), charge(number=8, kind="half")] == ["invoice:7:full", "invoice:8:half"]
-    with pytest.raises(InvalidArgumentError, match=re.escape("names 'nr', which is no parameter")):
+    with pytest.raises(InvalidArgumentError, match=re.escape("uses 'nr', which is not a parameter")):
         client.locked("invoice:{nr}")(charge)
     with pytest.raises(TypeError, match="missing a required argument: 'number'"):
         charge()

@@ -1,4 +1,4 @@
-"""``python -m quorlock`` is the ``quorlock`` command."""
+"""`python -m quorlock` is the `quorlock` command."""
 
 from quorlock._command import main
 

@@ -1,4 +1,4 @@
-"""The entry point of the ``quorlock`` command, which is implemented in Rust."""
+"""The entry point of the `quorlock` command, which is implemented in Rust."""
 
 from __future__ import annotations
 

@@ -19,8 +19,8 @@ from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
 from quorlock import _running
+from quorlock._events import logger
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading, locked_coroutine
-from quorlock._hearing import logger
 from quorlock._iterators import LAZY, WRAPPERS, reads_lazy_source
 from quorlock.errors import invalid
 
@@ -44,10 +44,10 @@ _RESPONSE_BODIES = ("response", "body_iterator", "_iterator")
 
 
 def follow(result: Any, guard: Any, *, is_current: bool) -> Any:
-    """Keeps the lock of ``guard`` for the unfinished work in ``result``.
+    """Keeps the lock of `guard` for the unfinished work in `result`.
 
-    Returns ``result``, with generators and coroutines replaced by wrappers that run under the lock.
-    If ``is_current`` is true, ``Guard.current()`` returns ``guard`` inside those wrappers.
+    Returns `result`, with generators and coroutines replaced by wrappers that run under the lock.
+    If `is_current` is true, `Guard.current()` returns `guard` inside those wrappers.
     """
     if type(result) in _SCALARS or not guard.is_held:
         return result
@@ -66,13 +66,13 @@ def follow(result: Any, guard: Any, *, is_current: bool) -> Any:
 
 
 def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: Any = None) -> None:
-    """Keeps the lock of ``guard`` for the running work in the result of a queued job.
+    """Keeps the lock of `guard` for the running work in the result of a queued job.
 
     A queue stores or discards the result, so a generator in it is never read and is only logged.
 
     Raises:
-        InvalidArgumentError: The job's body has not run, because ``function`` is a generator
-            function or ``result`` is a coroutine that was never awaited.
+        InvalidArgumentError: The job's body has not run, because `function` is a generator
+            function or `result` is a coroutine that was never awaited.
     """
     if type(result) in _SCALARS:
         return
@@ -93,7 +93,7 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
 
 
 class _Inspection:
-    """One pass over a result. ``wrap`` returns the replacement for a generator or coroutine."""
+    """One pass over a result. `wrap` returns the replacement for a generator or coroutine."""
 
     def __init__(self, guard: Any, wrap: Callable[[Any], Any]) -> None:
         self._guard = guard
@@ -146,7 +146,7 @@ class _Inspection:
         return replaced
 
     def _dict_view(self, view: Any, depth: int) -> Any:
-        """Inspects only the part of the dictionary that ``view`` exposes."""
+        """Inspects only the part of the dictionary that `view` exposes."""
         contents: dict[Any, Any]
         items: list[Any] = list(view)
         if _is(view, _DICT_ITEMS):
@@ -206,7 +206,7 @@ _warned: set[tuple[str, str]] = set()
 
 
 def _is(value: object, *kinds: Any) -> bool:
-    """Like ``isinstance``, but does not evaluate lazy proxies or accept mocks."""
+    """Like `isinstance`, but does not evaluate lazy proxies or accept mocks."""
     return issubclass(type(value), kinds)
 
 

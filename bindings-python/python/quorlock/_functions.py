@@ -44,6 +44,6 @@ def reject_task(function: Any, decorator: str) -> None:
 
 
 def calls_as(function: Any, *predicates: Callable[[Any], bool]) -> bool:
-    """Returns whether a predicate matches ``function`` or the ``__call__`` method of its class."""
+    """Returns whether a predicate matches `function` or the `__call__` method of its class."""
     call = inspect.getattr_static(function.__class__, "__call__", None)
     return any(matches(function) or matches(call) for matches in predicates)

@@ -11,8 +11,8 @@ import weakref
 from collections.abc import AsyncGenerator, Generator
 from typing import TYPE_CHECKING, Any
 
-from quorlock import _work
-from quorlock._hearing import logger
+from quorlock import _scopes
+from quorlock._events import logger
 from quorlock.errors import NotHeldError, QuorlockError
 
 if TYPE_CHECKING:
@@ -27,13 +27,13 @@ UNREAD_SECONDS = 10.0
 
 
 class Reading:
-    """The progress of one generator or coroutine that runs under ``guard``.
+    """The progress of one generator or coroutine that runs under `guard`.
 
     Args:
         guard: The guard whose loss stops the generator.
-        hold: Finished when the generator ends, or if reading does not start in time. ``None`` if
+        hold: Finished when the generator ends, or if reading does not start in time. `None` if
             the caller releases the guard.
-        is_current: Whether ``Guard.current()`` returns ``guard`` during each step.
+        is_current: Whether `Guard.current()` returns `guard` during each step.
     """
 
     def __init__(self, guard: Any, hold: Hold | None = None, *, is_current: bool = False) -> None:
@@ -51,7 +51,7 @@ class Reading:
             self._timer.start()
 
     def error(self) -> QuorlockError | None:
-        """Returns the reason why the next step must not run, or ``None``."""
+        """Returns the reason why the next step must not run, or `None`."""
         if self._is_finished:
             return None
         if self._guard.loss is not None:
@@ -69,16 +69,16 @@ class Reading:
 
     @contextlib.contextmanager
     def step(self) -> Generator[None, None, None]:
-        """Surrounds one step. An exception, including ``StopIteration``, ends the reading."""
-        begun = _work.begin(self._guard) if self._is_current else None
+        """Surrounds one step. An exception, including `StopIteration`, ends the reading."""
+        scope_token = _scopes.begin(self._guard) if self._is_current else None
         try:
             yield
         except BaseException as error:
             self.finish(isinstance(error, (StopIteration, StopAsyncIteration)))
             raise
         finally:
-            if begun is not None:
-                _work.end(begun)
+            if scope_token is not None:
+                _scopes.end(scope_token)
 
     def finish(self, succeeded: bool) -> None:
         """Reports that the generator has ended or was dropped."""
@@ -87,7 +87,7 @@ class Reading:
             self._hold.finish(succeeded)
         self._cancel_timer()
 
-    def give_up(self) -> None:
+    def cancel(self) -> None:
         """Releases the lock of a generator that has not started, which then never can."""
         self._claim.acquire(blocking=False)
         if self._hold is not None:
@@ -174,18 +174,18 @@ class LockedAsyncGenerator(_Wrapper, AsyncGenerator[Any, Any]):
 
 def _closed(wrapper: _Wrapper) -> Generator[Any, Any, Any]:
     """Releases the lock of an unstarted wrapper. Returns an empty generator to throw into."""
-    wrapper._reading.give_up()
+    wrapper._reading.cancel()
     return (item for item in range(0))
 
 
 def locked_coroutine(source: Coroutine[Any, Any, Any], reading: Reading) -> Awaitable[Any]:
-    """Returns a coroutine that awaits ``source`` under the lock."""
+    """Returns a coroutine that awaits `source` under the lock."""
 
     async def run() -> Any:
         error = reading.error()
         if error is not None:
             source.close()
-            reading.give_up()
+            reading.cancel()
             raise error
         with reading.step():
             result = await source

@@ -1,6 +1,6 @@
 """Cooperative waiting under gevent and eventlet, where a blocking call would stall all greenlets.
 
-The libraries are looked up in ``sys.modules``, so programs that do not use them never import them.
+The libraries are looked up in `sys.modules`, so programs that do not use them never import them.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from quorlock._quorlock import NativeBridge
 if TYPE_CHECKING:
     from quorlock._quorlock import NativeCall
 
-Until: TypeAlias = Callable[[int], object]
+WaitReadable: TypeAlias = Callable[[int], object]
 
 
-def until_readable() -> Until | None:
+def until_readable() -> WaitReadable | None:
     """Returns a function that yields to other greenlets until a descriptor is readable.
 
-    Returns ``None`` if threads are not monkey-patched.
+    Returns `None` if threads are not monkey-patched.
     """
     gevent = sys.modules.get("gevent.monkey")
     if gevent is not None and gevent.is_module_patched("threading"):
-        until: Until = import_module("gevent.socket").wait_read
+        until: WaitReadable = import_module("gevent.socket").wait_read
         return until
     eventlet = sys.modules.get("eventlet.patcher")
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
@@ -35,8 +35,8 @@ def until_readable() -> Until | None:
     return None
 
 
-def ended(call: NativeCall, until: Until) -> Any:
-    """Waits cooperatively for the result of ``call``. An exception cancels the call."""
+def wait_cooperatively(call: NativeCall, until: WaitReadable) -> Any:
+    """Waits cooperatively for the result of `call`. An exception cancels the call."""
     bridge = NativeBridge()
     future: Future[Any] = Future()
     number = bridge.begin(call, future)

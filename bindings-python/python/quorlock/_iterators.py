@@ -38,7 +38,7 @@ _OBJECTS_MAX = 1000
 
 
 def reads_lazy_source(wrapper: object) -> bool:
-    """Returns True if ``wrapper`` reads from a lazy iterator. A ``zip`` of two lists does not.
+    """Returns True if `wrapper` reads from a lazy iterator. A `zip` of two lists does not.
 
     These types do not expose their inputs, so the garbage collector is asked what they refer to.
     """

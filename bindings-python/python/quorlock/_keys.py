@@ -1,8 +1,8 @@
-"""Builds a lock name from a call's arguments, for the ``key`` of ``locked`` and of queue adapters.
+"""Builds a lock name from a call's arguments, for the `key` of `locked` and of queue adapters.
 
 Equal calls must produce the same name in every process, or they would not exclude each other. Values
-such as sets and default ``repr`` strings are therefore rejected. So are missing values such as
-``None``, which would make unrelated calls share one lock.
+such as sets and default `repr` strings are therefore rejected. So are missing values such as
+`None`, which would make unrelated calls share one lock.
 """
 
 from __future__ import annotations
@@ -45,18 +45,18 @@ _UNSTABLE = (
     (re.compile(rf"""{_BEFORE}(?<!\w)b['"]"""), _BYTES),
 )
 
-# The string forms of missing values, including those of NumPy and pandas.
+# The string forms of missing values, also in NumPy and pandas.
 _MISSING = frozenset({"", "None", "nan", "NaN", "NaT", "<NA>"})
 
 # Matches objects that have no ID yet, such as an unsaved Django model: "Order object (None)".
-_NUMBERLESS = re.compile(r"\(None\)$|(?<![\w=])None$")
+_WITHOUT_ID = re.compile(r"\(None\)$|(?<![\w=])None$")
 
 # Matches a formatted `None`, but not words such as "Nonesuch" or "None of these".
 _NONE_WITHIN = re.compile(r"None(?! ?[a-z])")
 
 
 class Template:
-    """A key as a ``str.format`` template over the arguments of ``function``."""
+    """A key as a `str.format` template over the arguments of `function`."""
 
     def __init__(self, template: str, function: Callable[..., Any]) -> None:
         self._template = template
@@ -100,7 +100,7 @@ class Template:
         raise invalid("key", f"uses {missing!r}, which this call must pass as a keyword argument")
 
 
-def made(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     """Calls a key function, and returns its lock or validated name."""
     name = key(*args, **kwargs)
     if isinstance(name, str):
@@ -110,12 +110,12 @@ def made(key: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any])
                 f"is {name!r}, so all calls without that value would share one lock. "
                 "If that is intended, return a lock, such as client.mutex(name)",
             )
-        _refuse_unstable("key", name)
+        _reject_unstable("key", name)
     return name
 
 
 class _Formatter(string.Formatter):
-    """Formats like ``str.format``, but rejects values that are missing or differ between processes."""
+    """Formats like `str.format`, but rejects values that are missing or differ between processes."""
 
     _field = ""
 
@@ -137,16 +137,16 @@ class _Formatter(string.Formatter):
         text = str(value)
         if text in _MISSING:
             raise _missing(self._field, text or "empty")
-        if _NUMBERLESS.search(text):
+        if _WITHOUT_ID.search(text):
             raise _missing(self._field, f"an object without an ID, {text!r}")
         shown = super().convert_field(value, conversion)
         # Check before the format spec is applied, because it may truncate the string.
-        _refuse_unstable(self._field, shown if isinstance(shown, str) else text)
+        _reject_unstable(self._field, shown if isinstance(shown, str) else text)
         return shown
 
 
 def _is_none(value: Any) -> bool:
-    """Returns whether ``value`` is ``None``, or a non-empty list or tuple of only ``None``."""
+    """Returns whether `value` is `None`, or a non-empty list or tuple of only `None`."""
     if value.__class__ in (list, tuple):
         return len(value) > 0 and all(_is_none(item) for item in value)
     return value is None
@@ -156,7 +156,7 @@ def _missing(field: str, what: str) -> InvalidArgumentError:
     return invalid(field, f"is {what}, so all calls without this value would share one lock")
 
 
-def _refuse_unstable(field: str, text: str) -> None:
+def _reject_unstable(field: str, text: str) -> None:
     for pattern, why in _UNSTABLE:
         if pattern.search(text):
             raise invalid(field, why)
@@ -178,7 +178,7 @@ def _names(template: str) -> list[str]:
 
 
 def _signatures(function: Any) -> Iterator[inspect.Signature]:
-    """Yields the signatures of ``function`` and of the functions that it wraps, outermost first."""
+    """Yields the signatures of `function` and of the functions that it wraps, outermost first."""
     links = wrapped_by(function)
     for link, is_followed in [*((link, False) for link in links), (links[-1], True)]:
         # Functions that are written in C may have no signature.
@@ -187,7 +187,7 @@ def _signatures(function: Any) -> Iterator[inspect.Signature]:
 
 
 def wrapped_by(function: Any) -> Sequence[Any]:
-    """Returns ``function`` and its chain of ``__wrapped__`` functions."""
+    """Returns `function` and its chain of `__wrapped__` functions."""
     chain = [function]
     while (inner := getattr(chain[-1], "__wrapped__", None)) is not None and inner not in chain:
         chain.append(inner)

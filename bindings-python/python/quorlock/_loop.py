@@ -8,7 +8,7 @@ import threading
 from typing import Any
 from weakref import ref
 
-from quorlock._hearing import tell
+from quorlock._events import dispatch
 from quorlock._platform import after_fork, watch
 from quorlock._quorlock import NativeBridge, NativeCall, NativeGuard
 
@@ -43,7 +43,7 @@ class LoopBridge:
         watch(loop, self.native, self._drain)
 
     def serves(self, loop: asyncio.AbstractEventLoop) -> bool:
-        """Returns whether this is the bridge of ``loop``, and was not inherited through a fork."""
+        """Returns whether this is the bridge of `loop`, and was not inherited through a fork."""
         return self._loop() is loop and self._process_marker is _threads
 
     def has_ended(self) -> bool:
@@ -66,10 +66,10 @@ class LoopBridge:
     def _dispatch(self) -> None:
         notifications = self.native.drain()
         if notifications:
-            tell(notifications)
+            dispatch(notifications)
 
     async def run(self, call: NativeCall) -> Any:
-        """Awaits the result of ``call``. Cancellation at any point does not leak a lock."""
+        """Awaits the result of `call`. Cancellation at any point does not leak a lock."""
         future: asyncio.Future[Any] = asyncio.Future(loop=self._loop())
         number = self.native.begin(call, future)
         try:
@@ -122,7 +122,7 @@ def running_bridge() -> LoopBridge:
 
 
 def _bridge_of(loop: asyncio.AbstractEventLoop) -> LoopBridge:
-    """Finds or creates the bridge of ``loop``, if it is not the one that this thread has cached."""
+    """Finds or creates the bridge of `loop`, if it is not the one that this thread has cached."""
     for bridge in _bridges.copy():
         if bridge.serves(loop):
             return bridge

@@ -1,4 +1,4 @@
-"""Warns about lock names in which an f-string has formatted a missing value as ``None``."""
+"""Warns about lock names in which an f-string has formatted a missing value as `None`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _ENDS_IN_NONE = re.compile(r"(?:^|[:/|#=])None$")
 
 
 def warn_of_none(*names: object) -> None:
-    """Warns about each name whose last segment is ``None``. The warning points to the user's call.
+    """Warns about each name whose last segment is `None`. The warning points to the user's call.
 
     This is not an error, because existing programs may use such a name on purpose.
     """

@@ -1,4 +1,4 @@
-"""Finds the guards whose ``with`` block encloses the running code."""
+"""Finds the guards whose `with` block encloses the running code."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _guards: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 
 
 def opened(guard: Any, frame: FrameType) -> None:
-    """Records that ``frame`` has entered a block with ``guard``."""
+    """Records that `frame` has entered a block with `guard`."""
     guard._block_frame = frame
     _guards[id(guard)] = guard
 
 
 def closed(guard: Any) -> None:
-    """Records that the block of ``guard`` has ended."""
+    """Records that the block of `guard` has ended."""
     guard._block_frame = None
     _guards.pop(id(guard), None)
 

@@ -12,7 +12,7 @@ _Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 def requires_parentheses(method: _Method) -> _Method:
-    """Makes the keyword-only ``method`` raise a clear `TypeError` if it is passed a function."""
+    """Makes the keyword-only `method` raise a clear `TypeError` if it is passed a function."""
     name = method.__name__
 
     @functools.wraps(method)

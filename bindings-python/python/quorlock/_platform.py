@@ -27,9 +27,9 @@ if sys.platform == "win32":
         """Does nothing, because Windows has no fork."""
 
     def watch(loop: asyncio.AbstractEventLoop, bridge: NativeBridge, drain: Callable[[], None]) -> None:
-        """Makes ``loop`` call ``drain`` whenever the bridge has items, until the bridge is closed.
+        """Makes `loop` call `drain` whenever the bridge has items, until the bridge is closed.
 
-        The default loop cannot watch descriptors, so a thread waits instead. It bypasses ``threading``,
+        The default loop cannot watch descriptors, so a thread waits instead. It bypasses `threading`,
         so that the exit handler does not mistake it for a thread that may hold a lock.
         """
         _watched.add(bridge)
@@ -71,10 +71,10 @@ else:
     import os
 
     def after_fork(hook: Callable[[], None]) -> None:
-        """Registers ``hook`` to run in each forked child."""
+        """Registers `hook` to run in each forked child."""
         os.register_at_fork(after_in_child=hook)
 
     def watch(loop: asyncio.AbstractEventLoop, bridge: NativeBridge, drain: Callable[[], None]) -> None:
-        """Makes ``loop`` call ``drain`` whenever the bridge has items."""
+        """Makes `loop` call `drain` whenever the bridge has items."""
         # Use an empty context. The loop would otherwise keep the first caller's context permanently.
         Context().run(loop.add_reader, bridge.fileno(), drain)

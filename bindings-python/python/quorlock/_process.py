@@ -1,7 +1,7 @@
 """Per-process state: callback delivery for blocking clients, and handling of fork and interpreter exit.
 
 Blocking clients have no event loop, so losses and events are queued in the process's inbox. The next
-blocking call dispatches them. Once a callback is registered, a dedicated thread dispatches them instead.
+blocking call dispatches them. Once a callback is registered, a dedicated thread does so instead.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, NoReturn
 from weakref import WeakSet
 
 from quorlock import _quorlock
+from quorlock._events import dispatch
 from quorlock._greenlets import until_readable
-from quorlock._hearing import tell
 from quorlock._platform import after_fork
 from quorlock._quorlock import NativeBridge
 from quorlock.errors import QuorlockError
 
 if TYPE_CHECKING:
-    from quorlock._greenlets import Until
+    from quorlock._greenlets import WaitReadable
     from quorlock._quorlock import NativeCall, NativeClient
 
 # The maximum waits at interpreter exit: for locks to be released, for the callback thread, and for
@@ -43,10 +43,10 @@ class Inbox:
         # Reentrant, because a signal handler may use a client while the thread is starting.
         self._starting = threading.RLock()
 
-    def tell(self) -> None:
+    def dispatch(self) -> None:
         """Dispatches the queued notifications, unless the callback thread does so."""
         if self._thread is None:
-            tell(self.bridge.drain())
+            dispatch(self.bridge.drain())
 
     def start(self) -> None:
         """Starts the callback thread, unless it is already running.
@@ -74,10 +74,10 @@ class Inbox:
         until = until_readable()
         with contextlib.suppress(QuorlockError):
             while self._wait(until):
-                tell(self.bridge.drain())
+                dispatch(self.bridge.drain())
 
-    def _wait(self, until: Until | None) -> bool:
-        """Waits until there may be notifications. Returns ``False`` once the inbox is stopped."""
+    def _wait(self, until: WaitReadable | None) -> bool:
+        """Waits until there may be notifications. Returns `False` once the inbox is stopped."""
         if until is None:
             return self.bridge.wait()
         until(self.bridge.fileno())
@@ -109,7 +109,7 @@ class _Closable:
     def __init__(self) -> None:
         _clients.add(self)
 
-    def _outlive(self) -> None:
+    def _keep_locks_at_exit(self) -> None:
         """Excludes this client from closing at exit, so that its locks stay until they expire."""
         _clients.discard(self)
 

@@ -41,7 +41,7 @@ class Retention:
         self._has_failed = True
 
     def defer_release(self) -> bool:
-        """Takes over the guard's release and returns ``True``, if any work is pending."""
+        """Takes over the guard's release and returns `True`, if any work is pending."""
         with self._mutex:
             self._is_deferred = bool(self._pending)
             return self._is_deferred
@@ -63,7 +63,7 @@ class Retention:
                     native.abandon()
                 else:
                     native.release()
-        guard._over()
+        guard._wake_waiters()
 
 
 class Hold:

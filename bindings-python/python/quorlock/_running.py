@@ -1,6 +1,6 @@
 """Work that runs in the background: futures, pool results, threads, greenlets and processes.
 
-Types are tested with ``type()``. ``isinstance`` would evaluate lazy proxies and accept mocks.
+Types are tested with `type()`. `isinstance` would evaluate lazy proxies and accept mocks.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 __all__: list[str] = []
 
 Poll: TypeAlias = Callable[[Any], "bool | None"]
-"""Returns ``None`` while the work is running, and afterwards whether it succeeded."""
+"""Returns `None` while the work is running, and afterwards whether it succeeded."""
 
 _POLL_SECONDS = 0.01
 
@@ -34,7 +34,7 @@ class Baseline:
         self._time = time.monotonic()
 
     def includes(self, work: Any) -> bool:
-        """Returns whether ``work`` is known to be older than the call."""
+        """Returns whether `work` is known to be older than the call."""
         if issubclass(type(work), threading.Thread):
             return any(thread is work for thread in self._threads)
         pid = getattr(work, "pid", None)
@@ -55,12 +55,12 @@ def _minimum_age(pid: int) -> float:
 
 
 def is_future(kind: type) -> bool:
-    """Returns whether ``kind`` has the interface of `concurrent.futures.Future`."""
+    """Returns whether `kind` has the interface of `concurrent.futures.Future`."""
     return _has(kind, "add_done_callback", "done")
 
 
 def hold_until_done(future: Any, hold: Hold) -> None:
-    """Finishes ``hold`` when ``future`` is done."""
+    """Finishes `hold` when `future` is done."""
 
     def on_done(_: object) -> None:
         succeeded = False
@@ -81,7 +81,7 @@ def hold_until_done(future: Any, hold: Hold) -> None:
 
 
 def poll_of(kind: type[object]) -> Poll | None:
-    """Returns the function that polls work of type ``kind``, or ``None`` for other types."""
+    """Returns the function that polls work of type `kind`, or `None` for other types."""
     if issubclass(kind, subprocess.Popen):
         return lambda process: _succeeded(process.poll())
     if issubclass(kind, asyncio.subprocess.Process):
@@ -100,7 +100,7 @@ def poll_of(kind: type[object]) -> Poll | None:
 
 
 def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
-    """Finishes ``hold`` when all work in ``polled`` has ended. One thread polls all of it."""
+    """Finishes `hold` when all work in `polled` has ended. One thread polls all of it."""
 
     def watch() -> None:
         outcomes: list[bool | None] = []

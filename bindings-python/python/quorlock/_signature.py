@@ -1,7 +1,7 @@
 """Reads the signature of a user's function without evaluating its annotations.
 
 Python 3.14 evaluates annotations on first access, which `inspect.signature` triggers in every
-``annotation_format``. That raises ``NameError`` if an annotation names a class that is not defined yet,
+`annotation_format`. That raises `NameError` if an annotation names a class that is not defined yet,
 and can raise other errors or run imports.
 """
 
@@ -20,7 +20,7 @@ if sys.version_info >= (3, 14):
 
 
 def signature_of(function: Any, *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Returns the signature of ``function``. Do not rely on the annotations in it."""
+    """Returns the signature of `function`. Do not rely on the annotations in it."""
     if sys.version_info >= (3, 14):
         return inspect.signature(
             _without_annotations(function, follow_wrapped),
@@ -32,7 +32,7 @@ def signature_of(function: Any, *, follow_wrapped: bool = True) -> inspect.Signa
 
 
 def _without_annotations(function: Any, follow_wrapped: bool) -> Any:
-    """Returns a callable with the same parameters and no annotations, or else ``function`` itself."""
+    """Returns a callable with the same parameters and no annotations, or else `function` itself."""
     if follow_wrapped:
         function = inspect.unwrap(
             function, stop=lambda link: hasattr(link, "__signature__") or type(link) is MethodType
@@ -51,7 +51,7 @@ def _without_annotations(function: Any, follow_wrapped: bool) -> Any:
         return partial(inner, *function.args, **function.keywords)
     kind: type[Any] = function.__class__
     call = inspect.getattr_static(kind, "__call__", None)
-    # `inspect` reads the code of an object that imitates a function, not its ``__call__``.
+    # `inspect` reads the code of an object that imitates a function, not its `__call__`.
     if type(call) is FunctionType and not hasattr(function, "__code__"):
         return MethodType(_without_annotations(call, follow_wrapped), function)
     return function

@@ -1,4 +1,4 @@
-"""What ``lock.using(...)`` returns: a context manager that is also a decorator."""
+"""What `lock.using(...)` returns: a context manager that is also a decorator."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import threading
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from quorlock._deferred_results import follow
-from quorlock._entered import Entered, enter, leave
 from quorlock._functions import calls_as, reject_task
 from quorlock._generators import LockedAsyncGenerator, LockedGenerator, Reading
 from quorlock._running import Baseline
+from quorlock._with_blocks import Entered, enter, leave
 from quorlock.errors import invalid
 from quorlock.options import flag_of
 
@@ -33,7 +33,7 @@ class _Decorator:
         self._inspect_result = flag_of("inspect_result", inspect_result)
 
     def __call__(self, function: F) -> F:
-        """Returns ``function`` changed to acquire the lock for each call.
+        """Returns `function` changed to acquire the lock for each call.
 
         Raises:
             InvalidArgumentError: The function would not run under the lock.
@@ -54,7 +54,7 @@ class _Decorator:
 
 
 class Using(_Decorator):
-    """Holds a blocking lock for a ``with`` block, or for each call of a decorated function."""
+    """Holds a blocking lock for a `with` block, or for each call of a decorated function."""
 
     def __init__(self, acquire: Callable[[], Guard], inspect_result: bool) -> None:
         super().__init__(inspect_result)
@@ -95,7 +95,7 @@ class Using(_Decorator):
 
 
 class AsyncUsing(_Decorator):
-    """Holds an async lock for an ``async with`` block, or for each call of a decorated function."""
+    """Holds an async lock for an `async with` block, or for each call of a decorated function."""
 
     def __init__(self, acquire: Callable[[], Awaitable[AsyncGuard]], inspect_result: bool) -> None:
         super().__init__(inspect_result)

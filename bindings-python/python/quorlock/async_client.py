@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from quorlock._hearing import Reporter
+from quorlock._events import Reporter
 from quorlock._loop import LoopBridge, running_bridge, running_loop
 from quorlock._names import warn_of_none
 from quorlock._process import _Closable
@@ -46,8 +46,8 @@ class AsyncClient(_Closable):
     point without leaking a lock. Durations are in seconds, or a `datetime.timedelta`.
 
     You can create a client outside an event loop and use it on any loop. Callbacks run on the loop that
-    made the latest call. If the loop is blocked for ``host_silence_max``, its locks are lost, so that a
-    deadlocked process does not keep them. A client that is created before ``fork`` also works in the
+    made the latest call. If the loop is blocked for `host_silence_max`, its locks are lost, so that a
+    deadlocked process does not keep them. A client that is created before `fork` also works in the
     child, on a new loop.
 
     Trio is not supported, and calls raise `RuntimeError`. Use `Client` in a worker thread instead.
@@ -75,19 +75,19 @@ class AsyncClient(_Closable):
         """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: The server URLs: ``redis://``, ``rediss://`` or ``unix://``. ``memory://name`` is for
+            nodes: The server URLs: `redis://`, `rediss://` or `unix://`. `memory://name` is for
                 tests, and only locks within one process.
             on_event: Called with every `Event`, on the event loop.
             credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
                 called for each connection, before credentials expire, and after a server rejects them.
                 A coroutine function runs on the event loop, and any other on a separate thread.
             host_silence_max: How long the event loop may be blocked before its locks are lost, in
-                seconds. At least 0.1. With ``None``, only each lock's ``hold_max`` applies.
+                seconds. At least 0.1. With `None`, only each lock's `hold_max` applies.
             **options: See `ClientOptions`.
 
         Raises:
-            InvalidArgumentError: An option is invalid. ``field`` names the option.
-            ConfigError: A URL is invalid. ``field`` is ``nodes[i]``.
+            InvalidArgumentError: An option is invalid. `field` names the option.
+            ConfigError: A URL is invalid. `field` is `nodes[i]`.
         """
         self._reporter = Reporter(
             callback_of("on_event", on_event), provider_of(credentials, awaits=True)
@@ -100,7 +100,7 @@ class AsyncClient(_Closable):
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return AsyncMutex(self, self._native.mutex(name))
@@ -109,7 +109,7 @@ class AsyncClient(_Closable):
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``names`` is not an iterable of strings. The number of names is
+            InvalidArgumentError: `names` is not an iterable of strings. The number of names is
                 checked on first use.
         """
         lock = AsyncMulti(self, self._native.multi(names))
@@ -123,7 +123,7 @@ class AsyncClient(_Closable):
 
         Args:
             name: The semaphore's name.
-            permits: The limit as a positional argument. As a keyword, a deprecated alias of ``limit``.
+            permits: The limit as a positional argument. As a keyword, a deprecated alias of `limit`.
             limit: The maximum number of permits that can be held concurrently.
 
         Raises:
@@ -136,16 +136,16 @@ class AsyncClient(_Closable):
         """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return AsyncRwLock(self, name)
 
     def once(self, name: str, retention: Span) -> AsyncOnce:
-        """Returns a job that runs only once within ``retention``, across all processes. Does no I/O.
+        """Returns a job that runs only once within `retention`, across all processes. Does no I/O.
 
         A server without persistence forgets completed jobs when it restarts. With such servers, wait
-        for ``retention`` between two restarts.
+        for `retention` between two restarts.
 
         Args:
             name: The job's name.
@@ -168,7 +168,7 @@ class AsyncClient(_Closable):
             hold_max: The maximum length of a leadership term in seconds. Set it to rotate leaders.
 
         Raises:
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
         warn_of_none(name)
@@ -248,7 +248,7 @@ class AsyncClient(_Closable):
             node: One of this client's nodes, as `health` reports it.
 
         Raises:
-            InvalidArgumentError: The node is not one of this client's, or ``restart_guard`` is off.
+            InvalidArgumentError: The node is not one of this client's, or `restart_guard` is off.
             QuorumUnavailableError: The node did not respond.
             ClientClosedError: The client was closed.
         """
@@ -269,7 +269,7 @@ class AsyncClient(_Closable):
             timeout: The maximum time in seconds to wait for operations in progress.
 
         Returns:
-            ``True`` if all operations finished in time.
+            `True` if all operations finished in time.
         """
         drained: bool = await self._ready().run(self._native.close(timeout))
         return drained
@@ -339,10 +339,10 @@ class AsyncClient(_Closable):
         if bridge is None or not bridge.serves(running_loop()):
             bridge = self._bridge = running_bridge()
             self._native.attach(bridge.native)
-        self._reporter.follow(self._native)
+        self._reporter.sync_log_level(self._native)
         return bridge
 
-    def _hearing(self) -> NativeBridge:
+    def _notification_bridge(self) -> NativeBridge:
         """Returns the bridge on which lost locks are reported."""
         return self._ready().native
 

@@ -28,7 +28,7 @@ class AsyncElection(Candidacy):
     """A candidate in a leader election. Create it with `AsyncClient.elect`.
 
     It behaves like `Election`, with callbacks on the event loop. If the loop is blocked for
-    ``host_silence_max``, the candidate loses leadership, and is not elected until the loop runs again.
+    `host_silence_max`, the candidate loses leadership, and is not elected until the loop runs again.
     """
 
     def __init__(self, client: AsyncClient, native: NativeElection) -> None:
@@ -51,13 +51,13 @@ class AsyncElection(Candidacy):
             on_lost: Called once with the guard when the term ends, on the event loop.
 
         Raises:
-            LockTimeoutError: The candidate was not elected within ``wait``.
+            LockTimeoutError: The candidate was not elected within `wait`.
             NotHeldError: The candidate has resigned.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
             ForkedProcessError: This is a forked child.
         """
-        return await self._led(self._native.wait_until_leader, wait, on_lost)
+        return await self._wait_for_term(self._native.wait_until_leader, wait, on_lost)
 
     async def won(
         self,
@@ -65,16 +65,16 @@ class AsyncElection(Candidacy):
         *,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Deprecated alias of `wait_until_leader`, with ``timeout`` instead of ``wait``."""
-        return await self._led(self._native.won, timeout, on_lost)
+        """Deprecated alias of `wait_until_leader`, with `timeout` instead of `wait`."""
+        return await self._wait_for_term(self._native.won, timeout, on_lost)
 
-    async def _led(
+    async def _wait_for_term(
         self,
         begin: Callable[[Span | None], NativeCall],
         limit: Span | None,
         on_lost: Callable[[AsyncGuard], object] | None,
     ) -> AsyncGuard:
-        """Waits for leadership with the engine call ``begin``, and returns the term's guard."""
+        """Waits for leadership with the engine call `begin`, and returns the term's guard."""
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(begin(limit))
@@ -83,7 +83,7 @@ class AsyncElection(Candidacy):
         return guard
 
     async def leader(self) -> str | None:
-        """Returns the leader as ``host/pid/language/text``, or ``None`` if there is no leader.
+        """Returns the leader as `host/pid/language/text`, or `None` if there is none.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
@@ -94,7 +94,7 @@ class AsyncElection(Candidacy):
     async def resign(self) -> Released:
         """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        If it is not the leader, the result's status is ``already_expired``.
+        If it is not the leader, the result's status is `already_expired`.
 
         Raises:
             ForkedProcessError: This is a forked child.

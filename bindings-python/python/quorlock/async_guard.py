@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakMethod
 
 from quorlock import _open_blocks
-from quorlock._holding import Holding
+from quorlock._base_guard import Holding
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError
 from quorlock.guard import lost_in_block
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncGuard", "AsyncLostEvent"]
 
-# Seconds within which the engine has certainly processed a cancellation. It normally takes microseconds.
+# Seconds within which the engine has certainly processed a cancellation. That takes microseconds.
 _SETTLED_AFTER = 1.0
 
 
@@ -37,9 +37,9 @@ class AsyncGuard(Holding):
     """A held lock.
 
     The lock is renewed in the background until it is released, detached, lost, or has been held for
-    ``hold_max``. Renewal continues while the event loop is blocked, for up to ``host_silence_max``.
+    `hold_max`. Renewal continues while the event loop is blocked, for up to `host_silence_max`.
 
-    An ``async with`` block releases the lock when it ends. If the lock was lost and the block raised no
+    An `async with` block releases the lock when it ends. If the lock was lost and the block raised no
     other exception, the block raises `LeaseLostError`. A guard that is garbage-collected releases its
     lock in the background, logs a warning and emits a `ResourceWarning`.
 
@@ -59,7 +59,7 @@ class AsyncGuard(Holding):
         """Returns another guard for the same lock, for nested use. Does no I/O.
 
         Release each guard separately. Only the last release frees the lock, and decides whether the
-        work counts as done. Earlier releases return ``still_held``. A loss affects all guards.
+        work counts as done. Earlier releases return `still_held`. A loss affects all guards.
 
         Raises:
             LeaseLostError: The lock was lost.
@@ -74,17 +74,17 @@ class AsyncGuard(Holding):
         """Upgrades a read/write lock to write mode, with a new, larger fencing token.
 
         An upgradeable guard blocks new readers and waits for the current ones. A read guard makes one
-        attempt regardless of ``wait``, because two waiting readers would deadlock.
+        attempt regardless of `wait`, because two waiting readers would deadlock.
 
         After an error, the guard keeps its previous mode. If the call is cancelled, the upgrade may
         have just completed, so check `mode`.
 
         Args:
-            timeout: Deprecated alias of ``wait``.
+            timeout: Deprecated alias of `wait`.
             wait: The maximum time to wait in seconds. Zero makes one attempt.
 
         Raises:
-            LockTimeoutError: Other readers still held the lock after ``wait``.
+            LockTimeoutError: Other readers still held the lock after `wait`.
             LockContendedError: Other readers hold the lock, and the call made only one attempt.
             QuorumUnavailableError: Too few nodes responded.
             LeaseLostError: The lock was lost.
@@ -95,7 +95,7 @@ class AsyncGuard(Holding):
         await self._client._ready().run(self._native.upgrade(wait=wait, timeout=timeout))
 
     async def downgrade(self) -> None:
-        """Downgrades a read/write lock to read mode, which admits other readers. Does not wait for them.
+        """Downgrades a read/write lock to read mode, which admits other readers.
 
         Raises:
             LeaseLostError: The lock was lost.
@@ -134,22 +134,22 @@ class AsyncGuard(Holding):
         """Releases the lock in the background, without marking the work as done. Returns immediately.
 
         Use this method after a failure. An adopted ticket is not consumed, so a redelivered job can
-        run. An ``async with`` block that raises an exception does the same, and waits for the release.
+        run. An `async with` block that raises an exception does the same, and waits for the release.
         This method does nothing if the guard was released or detached, or in a forked child.
         """
         self._fail_kept_work()
         self._native.abandon()
-        self._over()
+        self._wake_waiters()
 
     async def extend(self, ttl: Span | None = None) -> None:
         """Renews the lock now, in addition to the background renewal.
 
         Args:
             ttl: The new TTL in seconds, which can be longer or shorter than before. Later renewals also
-                use it. Default: the current TTL. ``hold_max`` does not change.
+                use it. Default: the current TTL. `hold_max` does not change.
 
         Raises:
-            InvalidArgumentError: ``ttl`` is out of range.
+            InvalidArgumentError: `ttl` is out of range.
             LeaseLostError: The lock was lost.
             QuorumUnavailableError: Too few nodes confirmed in time. The previous expiry still applies.
             NotHeldError: The guard was released or detached.
@@ -160,7 +160,7 @@ class AsyncGuard(Holding):
     async def detach(self, ttl: Span | None = None) -> Ticket:
         """Converts the guard into a ticket, with which another process can take over the lock.
 
-        Pass the ticket to `AsyncClient.adopt`. The lease is renewed once for ``ttl``, and not again until
+        Pass the ticket to `AsyncClient.adopt`. The lease is renewed once for `ttl`, and not again until
         the ticket is adopted. If the call is cancelled, the lock may stay held until it expires.
 
         Args:
@@ -168,7 +168,7 @@ class AsyncGuard(Holding):
                 default and the minimum is the lease's TTL.
 
         Raises:
-            InvalidArgumentError: ``ttl`` is out of range.
+            InvalidArgumentError: `ttl` is out of range.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was already released or detached.
             QuorumUnavailableError: Too few nodes confirmed. This guard still holds the lock.
@@ -183,15 +183,15 @@ class AsyncGuard(Holding):
         try:
             return await self._client._ready().run(call)
         except asyncio.CancelledError:
-            self._look_again()
+            self._schedule_recheck()
             raise
         finally:
-            self._over()
+            self._wake_waiters()
 
-    def _look_again(self) -> None:
+    def _schedule_recheck(self) -> None:
         """Schedules one more check for waiters. A cancelled call can end the hold without a result."""
-        self._ending()
-        over = WeakMethod(self._over)
+        self._end_event()
+        over = WeakMethod(self._wake_waiters)
 
         def recheck() -> None:
             notify = over()
@@ -200,15 +200,15 @@ class AsyncGuard(Holding):
 
         asyncio.get_running_loop().call_later(_SETTLED_AFTER, recheck)
 
-    def _over(self) -> None:
+    def _wake_waiters(self) -> None:
         if self._endings and not self._is_open():
             for ending, loop in self._endings:
                 # `abandon` may be called from any thread, and when the loop is closed already.
                 with contextlib.suppress(RuntimeError):
                     loop.call_soon_threadsafe(ending.set)
 
-    def _ending(self) -> asyncio.Event:
-        """Returns an event of the running loop that is set when the lock is lost, released or detached."""
+    def _end_event(self) -> asyncio.Event:
+        """Returns the running loop's event that is set when the lock is lost, released or detached."""
         loop = asyncio.get_running_loop()
         for ending, event_loop in self._endings:
             if event_loop is loop:
@@ -270,16 +270,16 @@ class AsyncLostEvent:
 
     @property
     def reason(self) -> LossReason | None:
-        """The reason why the lock was lost, or ``None``."""
+        """The reason why the lock was lost, or `None`."""
         return self._guard.loss
 
     async def wait(self, timeout: Span | None = None) -> bool:
-        """Waits until the lock is lost, for at most ``timeout`` seconds. Default: no limit.
+        """Waits until the lock is lost, for at most `timeout` seconds. Default: no limit.
 
         Returns:
-            ``True`` if the lock was lost. ``False`` on timeout, or if it was released or detached.
+            `True` if the lock was lost. `False` on timeout, or if it was released or detached.
         """
-        ending = self._guard._ending()
+        ending = self._guard._end_event()
         limit = None if timeout is None else seconds_of("timeout", timeout)
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(ending.wait(), limit)

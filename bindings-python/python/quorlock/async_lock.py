@@ -6,10 +6,10 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorlock._described import Described
-from quorlock._entered import Entered, enter, leave
+from quorlock._base_lock import BaseLock
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
+from quorlock._with_blocks import Entered, enter, leave
 from quorlock.async_guard import AsyncGuard
 from quorlock.options import callback_of
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 __all__ = ["AsyncLock", "AsyncMulti", "AsyncMutex"]
 
 
-class AsyncLock(Described):
+class AsyncLock(BaseLock):
     """The base class of `AsyncMutex`, `AsyncMulti`, `AsyncSemaphore` and `AsyncModeLock`.
 
     Creating a lock does no I/O. Create it when you need it, or share it between tasks.
-    ``async with lock as guard:`` acquires it with the client's options. To override them, call `using`.
+    `async with lock as guard:` acquires it with the client's options. To override them, call `using`.
     """
 
     _client: AsyncClient
@@ -45,22 +45,22 @@ class AsyncLock(Described):
     ) -> AsyncGuard:
         """Acquires the lock and returns its guard. Waiters are served in order, across all processes.
 
-        Options that are ``None`` default to the client's. The call can be cancelled at any point
+        Options that are `None` default to the client's. The call can be cancelled at any point
         without leaking the lock.
 
         Args:
             wait: The maximum time to wait in seconds. Zero makes one attempt.
-            timeout: Deprecated alias of ``wait``.
+            timeout: Deprecated alias of `wait`.
             ttl: How long the lease lasts without renewal, in seconds: 10 ms to 24 h.
             renew: Whether the lease is renewed in the background until it is released.
             hold_max: The maximum total time to hold the lock, in seconds. After that, it is lost.
             on_lost: Called once with the guard if the lock is lost, on the event loop.
 
         Raises:
-            LockTimeoutError: The lock was still held after ``wait``.
-            LockContendedError: The lock is held, and ``wait`` is zero.
+            LockTimeoutError: The lock was still held after `wait`.
+            LockContendedError: The lock is held, and `wait` is zero.
             QuorumUnavailableError: Too few nodes responded.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
@@ -79,13 +79,13 @@ class AsyncLock(Described):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Acquires the lock without waiting. Returns its guard, or ``None`` if the lock is held.
+        """Acquires the lock without waiting. Returns its guard, or `None` if the lock is held.
 
         See `acquire` for the arguments.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ConfigError: The servers do not match the client's configuration.
             ClientClosedError: The client was closed.
         """
@@ -106,7 +106,7 @@ class AsyncLock(Described):
         on_lost: Callable[[AsyncGuard], object] | None = None,
         inspect_result: bool = True,
     ) -> AsyncUsing:
-        """Holds the lock for an ``async with`` block, or for each call of a decorated function.
+        """Holds the lock for an `async with` block, or for each call of a decorated function.
 
         Decorates coroutine functions and async generator functions. See `Lock.using`.
         """

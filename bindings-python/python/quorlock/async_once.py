@@ -45,16 +45,16 @@ class AsyncOnce:
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Returns a guard if the caller should run the job, or ``None`` if the job is already done.
+        """Returns a guard if the caller should run the job, or `None` if the job is already done.
 
         If another caller is running the job, waits for its outcome. See `AsyncLock.acquire` for the
         arguments.
 
         Raises:
-            LockTimeoutError: Another caller was still running the job after ``wait``.
-            LockContendedError: Another caller is running the job, and ``wait`` is zero.
+            LockTimeoutError: Another caller was still running the job after `wait`.
+            LockContendedError: Another caller is running the job, and `wait` is zero.
             QuorumUnavailableError: Too few nodes responded.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -65,7 +65,7 @@ class AsyncOnce:
         return None if native is None else AsyncGuard(self._client, native, on_lost)
 
     async def is_done(self) -> bool:
-        """Returns whether the job is done. After ``False``, another caller may start it at any time.
+        """Returns whether the job is done. After `False`, another caller may start it at any time.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.

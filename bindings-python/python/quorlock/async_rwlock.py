@@ -36,7 +36,7 @@ class AsyncRwLock:
         return AsyncModeLock(self._client, self._native.write(), "write")
 
     def upgradeable(self) -> AsyncModeLock:
-        """Returns the lock in a read mode that `AsyncGuard.upgrade` can turn into write mode. Does no I/O.
+        """Returns the lock in a read mode that `AsyncGuard.upgrade` can upgrade. Does no I/O.
 
         There is only one upgradeable holder at a time. It shares the lock with ordinary readers.
         """

@@ -60,12 +60,12 @@ class AsyncSemaphore(AsyncLock):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard:
-        """Acquires ``permits`` permits (default: 1) together, and returns their guard.
+        """Acquires `permits` permits (default: 1) together, and returns their guard.
 
         See `AsyncLock.acquire` for the other arguments and errors.
 
         Raises:
-            InvalidArgumentError: ``permits`` or the limit is out of range. ``field`` is ``permits``.
+            InvalidArgumentError: `permits` or the limit is out of range. `field` is `permits`.
         """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
@@ -85,7 +85,7 @@ class AsyncSemaphore(AsyncLock):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Acquires permits without waiting. Returns ``None`` if too few are free or others wait."""
+        """Acquires permits without waiting. Returns `None` if too few are free or others wait."""
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(
@@ -106,7 +106,7 @@ class AsyncSemaphore(AsyncLock):
         on_lost: Callable[[AsyncGuard], object] | None = None,
         inspect_result: bool = True,
     ) -> AsyncUsing:
-        """Holds permits for an ``async with`` block or a decorated function. See `AsyncLock.using`."""
+        """Holds permits for an `async with` block or a decorated function. See `AsyncLock.using`."""
         acquire = partial(
             self.acquire,
             permits=permits,

@@ -6,8 +6,8 @@ import asyncio
 import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from quorlock._greenlets import ended, until_readable
-from quorlock._hearing import Reporter
+from quorlock._events import Reporter
+from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._names import warn_of_none
 from quorlock._process import _Closable, inbox
 from quorlock.credentials import provider_of
@@ -44,9 +44,9 @@ R = TypeVar("R")
 class Client(_Closable):
     """A blocking client that acquires locks on a majority of independent Redis or Valkey servers.
 
-    Share one client between threads. A client that is created before ``fork`` also works in the child,
+    Share one client between threads. A client that is created before `fork` also works in the child,
     which opens its own connections. A waiting call checks for signals and asynchronous exceptions every
-    50 ms, so ``KeyboardInterrupt`` or a task's time limit cancels the call.
+    50 ms, so `KeyboardInterrupt` or a task's time limit cancels the call.
 
     Durations are in seconds, or a `datetime.timedelta`.
 
@@ -72,7 +72,7 @@ class Client(_Closable):
         """Validates the options and starts to connect in the background. Does not block.
 
         Args:
-            nodes: The server URLs: ``redis://``, ``rediss://`` or ``unix://``. ``memory://name`` is for
+            nodes: The server URLs: `redis://`, `rediss://` or `unix://`. `memory://name` is for
                 tests, and only locks within one process.
             on_event: Called with every `Event`, on the callback thread.
             credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
@@ -83,8 +83,8 @@ class Client(_Closable):
             **options: See `ClientOptions`.
 
         Raises:
-            InvalidArgumentError: An option is invalid. ``field`` names the option.
-            ConfigError: A URL is invalid. ``field`` is ``nodes[i]``.
+            InvalidArgumentError: An option is invalid. `field` names the option.
+            ConfigError: A URL is invalid. `field` is `nodes[i]`.
         """
         self._reporter = Reporter(
             callback_of("on_event", on_event), provider_of(credentials, awaits=False)
@@ -101,7 +101,7 @@ class Client(_Closable):
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return Mutex(self, self._native.mutex(name))
@@ -110,7 +110,7 @@ class Client(_Closable):
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``names`` is not an iterable of strings. The number of names is
+            InvalidArgumentError: `names` is not an iterable of strings. The number of names is
                 checked on first use.
         """
         lock = Multi(self, self._native.multi(names))
@@ -124,7 +124,7 @@ class Client(_Closable):
 
         Args:
             name: The semaphore's name.
-            permits: The limit as a positional argument. As a keyword, a deprecated alias of ``limit``.
+            permits: The limit as a positional argument. As a keyword, a deprecated alias of `limit`.
             limit: The maximum number of permits that can be held concurrently.
 
         Raises:
@@ -137,16 +137,16 @@ class Client(_Closable):
         """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``name`` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
         """
         warn_of_none(name)
         return RwLock(self, name)
 
     def once(self, name: str, retention: Span) -> Once:
-        """Returns a job that runs only once within ``retention``, across all processes. Does no I/O.
+        """Returns a job that runs only once within `retention`, across all processes. Does no I/O.
 
         A server without persistence forgets completed jobs when it restarts. With such servers, wait
-        for ``retention`` between two restarts.
+        for `retention` between two restarts.
 
         Args:
             name: The job's name.
@@ -167,7 +167,7 @@ class Client(_Closable):
             hold_max: The maximum length of a leadership term in seconds. Set it to rotate leaders.
 
         Raises:
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
         warn_of_none(name)
@@ -194,8 +194,8 @@ class Client(_Closable):
 
         Args:
             ticket: The ticket that came with the job.
-            wait: The maximum time to wait for a concurrent adoption, or for the lock with ``relock``.
-            timeout: Deprecated alias of ``wait``.
+            wait: The maximum time to wait for a concurrent adoption, or for the lock with `relock`.
+            timeout: Deprecated alias of `wait`.
             ttl: How long the lease lasts without renewal. This is independent of the ticket's TTL.
             renew: Whether the lease is renewed in the background.
             hold_max: The maximum total time for which the lock is held.
@@ -203,14 +203,14 @@ class Client(_Closable):
                 still consumes the ticket, so a redelivered job does not run twice.
             redelivery: The time that the queue may take to redeliver the job, such as the visibility
                 timeout of SQS. The nodes remember the consumed ticket for this time plus the client's
-                ``ticket_retention``. At most 366 days.
+                `ticket_retention`. At most 366 days.
             on_lost: Called with the guard if the lock is lost.
 
         Raises:
-            NotHeldError: The ticket is consumed, in use or expired. See the error's ``ticket_state``.
+            NotHeldError: The ticket is consumed, in use or expired. See the error's `ticket_state`.
             QuorumUnavailableError: Too few nodes responded.
             LockContendedError: Several callers adopted the ticket concurrently, and none won in time.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
         native_ticket = ticket_of(ticket)
@@ -267,7 +267,7 @@ class Client(_Closable):
             node: One of this client's nodes, as `health` reports it.
 
         Raises:
-            InvalidArgumentError: The node is not one of this client's, or ``restart_guard`` is off.
+            InvalidArgumentError: The node is not one of this client's, or `restart_guard` is off.
             QuorumUnavailableError: The node did not respond.
             ClientClosedError: The client was closed.
         """
@@ -281,12 +281,12 @@ class Client(_Closable):
         holders.
 
         An added node cannot vote until the largest TTL in use has passed. The client uses the old list
-        until then. ``docs/operations.md`` describes the procedure for a fleet.
+        until then. `docs/operations.md` describes the procedure for a fleet.
 
         Args:
             nodes: The complete new list of URLs, in any order. If it equals the current list, the call
                 only waits until every lock is confirmed.
-            wait: The maximum time to wait in seconds. Default: the client's ``wait``.
+            wait: The maximum time to wait in seconds. Default: the client's `wait`.
 
         Raises:
             ConfigError: The list is invalid or differs by more than one node, or another change is in
@@ -310,7 +310,7 @@ class Client(_Closable):
             timeout: The maximum time in seconds to wait for operations in progress.
 
         Returns:
-            ``True`` if all operations finished in time.
+            `True` if all operations finished in time.
         """
         drained: bool = self._run(self._native.close, timeout)
         return drained
@@ -365,16 +365,16 @@ class Client(_Closable):
         the lock is lost while the function runs, the call raises `LeaseLostError` instead of returning.
 
         Args:
-            key: The lock to acquire. A string is a ``str.format`` template for a mutex name, and can
-                use all of the function's arguments, including defaults and ``self``. You can also pass
+            key: The lock to acquire. A string is a `str.format` template for a mutex name, and can
+                use all of the function's arguments, including defaults and `self`. You can also pass
                 a lock of this client, or a callable that takes the same arguments as the function and
                 returns a name or a lock.
-            when_held: What a call does if the lock is held. ``"wait"`` waits, ``"fail"`` raises
-                `LockContendedError`, and ``"skip"`` returns ``None``. Skipping only prevents overlap.
+            when_held: What a call does if the lock is held. `"wait"` waits, `"fail"` raises
+                `LockContendedError`, and `"skip"` returns `None`. Skipping only prevents overlap.
                 To run a job only once, use `once`.
-            wait: The maximum time to wait in seconds. Default: the client's ``wait``, or 0 with
-                ``"fail"`` and ``"skip"``.
-            timeout: Deprecated alias of ``wait``.
+            wait: The maximum time to wait in seconds. Default: the client's `wait`, or 0 with
+                `"fail"` and `"skip"`.
+            timeout: Deprecated alias of `wait`.
             ttl: How long the lease lasts without renewal, in seconds.
             renew: Whether the lease is renewed in the background.
             hold_max: The maximum total time for which the lock is held, in seconds.
@@ -430,18 +430,18 @@ class Client(_Closable):
         if self._inbox is not current:
             self._inbox = current
             self._native.attach(current.bridge)
-        if self._reporter.on_event is not None or self._reporter.asks:
+        if self._reporter.on_event is not None or self._reporter.has_credentials:
             self._inbox.start()
-        self._reporter.follow(self._native)
+        self._reporter.sync_log_level(self._native)
 
     def _run(self, begin: Callable[..., NativeCall], *arguments: Any, **options: Any) -> Any:
-        """Starts an engine call with ``begin``, and blocks until it has a result."""
+        """Starts an engine call with `begin`, and blocks until it has a result."""
         self._ready()
         call = begin(*arguments, **options)
         until = until_readable()
         try:
             if until is not None:
-                return ended(call, until)
+                return wait_cooperatively(call, until)
             while (value := call.wait()) is ...:
                 pass
         except BaseException:
@@ -449,10 +449,10 @@ class Client(_Closable):
             raise
         finally:
             if not self._inbox.bridge.is_empty():
-                self._inbox.tell()
+                self._inbox.dispatch()
         return value
 
-    def _hearing(self) -> NativeBridge:
+    def _notification_bridge(self) -> NativeBridge:
         """Starts the callback thread, so that losses are reported promptly. Returns its bridge."""
         self._inbox.start()
         return self._inbox.bridge

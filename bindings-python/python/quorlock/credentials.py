@@ -1,4 +1,4 @@
-"""Rotating credentials: the types for a client's ``credentials`` function, and its caller."""
+"""Rotating credentials: the types for a client's `credentials` function, and its caller."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ logger = logging.getLogger("quorlock")
 
 @dataclass(frozen=True)
 class CredentialsRequest:
-    """The argument of a client's ``credentials`` function."""
+    """The argument of a client's `credentials` function."""
 
     node: str
     """The node's address, without user and password. In a cluster, the address of the server."""
@@ -38,7 +38,7 @@ class CredentialsRequest:
 
 @dataclass(frozen=True, kw_only=True)
 class Credentials:
-    """The result of a client's ``credentials`` function. Its ``repr`` contains no secrets."""
+    """The result of a client's `credentials` function. Its `repr` contains no secrets."""
 
     password: str | None = field(default=None, repr=False)
     """The password or access token."""
@@ -48,9 +48,9 @@ class Credentials:
     """Seconds until the credentials expire. The client requests new credentials before then, and
     reauthenticates the connection."""
     cert_pem: str | None = field(default=None, repr=False)
-    """A TLS client certificate in PEM format. Requires ``key_pem``."""
+    """A TLS client certificate in PEM format. Requires `key_pem`."""
     key_pem: str | None = field(default=None, repr=False)
-    """The private key of ``cert_pem`` in PEM format."""
+    """The private key of `cert_pem` in PEM format."""
 
 
 CredentialsProvider: TypeAlias = Callable[[CredentialsRequest], Credentials]
@@ -62,11 +62,11 @@ AsyncCredentialsProvider: TypeAlias = Callable[
 _LOG_AGAIN_SECONDS = 60.0
 
 # Strong references to running tasks. The event loop only keeps weak ones.
-_asking: set[asyncio.Task[None]] = set()
+_tasks: set[asyncio.Task[None]] = set()
 
 
-class Asker:
-    """Calls one client's ``credentials`` function for the engine.
+class CredentialsFetcher:
+    """Calls one client's `credentials` function for the engine.
 
     If the function fails, the engine retries the connection. The reason is logged, and appears in the
     errors of calls that need the node.
@@ -77,43 +77,43 @@ class Asker:
         self._logged: dict[str, float] = {}
         self._lock = threading.Lock()
 
-    def answer(self, asked: NativeAsked) -> None:
+    def serve(self, asked: NativeAsked) -> None:
         """Starts to call the function, and replies to the request with its result.
 
         A coroutine function runs on the current event loop. Any other function runs on a new thread, so
         that a slow function does not delay callbacks.
         """
         if inspect.iscoroutinefunction(self._provider):
-            task = asyncio.get_running_loop().create_task(self._awaited(asked))
-            _asking.add(task)
-            task.add_done_callback(_asking.discard)
+            task = asyncio.get_running_loop().create_task(self._fetch_async(asked))
+            _tasks.add(task)
+            task.add_done_callback(_tasks.discard)
         else:
             thread = threading.Thread(
-                target=self._called, args=(asked,), name="quorlock-credentials", daemon=True
+                target=self._fetch, args=(asked,), name="quorlock-credentials", daemon=True
             )
             thread.start()
 
-    async def _awaited(self, asked: NativeAsked) -> None:
-        with self._giving(asked):
-            _give(asked, await self._provider(CredentialsRequest(asked.node, asked.was_refused)))
+    async def _fetch_async(self, asked: NativeAsked) -> None:
+        with self._reporting_failure(asked):
+            _reply(asked, await self._provider(CredentialsRequest(asked.node, asked.was_refused)))
 
-    def _called(self, asked: NativeAsked) -> None:
-        with self._giving(asked):
-            _give(asked, self._provider(CredentialsRequest(asked.node, asked.was_refused)))
+    def _fetch(self, asked: NativeAsked) -> None:
+        with self._reporting_failure(asked):
+            _reply(asked, self._provider(CredentialsRequest(asked.node, asked.was_refused)))
 
     @contextlib.contextmanager
-    def _giving(self, asked: NativeAsked) -> Generator[None, None, None]:
+    def _reporting_failure(self, asked: NativeAsked) -> Generator[None, None, None]:
         try:
             yield
         except Exception as error:
-            why = _in_words(error)
+            why = _describe(error)
             asked.fail(why)
-            if self._is_news(why):
-                logger.error("could not get credentials for %s: %s", asked.node, why)
+            if self._should_log(why):
+                logger.error("cannot get credentials for %s: %s", asked.node, why)
         finally:
             asked.refuse()
 
-    def _is_news(self, why: str) -> bool:
+    def _should_log(self, why: str) -> bool:
         now = time.monotonic()
         with self._lock:
             if now - self._logged.get(why, -math.inf) < _LOG_AGAIN_SECONDS:
@@ -122,25 +122,27 @@ class Asker:
             return True
 
 
-class _Unfit(Exception):
+class _InvalidResult(Exception):
     """The function's result is invalid. The message contains no secrets."""
 
 
-def _give(asked: NativeAsked, found: object) -> None:
-    if not isinstance(found, Credentials):
-        raise _Unfit(f"the function must return Credentials, but returned {type(found).__name__}")
+def _reply(asked: NativeAsked, result: object) -> None:
+    if not isinstance(result, Credentials):
+        raise _InvalidResult(
+            f"the function must return Credentials, but returned {type(result).__name__}"
+        )
     certificate = None
-    if found.cert_pem is not None or found.key_pem is not None:
-        certificate = (found.cert_pem or "", found.key_pem or "")
+    if result.cert_pem is not None or result.key_pem is not None:
+        certificate = (result.cert_pem or "", result.key_pem or "")
     try:
-        asked.give(found.user, found.password, found.valid_for, certificate)
+        asked.give(result.user, result.password, result.valid_for, certificate)
     except InvalidArgumentError as error:
-        raise _Unfit(f"the function returned invalid Credentials: {error}") from None
+        raise _InvalidResult(f"the function returned invalid Credentials: {error}") from None
 
 
-def _in_words(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     """Describes a failure. Omits the message of a user's exception, which may contain a secret."""
-    if isinstance(error, _Unfit):
+    if isinstance(error, _InvalidResult):
         return str(error)
     if isinstance(error, TypeError) and str(error).startswith("Credentials.__init__()"):
         # Python's own message only names the argument.
@@ -149,7 +151,7 @@ def _in_words(error: Exception) -> str:
 
 
 def provider_of(provider: Any, *, awaits: bool) -> Any:
-    """Validates and returns the ``credentials`` argument. ``awaits`` is true for `AsyncClient`."""
+    """Validates and returns the `credentials` argument. `awaits` is true for `AsyncClient`."""
     if provider is not None and not callable(provider):
         raise invalid("credentials", f"must be callable, is a {type(provider).__name__}")
     if not awaits and inspect.iscoroutinefunction(provider):

@@ -44,13 +44,13 @@ class Candidacy:
     def fencing_token(self) -> int | None:
         """The fencing token of the current leadership term, which is larger than all earlier ones.
 
-        ``None`` if this candidate is not the leader, or fencing is unavailable. Does no I/O.
+        `None` if this candidate is not the leader, or fencing is unavailable. Does no I/O.
         """
         return self._native.fencing_token()
 
     @property
     def trouble(self) -> QuorlockError | None:
-        """The error that recently prevented an election, or ``None``. The campaign continues anyway."""
+        """The error that recently prevented an election, or `None`. The campaign continues anyway."""
         return cast("QuorlockError | None", self._native.trouble())
 
     def __repr__(self) -> str:
@@ -63,9 +63,9 @@ class Election(Candidacy):
 
     The candidate campaigns in the background, and campaigns again if it loses leadership. The leader
     holds the mutex of the election's name. It steps down immediately on `resign`, at the end of a
-    ``with`` block, when it is garbage-collected, or when the client closes.
+    `with` block, when it is garbage-collected, or when the client closes.
 
-    The client's limits for ordinary locks do not end a leadership term. Only the ``hold_max`` argument
+    The client's limits for ordinary locks do not end a leadership term. Only the `hold_max` argument
     of `Client.elect` does. In a forked child, the election is inactive.
 
     Examples:
@@ -101,13 +101,13 @@ class Election(Candidacy):
             on_lost: Called once with the guard when the term ends, on the callback thread.
 
         Raises:
-            LockTimeoutError: The candidate was not elected within ``wait``.
+            LockTimeoutError: The candidate was not elected within `wait`.
             NotHeldError: The candidate has resigned.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
             ForkedProcessError: This is a forked child.
         """
-        return self._led(self._native.wait_until_leader, wait, on_lost)
+        return self._wait_for_term(self._native.wait_until_leader, wait, on_lost)
 
     def won(
         self,
@@ -115,16 +115,16 @@ class Election(Candidacy):
         *,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Deprecated alias of `wait_until_leader`, with ``timeout`` instead of ``wait``."""
-        return self._led(self._native.won, timeout, on_lost)
+        """Deprecated alias of `wait_until_leader`, with `timeout` instead of `wait`."""
+        return self._wait_for_term(self._native.won, timeout, on_lost)
 
-    def _led(
+    def _wait_for_term(
         self,
         begin: Callable[[Span | None], NativeCall],
         limit: Span | None,
         on_lost: Callable[[Guard], object] | None,
     ) -> Guard:
-        """Waits for leadership with the engine call ``begin``, and returns the term's guard."""
+        """Waits for leadership with the engine call `begin`, and returns the term's guard."""
         callback_of("on_lost", on_lost)
         native = self._client._run(begin, limit)
         guard = Guard(self._client, native, on_lost)
@@ -132,7 +132,7 @@ class Election(Candidacy):
         return guard
 
     def leader(self) -> str | None:
-        """Returns the leader as ``host/pid/language/text``, or ``None`` if there is no leader.
+        """Returns the leader as `host/pid/language/text`, or `None` if there is none.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
@@ -143,7 +143,7 @@ class Election(Candidacy):
     def resign(self) -> Released:
         """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        If it is not the leader, the result's status is ``already_expired``.
+        If it is not the leader, the result's status is `already_expired`.
 
         Raises:
             ForkedProcessError: This is a forked child.

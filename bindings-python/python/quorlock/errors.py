@@ -1,6 +1,6 @@
 """Quorlock's exceptions. Each class has an error code that is the same in all languages.
 
-Every exception can be pickled with its attributes, so it passes through Celery and ``multiprocessing``.
+Every exception can be pickled with its attributes, so it passes through Celery and `multiprocessing`.
 Messages never contain a password or a lock token.
 """
 
@@ -36,13 +36,13 @@ class Fault:
     """The reason why a command failed on one node."""
 
     kind: str
-    """``unreachable``, ``disconnected``, ``timeout``, ``stalled``, ``transient``, ``operator``,
-    ``permission``, ``topology``, ``unsupported``, ``foreign_format``, ``protocol``, ``tls``,
-    ``unknown``, ``closed`` or ``guarded`` (the restart guard excludes the node from voting)."""
+    """`unreachable`, `disconnected`, `timeout`, `stalled`, `transient`, `operator`,
+    `permission`, `topology`, `unsupported`, `foreign_format`, `protocol`, `tls`,
+    `unknown`, `closed` or `guarded` (the restart guard excludes the node from voting)."""
     detail: str
     """A short description. It never contains the server's own message or a secret."""
     may_have_run: bool
-    """Whether the command may have taken effect. ``False`` means that it certainly did not."""
+    """Whether the command may have taken effect. `False` means that it certainly did not."""
 
     def __str__(self) -> str:
         return f"{self.kind}: {self.detail}"
@@ -55,14 +55,14 @@ class NodeOutcome:
     node: str
     """The node's address without user, password or query."""
     status: str
-    """``granted``, ``held_by_another``, ``queued``, ``missing``, ``spent``, ``faulted``,
-    ``unheard`` or ``not_asked``."""
+    """`granted`, `held_by_another`, `queued`, `missing`, `spent`, `faulted`,
+    `unheard` or `not_asked`."""
     fault: Fault | None
-    """The failure, if the status is ``faulted``."""
+    """The failure, if the status is `faulted`."""
     remaining: float | None
-    """For ``held_by_another``: the seconds until the holder's key expires on this node, if known."""
+    """For `held_by_another`: the seconds until the holder's key expires on this node, if known."""
     is_foreign: bool
-    """For ``held_by_another``: whether another library wrote the key."""
+    """For `held_by_another`: whether another library wrote the key."""
     elapsed: float
     """Seconds from sending the command until the response, or until the client stopped waiting."""
 
@@ -70,22 +70,22 @@ class NodeOutcome:
 class QuorlockError(Exception):
     """The base class of all Quorlock errors.
 
-    Every constructor argument is optional, so tests can raise ``LockTimeoutError("busy")`` or pass
-    the class as a mock's ``side_effect``.
+    Every constructor argument is optional, so tests can raise `LockTimeoutError("busy")` or pass
+    the class as a mock's `side_effect`.
 
     Attributes:
-        code: The stable code, the same in all languages, such as ``QUORLOCK_TIMEOUT``.
-        message: A description of the failure. ``str(error)`` adds the context.
-        field: The path of the invalid argument or option, if any, such as ``acquire.wait_ms``. It is
+        code: The stable code, the same in all languages, such as `QUORLOCK_TIMEOUT`.
+        message: A description of the failure. `str(error)` adds the context.
+        field: The path of the invalid argument or option, if any, such as `acquire.wait_ms`. It is
             the same in all languages.
-        argument: The Python name of that argument, such as ``timeout`` or ``nodes[2]``.
+        argument: The Python name of that argument, such as `timeout` or `nodes[2]`.
         resource: The resource of the operation.
-        operation: The operation, such as ``acquire``.
+        operation: The operation, such as `acquire`.
         attempts: The number of attempts that were made.
         elapsed: The duration of the operation in seconds.
         outcomes: Each node's response to the last attempt. Empty if no node was contacted.
-        ticket_state: Why a ticket was rejected: ``spent`` (its job is done), ``adopted`` (it is in
-            use), ``expired`` (its lock can be acquired again) or ``newer`` (it requires a newer version
+        ticket_state: Why a ticket was rejected: `spent` (its job is done), `adopted` (it is in
+            use), `expired` (its lock can be acquired again) or `newer` (it requires a newer version
             of Quorlock, so requeue the job for an upgraded worker).
     """
 

@@ -9,8 +9,8 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from quorlock import _open_blocks
+from quorlock._base_guard import Holding
 from quorlock._greenlets import until_readable
-from quorlock._holding import Holding
 from quorlock._quorlock import seconds_of
 from quorlock.errors import ForkedProcessError, LeaseLostError, NodeOutcome, QuorlockError
 from quorlock.reports import Released
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 __all__ = ["Guard", "LostEvent"]
 
 # The interval at which a greenlet polls for a lost lock. A thread is woken instead.
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 
 
 class Guard(Holding):
     """A held lock.
 
     The lock is renewed in the background until it is released, detached, lost, or has been held for
-    ``hold_max``. Renewal continues while this thread computes, sleeps or holds the GIL.
+    `hold_max`. Renewal continues while this thread computes, sleeps or holds the GIL.
 
-    A ``with`` block releases the lock when it ends. If the lock was lost and the block raised no other
+    A `with` block releases the lock when it ends. If the lock was lost and the block raised no other
     exception, the block raises `LeaseLostError`. A guard that is garbage-collected releases its lock in
     the background, logs a warning and emits a `ResourceWarning`.
 
@@ -58,7 +58,7 @@ class Guard(Holding):
         """Returns another guard for the same lock, for nested use. Does no I/O.
 
         Release each guard separately. Only the last release frees the lock, and decides whether the
-        work counts as done. Earlier releases return ``still_held``. A loss affects all guards.
+        work counts as done. Earlier releases return `still_held`. A loss affects all guards.
 
         Raises:
             LeaseLostError: The lock was lost.
@@ -73,17 +73,17 @@ class Guard(Holding):
         """Upgrades a read/write lock to write mode, with a new, larger fencing token.
 
         An upgradeable guard blocks new readers and waits for the current ones. A read guard makes one
-        attempt regardless of ``wait``, because two waiting readers would deadlock.
+        attempt regardless of `wait`, because two waiting readers would deadlock.
 
         After an error, the guard keeps its previous mode. If the call is interrupted, the upgrade may
         have just completed, so check `mode`.
 
         Args:
-            timeout: Deprecated alias of ``wait``.
+            timeout: Deprecated alias of `wait`.
             wait: The maximum time to wait in seconds. Zero makes one attempt.
 
         Raises:
-            LockTimeoutError: Other readers still held the lock after ``wait``.
+            LockTimeoutError: Other readers still held the lock after `wait`.
             LockContendedError: Other readers hold the lock, and the call made only one attempt.
             QuorumUnavailableError: Too few nodes responded.
             LeaseLostError: The lock was lost.
@@ -94,7 +94,7 @@ class Guard(Holding):
         self._run(self._native.upgrade, wait=wait, timeout=timeout)
 
     def downgrade(self) -> None:
-        """Downgrades a read/write lock to read mode, which admits other readers. Does not wait for them.
+        """Downgrades a read/write lock to read mode, which admits other readers.
 
         Raises:
             LeaseLostError: The lock was lost.
@@ -133,7 +133,7 @@ class Guard(Holding):
         """Releases the lock without marking the work as done.
 
         Use this method after a failure. An adopted ticket is not consumed, so a redelivered job can
-        run. A ``with`` block that raises an exception calls this method. It does nothing if the guard
+        run. A `with` block that raises an exception calls this method. It does nothing if the guard
         was released or detached, or in a forked child.
         """
         self._fail_kept_work()
@@ -148,10 +148,10 @@ class Guard(Holding):
 
         Args:
             ttl: The new TTL in seconds, which can be longer or shorter than before. Later renewals also
-                use it. Default: the current TTL. ``hold_max`` does not change.
+                use it. Default: the current TTL. `hold_max` does not change.
 
         Raises:
-            InvalidArgumentError: ``ttl`` is out of range.
+            InvalidArgumentError: `ttl` is out of range.
             LeaseLostError: The lock was lost.
             QuorumUnavailableError: Too few nodes confirmed in time. The previous expiry still applies.
             NotHeldError: The guard was released or detached.
@@ -162,7 +162,7 @@ class Guard(Holding):
     def detach(self, ttl: Span | None = None) -> Ticket:
         """Converts the guard into a ticket, with which another process can take over the lock.
 
-        Pass the ticket to `Client.adopt`. The lease is renewed once for ``ttl``, and not again until
+        Pass the ticket to `Client.adopt`. The lease is renewed once for `ttl`, and not again until
         the ticket is adopted. If the call is interrupted, the lock may stay held until it expires.
 
         Args:
@@ -170,7 +170,7 @@ class Guard(Holding):
                 default and the minimum is the lease's TTL.
 
         Raises:
-            InvalidArgumentError: ``ttl`` is out of range.
+            InvalidArgumentError: `ttl` is out of range.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was already released or detached.
             QuorumUnavailableError: Too few nodes confirmed. This guard still holds the lock.
@@ -220,14 +220,14 @@ class LostEvent:
 
     @property
     def reason(self) -> LossReason | None:
-        """The reason why the lock was lost, or ``None``."""
+        """The reason why the lock was lost, or `None`."""
         return self._guard.loss
 
     def wait(self, timeout: Span | None = None) -> bool:
-        """Waits until the lock is lost, for at most ``timeout`` seconds. Default: no limit.
+        """Waits until the lock is lost, for at most `timeout` seconds. Default: no limit.
 
         Returns:
-            ``True`` if the lock was lost. ``False`` on timeout, or if it was released or detached.
+            `True` if the lock was lost. `False` on timeout, or if it was released or detached.
         """
         self._guard._client._ready()
         limit = math.inf if timeout is None else seconds_of("timeout", timeout)
@@ -239,7 +239,7 @@ class LostEvent:
             if time.monotonic() >= deadline:
                 break
             if is_greenlet:
-                time.sleep(_LOOK_SECONDS)
+                time.sleep(_POLL_SECONDS)
         return self._guard.loss is not None
 
     def __repr__(self) -> str:
@@ -247,7 +247,7 @@ class LostEvent:
 
 
 def lost_in_block(guard: Holding) -> LeaseLostError:
-    """Returns the error for a ``with`` block whose lock was lost before the block ended."""
+    """Returns the error for a `with` block whose lock was lost before the block ended."""
     message = f"the lock was lost while the block ran: {guard.loss}"
     outcomes: tuple[NodeOutcome, ...] = ()
     try:

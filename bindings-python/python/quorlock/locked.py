@@ -1,4 +1,4 @@
-"""Implements the ``locked`` decorator of both clients. Nothing in this module is public."""
+"""Implements the `locked` decorator of both clients. Nothing in this module is public."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from datetime import timedelta
 from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorlock import _work
+from quorlock import _scopes
 from quorlock._deferred_results import follow
 from quorlock._functions import calls_as, reject_task
-from quorlock._keys import Template, made, wrapped_by
+from quorlock._keys import Template, call_key_function, wrapped_by
 from quorlock._signature import signature_of
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
-_WRITTEN = '@client.locked("invoice:{number}")'
+_EXAMPLE = '@client.locked("invoice:{number}")'
 
 
 class Locking(NamedTuple):
@@ -42,12 +42,12 @@ class Locking(NamedTuple):
     inspect_result: bool = True
 
     def checked(self, caller: FrameType) -> Locking:
-        """Validates the arguments. Returns them with ``wait=0`` as the default for skip and fail."""
+        """Validates the arguments. Returns them with `wait=0` as the default for skip and fail."""
         if self.when_held not in ("wait", "skip", "fail"):
             raise invalid("when_held", "must be wait, skip or fail")
         flag_of("inspect_result", self.inspect_result)
         if _is_decorated_at(self.key, caller):
-            raise invalid("key", f"is missing: write {_WRITTEN}")
+            raise invalid("key", f"is missing: write {_EXAMPLE}")
         if self.options["wait"] is not None and self.options["timeout"] is not None:
             raise named_twice("timeout", "wait")
         if self.when_held == "wait" or self._wait is not None:
@@ -56,7 +56,7 @@ class Locking(NamedTuple):
 
     @property
     def _wait(self) -> Any:
-        """The ``wait`` option, or its deprecated alias ``timeout``."""
+        """The `wait` option, or its deprecated alias `timeout`."""
         wait = self.options["wait"]
         return self.options["timeout"] if wait is None else wait
 
@@ -76,7 +76,7 @@ class Locking(NamedTuple):
             found = "a class" if isinstance(function, type) else type(function).__name__
             raise invalid(
                 "function",
-                f"must be a function, is {found}. Put `locked` with its key, as in {_WRITTEN}, "
+                f"must be a function, is {found}. Put `locked` with its key, as in {_EXAMPLE}, "
                 "directly above the function or method, and below @property",
             )
         reject_task(function, "locked")
@@ -94,7 +94,7 @@ class Locking(NamedTuple):
         @functools.wraps(function)
         def under_lock(*args: Any, **kwargs: Any) -> Any:
             lock = lock_of(args, kwargs)
-            if self._is_own(lock):
+            if self._skips_nested_call(lock):
                 return None
             try:
                 guard = lock.acquire(**self.options)
@@ -103,11 +103,11 @@ class Locking(NamedTuple):
                     return None
                 raise
             with guard:
-                begun = _work.begin(guard)
+                scope_token = _scopes.begin(guard)
                 try:
                     result = function(*args, **kwargs)
                 finally:
-                    _work.end(begun)
+                    _scopes.end(scope_token)
                 return follow(result, guard, is_current=True) if self.inspect_result else result
 
         return under_lock
@@ -122,7 +122,7 @@ class Locking(NamedTuple):
         @functools.wraps(function)
         async def under_lock(*args: Any, **kwargs: Any) -> Any:
             lock = lock_of(args, kwargs)
-            if self._is_own(lock):
+            if self._skips_nested_call(lock):
                 return None
             try:
                 guard = await lock.acquire(**self.options)
@@ -131,13 +131,13 @@ class Locking(NamedTuple):
                     return None
                 raise
             async with guard:
-                begun = _work.begin(guard)
+                scope_token = _scopes.begin(guard)
                 try:
                     result = function(*args, **kwargs)
                     if inspect.isawaitable(result):
                         result = await result
                 finally:
-                    _work.end(begun)
+                    _scopes.end(scope_token)
                 return follow(result, guard, is_current=True) if self.inspect_result else result
 
         return under_lock
@@ -153,14 +153,14 @@ class Locking(NamedTuple):
         if not callable(key):
             raise invalid("key", f"must be a template, a lock or a callable, is a {type(key).__name__}")
 
-        def made_by_key(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-            lock = made(key, args, kwargs)
+        def from_key_function(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+            lock = call_key_function(key, args, kwargs)
             return lock if isinstance(lock, self.kind) else mutex(lock)
 
-        return made_by_key
+        return from_key_function
 
-    def _is_own(self, lock: Any) -> bool:
-        """Returns whether to skip the call because an enclosing call holds ``lock``.
+    def _skips_nested_call(self, lock: Any) -> bool:
+        """Returns whether to skip the call because an enclosing call holds `lock`.
 
         Raises:
             InvalidArgumentError: The call would wait for the enclosing call, which is a deadlock.
@@ -168,7 +168,7 @@ class Locking(NamedTuple):
         # Without a wait there is no deadlock, and the call fails with ordinary contention.
         if self.when_held != "skip" and self._wait in (0, timedelta(0)):
             return False
-        for guard in _work.own():
+        for guard in _scopes.own():
             if _excludes(guard, lock):
                 if self.when_held == "skip":
                     return True
@@ -182,7 +182,7 @@ class Locking(NamedTuple):
 
 
 def _excludes(guard: Any, lock: Any) -> bool:
-    """Returns whether ``lock`` certainly cannot be acquired while ``guard`` is held."""
+    """Returns whether `lock` certainly cannot be acquired while `guard` is held."""
     if guard._client is not lock._client or set(guard.resources).isdisjoint(lock.names):
         return False
     if isinstance(lock, (Mutex, Multi, AsyncMutex, AsyncMulti)):
@@ -193,7 +193,7 @@ def _excludes(guard: Any, lock: Any) -> bool:
 
 
 def _is_decorated_at(key: Any, caller: FrameType) -> bool:
-    """Returns whether ``key`` is the decorated function, as in ``@client.locked`` without a key.
+    """Returns whether `key` is the decorated function, as in `@client.locked` without a key.
 
     A key function is defined earlier, whereas a decorated function spans the caller's current line.
     Lambdas are ignored, because an inline key function also spans that line.
@@ -212,9 +212,9 @@ def _is_decorated_at(key: Any, caller: FrameType) -> bool:
 
 
 def _is_plain(function: Any) -> bool:
-    """Returns whether ``function`` certainly does not return an awaitable.
+    """Returns whether `function` certainly does not return an awaitable.
 
-    A lambda may return one. So may a function that takes ``*args, **kwargs``, which is either a wrapper
+    A lambda may return one. So may a function that takes `*args, **kwargs`, which is either a wrapper
     or the placeholder on which Django tests decorators.
     """
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>":

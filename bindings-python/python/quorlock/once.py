@@ -22,11 +22,11 @@ class Once:
     The job runs under the mutex of its name, and releasing the guard marks it as done. A majority of
     the nodes then remembers the job for `retention`, counted from the release.
 
-    Use the guard in a ``with`` block. The block raises `LeaseLostError` or `QuorumUnavailableError` if
+    Use the guard in a `with` block. The block raises `LeaseLostError` or `QuorumUnavailableError` if
     too few nodes recorded the completion, and the job may then run again. The job is not marked as done
     if the block raises, the lock is lost, you call `Guard.abandon`, or the process dies.
 
-    Do not call `Guard.release` in a ``finally`` clause. It always marks the job as done, even if the
+    Do not call `Guard.release` in a `finally` clause. It always marks the job as done, even if the
     work failed or the lock was lost.
 
     Examples:
@@ -72,16 +72,16 @@ class Once:
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """Returns a guard if the caller should run the job, or ``None`` if the job is already done.
+        """Returns a guard if the caller should run the job, or `None` if the job is already done.
 
         If another caller is running the job, waits for its outcome. See `Lock.acquire` for the
         arguments.
 
         Raises:
-            LockTimeoutError: Another caller was still running the job after ``wait``.
-            LockContendedError: Another caller is running the job, and ``wait`` is zero.
+            LockTimeoutError: Another caller was still running the job after `wait`.
+            LockContendedError: Another caller is running the job, and `wait` is zero.
             QuorumUnavailableError: Too few nodes responded.
-            InvalidArgumentError: An argument is invalid. ``field`` names the argument.
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
         callback_of("on_lost", on_lost)
@@ -91,7 +91,7 @@ class Once:
         return None if native is None else Guard(self._client, native, on_lost)
 
     def is_done(self) -> bool:
-        """Returns whether the job is done. After ``False``, another caller may start it at any time.
+        """Returns whether the job is done. After `False`, another caller may start it at any time.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.

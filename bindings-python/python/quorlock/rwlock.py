@@ -54,7 +54,7 @@ class RwLock:
         return ModeLock(self._client, self._native.write(), "write")
 
     def upgradeable(self) -> ModeLock:
-        """Returns the lock in a read mode that `Guard.upgrade` can turn into write mode. Does no I/O.
+        """Returns the lock in a read mode that `Guard.upgrade` can upgrade. Does no I/O.
 
         There is only one upgradeable holder at a time. It shares the lock with ordinary readers.
         """

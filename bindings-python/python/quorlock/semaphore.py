@@ -80,12 +80,12 @@ class Semaphore(Lock):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard:
-        """Acquires ``permits`` permits (default: 1) together, and returns their guard.
+        """Acquires `permits` permits (default: 1) together, and returns their guard.
 
         See `Lock.acquire` for the other arguments and errors.
 
         Raises:
-            InvalidArgumentError: ``permits`` or the limit is out of range. ``field`` is ``permits``.
+            InvalidArgumentError: `permits` or the limit is out of range. `field` is `permits`.
         """
         callback_of("on_lost", on_lost)
         native = self._client._run(
@@ -108,7 +108,7 @@ class Semaphore(Lock):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """Acquires permits without waiting. Returns ``None`` if too few are free or others wait."""
+        """Acquires permits without waiting. Returns `None` if too few are free or others wait."""
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.try_acquire, permits=permits, ttl=ttl, renew=renew, hold_max=hold_max
@@ -128,7 +128,7 @@ class Semaphore(Lock):
         on_lost: Callable[[Guard], object] | None = None,
         inspect_result: bool = True,
     ) -> Using:
-        """Holds permits for a ``with`` block or a decorated function. See `Lock.using`."""
+        """Holds permits for a `with` block or a decorated function. See `Lock.using`."""
         acquire = partial(
             self.acquire,
             permits=permits,

@@ -14,7 +14,7 @@ class Ticket:
     """The right to take over a held lock. `Guard.detach` creates it, and `Client.adopt` uses it.
 
     Store the result of `encode` in the job. Any process that has this string or a pickled ticket can
-    take over the lock, so treat both like a password. ``str`` and ``repr`` show only the resource and
+    take over the lock, so treat both like a password. `str` and `repr` show only the resource and
     the ID.
 
     Examples:
@@ -36,7 +36,7 @@ class Ticket:
         """Parses a string from `encode`. Does no I/O.
 
         Raises:
-            InvalidArgumentError: ``text`` is not a complete ticket. ``field`` is ``ticket``.
+            InvalidArgumentError: `text` is not a complete ticket. `field` is `ticket`.
         """
         return Ticket(NativeTicket.decode(text))
 
@@ -61,7 +61,7 @@ class Ticket:
 
     @property
     def fencing_token(self) -> int | None:
-        """The fencing token of the detached guard. The guard that adopts the ticket has a larger one."""
+        """The fencing token of the detached guard. The adopting guard gets a larger one."""
         return self._native.fencing_token
 
     def __eq__(self, other: object) -> bool:

@@ -19,7 +19,7 @@ from holders import held_elsewhere
 from quorlock import AsyncClient, AsyncGuard, Client, Guard, LockTimeoutError, NotHeldError
 from quorlock.integrations import arq, rq
 from quorlock.integrations._calls import covers
-from quorlock.integrations._jobs import Policy, Refused, lock_now, take
+from quorlock.integrations._jobs import JobRejected, Policy, acquire_for_job, adopt_ticket
 from quorlock.integrations._requeue import BACKOFF, requeue_count, requeue_delay
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -249,16 +249,16 @@ def test_a_guard_covers_only_its_own_or_a_weaker_lock(held: str, client: Client)
 @pytest.mark.parametrize("kind", ["semaphore", "write"])
 def test_a_redelivered_job_outlasts_its_dead_worker(kind: str, how: str, memory: list[str]) -> None:
     client, async_client = Client(memory, ttl=5), AsyncClient(memory, ttl=5)
-    lock, policy = KINDS[kind](client), Policy("skip").delivered(before=True)
+    lock, policy = KINDS[kind](client), Policy("skip").with_redelivery(before=True)
     # A dead worker does not renew its lease.
     if how == "ticket":
         ticket = lock.acquire().detach()
         dead = client.adopt(ticket, ttl=0.4, renew=False)
-        take(client, ticket.encode(), policy, lock=lock).release()
+        adopt_ticket(client, ticket.encode(), policy, lock=lock).release()
     else:
         dead = lock.acquire(ttl=0.4, renew=False)
     if how == "key":
-        lock_now(lock, policy).release()
+        acquire_for_job(lock, policy).release()
     elif how == "celery":
         app = Celery(broker="memory://", set_as_current=False)
         base = locked_task(client, key=lock, when_held="skip")
@@ -278,9 +278,11 @@ def test_a_redelivered_job_outlasts_its_dead_worker(kind: str, how: str, memory:
 
 @pytest.mark.parametrize("kind", ["semaphore", "write"])
 def test_a_redelivered_job_is_skipped_for_a_live_holder(kind: str, memory: list[str]) -> None:
-    with KINDS[kind](Client(memory)).using(ttl=600), pytest.raises(Refused) as refused:
-        lock_now(KINDS[kind](Client(memory, ttl=0.3)), Policy("skip").delivered(before=True))
-    assert not refused.value.again
+    with KINDS[kind](Client(memory)).using(ttl=600), pytest.raises(JobRejected) as refused:
+        acquire_for_job(
+            KINDS[kind](Client(memory, ttl=0.3)), Policy("skip").with_redelivery(before=True)
+        )
+    assert not refused.value.requeue
 
 
 def test_a_direct_call_reenters_the_lock_of_an_enclosing_block() -> None:

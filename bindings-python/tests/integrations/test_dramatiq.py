@@ -15,7 +15,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import AgeLimit, Middleware, Retries, SkipMessage, TimeLimit
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
-from quorlock import Client, Guard, InvalidArgumentError, Ticket, _work
+from quorlock import Client, Guard, InvalidArgumentError, Ticket, _scopes
 from quorlock.integrations.dramatiq import (
     NotLockedError,
     QuorlockMiddleware,
@@ -114,7 +114,9 @@ def test_a_message_that_another_middleware_skips_gives_the_lock_back(memory: lis
         ticket = client.mutex("a").acquire().detach().encode()
         foreign: list[object] = []
         skipped = dramatiq.actor(broker=broker, actor_name="skipped")(print)
-        look = dramatiq.actor(broker=broker, actor_name="look")(lambda: foreign.append(_work.current()))
+        look = dramatiq.actor(broker=broker, actor_name="look")(
+            lambda: foreign.append(_scopes.current())
+        )
         broker.enqueue(skipped.message().copy(options={"quorlock_ticket": ticket}))
         look.send()
         broker.join("default")

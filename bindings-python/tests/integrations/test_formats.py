@@ -80,8 +80,8 @@ PUBLISH: dict[str, Callable[[list[str]], Any]] = {
 }
 CTX = {"job_id": "1"}
 KEYS = {
-    "arq": [arq._noted_under("1"), arq._holder_of("door"), arq._kept_under(CTX, "first")],
-    "rq": [rq._noted_under("1"), rq._holder_of("door")],
+    "arq": [arq._ticket_key("1"), arq._holder_key("door"), arq._retry_ticket_key(CTX, "first")],
+    "rq": [rq._ticket_key("1"), rq._holder_key("door")],
 }
 MORE = {
     "celery": [_jobs.REQUEUES],

@@ -21,14 +21,14 @@ from quorlock import (
 from quorlock.integrations import arq, celery, dramatiq, rq
 from quorlock.integrations._jobs import (
     Delivery,
+    JobRejected,
     Policy,
-    Refused,
     abandon,
+    acquire_for_job,
+    adopt_ticket,
+    adopt_ticket_async,
     check_ticket,
-    lock_now,
     publish,
-    take,
-    take_async,
 )
 from quorlock.lock import Lock
 from servers import Server
@@ -46,9 +46,9 @@ def late_ticket(client: Client) -> str:
 
 
 def refused(again: bool, client: Client, text: str) -> None:
-    with pytest.raises(Refused) as error:
-        take(client, text, Policy())
-    assert error.value.again == again
+    with pytest.raises(JobRejected) as error:
+        adopt_ticket(client, text, Policy())
+    assert error.value.requeue == again
 
 
 @pytest.mark.parametrize(
@@ -70,16 +70,19 @@ def test_a_job_that_a_newer_version_published_is_put_back(
 
     async def on_a_loop() -> None:
         async with AsyncClient(memory) as client:
-            await take_async(client, newer, Policy(when_held))
+            await adopt_ticket_async(client, newer, Policy(when_held))
 
-    for taking in (lambda: take(client, newer, Policy(when_held)), lambda: asyncio.run(on_a_loop())):
-        with pytest.raises(Refused) as refused:
+    for taking in (
+        lambda: adopt_ticket(client, newer, Policy(when_held)),
+        lambda: asyncio.run(on_a_loop()),
+    ):
+        with pytest.raises(JobRejected) as refused:
             taking()
-        assert refused.value.again
+        assert refused.value.requeue
     # Whether it has the lock of its own key is for a worker to say that can read it.
     check_ticket(newer, lambda: client.mutex("b"))
     with pytest.raises(InvalidArgumentError, match="newer version") as error:
-        take(client, newer, Policy(when_held).in_place())
+        adopt_ticket(client, newer, Policy(when_held).without_queue())
     assert error.value.ticket_state == "newer"
 
 
@@ -95,7 +98,7 @@ def test_a_job_with_a_mark_of_a_newer_version_is_put_back(five: Servers) -> None
 
 def test_a_late_job_is_done_once_however_often_it_is_delivered(client: Client) -> None:
     text = late_ticket(client)
-    with take(client, text, Policy()) as guard:
+    with adopt_ticket(client, text, Policy()) as guard:
         assert not guard.is_adopted
         refused(True, client, text)
     refused(False, client, text)
@@ -105,14 +108,14 @@ def test_a_late_job_waits_for_whoever_has_its_lock_now(client: Client) -> None:
     text = late_ticket(client)
     with client.mutex("a").acquire():
         refused(True, client, text)
-    take(client, text, Policy()).abandon()
-    with take(client, text, Policy()):
+    adopt_ticket(client, text, Policy()).abandon()
+    with adopt_ticket(client, text, Policy()):
         pass
 
 
 def test_a_late_job_that_fails_names_the_option(client: Client) -> None:
     with pytest.raises(NotHeldError, match='expired="relock"') as error:
-        take(client, late_ticket(client), Policy(expired="fail"))
+        adopt_ticket(client, late_ticket(client), Policy(expired="fail"))
     assert 'expired="relock"' in error.value.message
     assert error.value.outcomes
 
@@ -122,10 +125,10 @@ def test_the_same_on_a_loop(client: Client, memory: list[str]) -> None:
 
     async def deliveries() -> None:
         async with AsyncClient(memory) as other:
-            async with await take_async(other, text, Policy()):
+            async with await adopt_ticket_async(other, text, Policy()):
                 pass
-            with pytest.raises(Refused):
-                await take_async(other, text, Policy())
+            with pytest.raises(JobRejected):
+                await adopt_ticket_async(other, text, Policy())
 
     asyncio.run(deliveries())
 
@@ -134,24 +137,26 @@ def test_the_same_on_a_loop(client: Client, memory: list[str]) -> None:
 def test_a_job_whose_lock_others_have(when_held: Any, client: Client) -> None:
     policy = Policy.of(when_held, None, "relock")
     text = late_ticket(client)
-    error = LockContendedError if when_held == "fail" else Refused
+    error = LockContendedError if when_held == "fail" else JobRejected
     with client.mutex("a").acquire():
-        for takes in (partial(take, client, text), partial(lock_now, client.mutex("a"))):
+        for takes in (partial(adopt_ticket, client, text), partial(acquire_for_job, client.mutex("a"))):
             with pytest.raises(error) as raised:
                 takes(policy)
-            assert getattr(raised.value, "again", None) == {"skip": False, "retry": True}.get(when_held)
+            assert getattr(raised.value, "requeue", None) == {"skip": False, "retry": True}.get(
+                when_held
+            )
 
 
 def test_a_job_that_waits_in_its_worker_finds_the_work_done(client: Client) -> None:
     text = client.mutex("a").acquire().detach(60).encode()
     policy = Policy.of("wait", None, "relock")
     with ThreadPoolExecutor() as pool:
-        with take(client, text, policy):
-            second = pool.submit(take, client, text, policy)
+        with adopt_ticket(client, text, policy):
+            second = pool.submit(adopt_ticket, client, text, policy)
             assert wait([second], 0.05).not_done
         error = second.exception(10)
-    assert isinstance(error, Refused)
-    assert not error.again
+    assert isinstance(error, JobRejected)
+    assert not error.requeue
 
 
 @pytest.mark.parametrize(
@@ -189,13 +194,13 @@ def test_the_lock_of_a_job_that_will_not_run(client: Client) -> None:
 
     assert abandon(client, text())
     running = text()
-    with take(client, running, Policy()):
+    with adopt_ticket(client, running, Policy()):
         assert not abandon(client, running)
     assert not abandon(client, running)
     left = text()
     assert abandon(client, left)
     # Should it run all the same, it does so once, and under the lock.
-    take(client, left, Policy()).release()
+    adopt_ticket(client, left, Policy()).release()
     refused(False, client, left)
 
 
@@ -204,25 +209,28 @@ def test_done_work_is_remembered_for_longer_than_its_queue_may_bring_it_again(
 ) -> None:
     with Client(five.urls, node_timeout=5, ticket_retention=100) as client:
         ticket = client.mutex(name).acquire().detach(50)
-        take(client, ticket.encode(), Policy(), Delivery(10_000)).release()
+        adopt_ticket(client, ticket.encode(), Policy(), Delivery(10_000)).release()
     left = five.servers[0].command("PTTL", f"quorlock:{{{name}}}:spent:{ticket.id}")
     assert int(left[1:]) / 1000 == pytest.approx(100 + 50 + 10_000, abs=10)
 
 
 @pytest.mark.parametrize("is_alive", [True, False], ids=["a living worker", "a dead one"])
 def test_a_job_that_comes_again_is_left_out_only_for(is_alive: bool, client: Client) -> None:
-    skips = Policy.of("skip", None, "relock").delivered(before=True)
+    skips = Policy.of("skip", None, "relock").with_redelivery(before=True)
     ticket = client.mutex("ticket").acquire(ttl=1.5).detach()
     # A worker that dies renews nothing any more.
     guards = [
         client.adopt(ticket, ttl=1.5, renew=is_alive),
         client.mutex("key").acquire(ttl=1.5, renew=is_alive),
     ]
-    for takes in (partial(take, client, ticket.encode()), partial(lock_now, client.mutex("key"))):
+    for takes in (
+        partial(adopt_ticket, client, ticket.encode()),
+        partial(acquire_for_job, client.mutex("key")),
+    ):
         if is_alive:
-            with pytest.raises(Refused) as error:
+            with pytest.raises(JobRejected) as error:
                 takes(skips)
-            assert not error.value.again
+            assert not error.value.requeue
         else:
             takes(skips).release()
     for guard in guards:
@@ -238,13 +246,13 @@ def test_a_job_is_put_back_while_too_few_nodes_answer(
     text = late_ticket(client)
     monkeypatch.setattr(Client, "adopt", unavailable)
     monkeypatch.setattr(Lock, "acquire", unavailable)
-    for takes in (partial(take, client, text), partial(lock_now, client.mutex("a"))):
+    for takes in (partial(adopt_ticket, client, text), partial(acquire_for_job, client.mutex("a"))):
         for word in ("retry", "skip", "wait"):
-            with pytest.raises(Refused) as error:
+            with pytest.raises(JobRejected) as error:
                 takes(Policy.of(word, None, "relock"))
-            assert error.value.again
+            assert error.value.requeue
         # It is told where the job may fail, or there is no queue to put it back into.
-        for policy in (Policy.of("fail", None, "relock"), Policy().in_place()):
+        for policy in (Policy.of("fail", None, "relock"), Policy().without_queue()):
             with pytest.raises(QuorumUnavailableError):
                 takes(policy)
 
@@ -260,30 +268,30 @@ def test_a_job_is_put_back_while_its_login_is_refused(rules: tuple[str, str]) ->
 
     async def take_later(text: str) -> None:
         async with AsyncClient([url], node_timeout=1) as client:
-            with pytest.raises(Refused) as error:
-                await take_async(client, text, Policy())
-        assert error.value.again
+            with pytest.raises(JobRejected) as error:
+                await adopt_ticket_async(client, text, Policy())
+        assert error.value.requeue
 
     allow(">first", "+@all")
     url = server.url.replace("//", "//app:first@")
     with Client([server.url], node_timeout=1) as publisher, Client([url], node_timeout=1) as worker:
         text = publisher.mutex("a").acquire().detach(60).encode()
         allow(*rules)
-        for takes in (partial(take, worker, text), partial(lock_now, worker.mutex("b"))):
-            with pytest.raises(Refused) as error:
+        for takes in (partial(adopt_ticket, worker, text), partial(acquire_for_job, worker.mutex("b"))):
+            with pytest.raises(JobRejected) as error:
                 takes(Policy())
-            assert error.value.again
+            assert error.value.requeue
         asyncio.run(take_later(text))
         allow(">first", "+@all")
         with Client([url], node_timeout=1) as mended:
-            take(mended, text, Policy()).release()
+            adopt_ticket(mended, text, Policy()).release()
     server.close()
 
 
 def test_a_long_job_keeps_its_lock_for_longer_than_an_hour(client: Client) -> None:
-    assert Delivery(limit=600).terms() == {}
-    assert Delivery(limit=2 * 86_400).terms() == {"hold_max": 2 * 86_400 + 60}
-    with lock_now(client.mutex("a"), Policy(), Delivery(limit=7200)) as guard:
+    assert Delivery(limit=600).acquire_options() == {}
+    assert Delivery(limit=2 * 86_400).acquire_options() == {"hold_max": 2 * 86_400 + 60}
+    with acquire_for_job(client.mutex("a"), Policy(), Delivery(limit=7200)) as guard:
         guard.check()
 
 
@@ -300,5 +308,5 @@ def test_what_is_no_client_is_refused(client: Client, async_client: AsyncClient)
             decorates(client, busy_delay=-1)
     with pytest.raises(InvalidArgumentError, match="must be AsyncClient, is Client"):
         arq.locked_job(client)  # type: ignore[arg-type]
-    with pytest.raises(InvalidArgumentError, match="is no coroutine function"):
+    with pytest.raises(InvalidArgumentError, match="must be a coroutine function"):
         arq.locked_job(async_client)(function)  # type: ignore[arg-type]

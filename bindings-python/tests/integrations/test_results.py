@@ -14,7 +14,7 @@ import pytest
 from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
-from quorlock import AsyncClient, Client, Guard, InvalidArgumentError, _work
+from quorlock import AsyncClient, Client, Guard, InvalidArgumentError, _scopes
 from quorlock.integrations import arq, rq
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -72,7 +72,7 @@ def test_a_future_keeps_the_lock(run: Any, how: str, memory: list[str], client: 
 
     def body() -> Any:
         if how == "keep_until":
-            return _work.current().keep_until(future)
+            return _scopes.current().keep_until(future)
         return future if how == "result" else ["id", future]
 
     run(memory, body)

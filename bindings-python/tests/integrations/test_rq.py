@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import redis
 from quorlock import Client, Guard, InvalidArgumentError, Ticket
-from quorlock.integrations.rq import _count_on, _later, enqueue_locked, give_back
+from quorlock.integrations.rq import _requeue, _restore_retry_count, enqueue_locked, give_back
 from rq import Queue, Repeat, Retry, SimpleWorker
 from rq.job import Job
 from rq.scheduler import RQScheduler
@@ -147,13 +147,13 @@ def test_a_job_may_be_put_off_as_often_as_it_takes(counted: int, own: Queue, job
     for tries in (None, 2):
         job.number_of_retries = tries
         for _ in range(3):
-            asked = _later(job, 1)
+            asked = _requeue(job, 1)
             # What RQ decides by.
             assert (job.number_of_retries or 0) < asked.max
             job.number_of_retries = (job.number_of_retries or 0) + counted
             job.save()
             job.refresh()  # type: ignore[no-untyped-call]
-            _count_on(job)
+            _restore_retry_count(job)
             assert job.number_of_retries == (tries or 0)
 
 

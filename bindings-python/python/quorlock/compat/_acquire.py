@@ -2,7 +2,7 @@
 
 The engine waits through outages and has its own errors, whereas redis-py fails as soon as the server
 does. So whenever the engine does not acquire the lock, a write that changes nothing is sent through
-the user's client. That write raises what redis-py's ``SET`` would raise, after the same retries.
+the user's client. That write raises what redis-py's `SET` would raise, after the same retries.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Any
 
-from quorlock._greenlets import ended, until_readable
+from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock.compat._arguments import unsupported
 from quorlock.compat._engines import RENEWED_TTL, engine_for
 from quorlock.compat._settings import is_fake, library_of, settings_of
@@ -54,7 +54,7 @@ _HAS_TOKEN = "return redis.pcall('get', KEYS[1]) == ARGV[1] and 1 or 0"
 
 
 def engine_name(lock: Any, token: object) -> str | None:
-    """Returns the engine's name for ``lock``, or ``None`` if the original class must acquire it."""
+    """Returns the engine's name for `lock`, or `None` if the original class must acquire it."""
     if token is not None or is_fake(_client_of(lock)):
         return None
     if lock.timeout and not _TIMEOUT_MIN <= lock.timeout <= _TIMEOUT_MAX:
@@ -76,7 +76,7 @@ def _client_of(lock: Any) -> Any:
 
 
 class _Acquisition:
-    """The state of one ``acquire()`` call, shared by the blocking and the asyncio code."""
+    """The state of one `acquire()` call, shared by the blocking and the asyncio code."""
 
     def __init__(
         self, lock: Any, name: str, blocking: bool | None, limit: float | None, *, is_async: bool
@@ -101,11 +101,11 @@ class _Acquisition:
         return self._client.register_script(_EMPTY_WRITE)(keys=[self._key])
 
     def has_token(self, key: Any, token: bytes) -> Any:
-        """Returns 1 if the user's client finds ``token`` in ``key``."""
+        """Returns 1 if the user's client finds `token` in `key`."""
         return self._client.register_script(_HAS_TOKEN)(keys=[key], args=[token])
 
     def pause_after(self, error: QuorlockError, is_held: bool) -> float | None:
-        """Returns the seconds until the next attempt, or ``None`` to give up. The server is healthy."""
+        """Returns the seconds until the next attempt, or `None` to give up. The server is healthy."""
         if not isinstance(error, (LockContendedError, LockTimeoutError)):
             self._fail_if_overdue(error)
             return _RETRY_PAUSE
@@ -120,7 +120,7 @@ class _Acquisition:
         return _RETRY_PAUSE
 
     def note_invisible(self, guard: Any) -> None:
-        """Records that the user's client does not find the key of ``guard``."""
+        """Records that the user's client does not find the key of `guard`."""
         if not guard.is_held:
             self._fail_if_overdue(QuorlockError("the lock expired before it could be returned"))
             return
@@ -144,7 +144,7 @@ class _Acquisition:
 
 
 def acquire(lock: Any, name: str, blocking: bool | None, limit: float | None) -> bool:
-    """Acquires ``lock`` within ``limit`` seconds and stores its token. Returns ``True`` on success."""
+    """Acquires `lock` within `limit` seconds and stores its token. Returns `True` on success."""
     call = _Acquisition(lock, name, blocking, limit, is_async=False)
     engine = call.engine
     while True:
@@ -214,7 +214,7 @@ class _CheckDueError(Exception):
 
 
 def _result(pending: Any, check: Callable[[], object]) -> Any:
-    """Waits for the engine's call, and calls ``check`` periodically. An error cancels the call."""
+    """Waits for the engine's call, and calls `check` periodically. An error cancels the call."""
     until: Any = until_readable()
 
     def until_readable_or_due(descriptor: int) -> None:
@@ -225,7 +225,7 @@ def _result(pending: Any, check: Callable[[], object]) -> Any:
 
     try:
         if until is not None:
-            return ended(pending, until_readable_or_due)
+            return wait_cooperatively(pending, until_readable_or_due)
         checked = time.monotonic()
         while (result := pending.wait()) is ...:
             if time.monotonic() - checked >= CHECK_INTERVAL:

@@ -80,11 +80,11 @@ def unsupported(setting: str, why: str) -> ConfigError:
 
 
 def checked_arguments(kind: Any, given: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Returns the arguments of the connection class ``kind``, including its defaults.
+    """Returns the arguments of the connection class `kind`, including its defaults.
 
     Raises:
         ConfigError: The class is a custom one, or an argument is unsupported or unknown. The error
-            names the argument, after ``prefix``.
+            names the argument, after `prefix`.
     """
     library = getattr(kind, "__module__", "").partition(".")[0]
     name = getattr(kind, "__name__", type(kind).__name__)
@@ -105,7 +105,7 @@ def checked_arguments(kind: Any, given: Mapping[str, Any], prefix: str = "") -> 
 
 
 def _read_defaults(kind: type) -> dict[str, Any]:
-    """Returns the defaults of the constructors of ``kind``. They differ between library versions."""
+    """Returns the defaults of the constructors of `kind`. They differ between library versions."""
     return {
         parameter.name: parameter.default
         for base in reversed(kind.__mro__)

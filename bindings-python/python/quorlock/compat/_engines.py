@@ -43,13 +43,13 @@ class Engine:
         self._guards: OrderedDict[bytes, Any] = OrderedDict()
 
     def keep(self, guard: Any) -> bytes:
-        """Stores ``guard`` and returns its token, which is the value of the lock's key."""
+        """Stores `guard` and returns its token, which is the value of the lock's key."""
         token: bytes = guard._native.value().encode()
         self._guards[token] = guard
         return token
 
     def discard(self, token: bytes) -> None:
-        """Abandons the guard of ``token``, if it is here. That wakes the lock's next waiter."""
+        """Abandons the guard of `token`, if it is here. That wakes the lock's next waiter."""
         guard = self._guards.pop(token, None)
         if guard is not None:
             guard._native.abandon()
@@ -84,12 +84,12 @@ ctypes.pythonapi.Py_IncRef(ctypes.py_object(_engines))
 
 
 def engine_for(settings: Settings, *, is_async: bool, renews: bool) -> Engine:
-    """Returns the process's engine for ``settings``, and starts it on first use."""
+    """Returns the process's engine for `settings`, and starts it on first use."""
     key = (settings, is_async, renews)
     engine = _engines.get(key)
     if engine is None:
         client = _client(settings, is_async)
-        client._outlive()
+        client._keep_locks_at_exit()
         if not renews:
             # The engine only knows the first timeout, and expiry is no fault for these locks.
             client._reporter.unlogged = frozenset({"lost"})
@@ -98,7 +98,7 @@ def engine_for(settings: Settings, *, is_async: bool, renews: bool) -> Engine:
 
 
 def discard(token: bytes, *, only_renewed: bool = False) -> None:
-    """Abandons the guard of ``token``, whichever engine has it."""
+    """Abandons the guard of `token`, whichever engine has it."""
     for (_, _, renews), engine in _engines.copy().items():
         if renews or not only_renewed:
             engine.discard(token)

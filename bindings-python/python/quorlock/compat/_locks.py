@@ -22,7 +22,7 @@ __all__: list[str] = []
 
 
 class _Local(threading.local):
-    """Defaults the token to ``None`` in every thread. The original only does so in the first."""
+    """Defaults the token to `None` in every thread. The original only does so in the first."""
 
     token: bytes | None = None
 
@@ -70,7 +70,7 @@ class _DropIn:
 
 
 class BlockingDropIn(_DropIn):
-    """Precedes a blocking ``Lock`` class among the bases."""
+    """Precedes a blocking `Lock` class among the bases."""
 
     def acquire(
         self,
@@ -79,7 +79,7 @@ class BlockingDropIn(_DropIn):
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquires the lock like the original ``acquire``. Returns ``True`` on success.
+        """Acquires the lock like the original `acquire`. Returns `True` on success.
 
         Raises:
             ConfigError: A connection setting of the client cannot be honoured.
@@ -91,25 +91,25 @@ class BlockingDropIn(_DropIn):
         return acquire(self, name, blocking, blocking_timeout)
 
     def owned(self) -> bool:
-        """Returns ``True`` if the key on the server contains this lock's token."""
+        """Returns `True` if the key on the server contains this lock's token."""
         original: Any = super()
         return bool(original.owned())
 
     def do_release(self, expected_token: Any) -> None:
-        """Releases the lock if it has ``expected_token``, and wakes the next waiter."""
+        """Releases the lock if it has `expected_token`, and wakes the next waiter."""
         original: Any = super()
         with self._releasing(expected_token):
             original.do_release(expected_token)
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
-        """Adds ``additional_time`` seconds to the TTL, or replaces the TTL."""
+        """Adds `additional_time` seconds to the TTL, or replaces the TTL."""
         original: Any = super()
         with self._extending():
             original.do_extend(additional_time, replace_ttl)
         return True
 
     def do_reacquire(self) -> Literal[True]:
-        """Resets the TTL to ``timeout``."""
+        """Resets the TTL to `timeout`."""
         original: Any = super()
         with self._extending():
             original.do_reacquire()
@@ -117,7 +117,7 @@ class BlockingDropIn(_DropIn):
 
 
 class AsyncDropIn(_DropIn):
-    """Precedes an asyncio ``Lock`` class among the bases."""
+    """Precedes an asyncio `Lock` class among the bases."""
 
     async def acquire(
         self,
@@ -125,7 +125,7 @@ class AsyncDropIn(_DropIn):
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquires the lock like the original ``acquire``. Returns ``True`` on success.
+        """Acquires the lock like the original `acquire`. Returns `True` on success.
 
         Raises:
             ConfigError: A connection setting of the client cannot be honoured.
@@ -137,25 +137,25 @@ class AsyncDropIn(_DropIn):
         return await acquire_async(self, name, blocking, blocking_timeout)
 
     async def owned(self) -> bool:
-        """Returns ``True`` if the key on the server contains this lock's token."""
+        """Returns `True` if the key on the server contains this lock's token."""
         original: Any = super()
         return bool(await original.owned())
 
     async def do_release(self, expected_token: Any) -> None:
-        """Releases the lock if it has ``expected_token``, and wakes the next waiter."""
+        """Releases the lock if it has `expected_token`, and wakes the next waiter."""
         original: Any = super()
         with self._releasing(expected_token):
             await original.do_release(expected_token)
 
     async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
-        """Adds ``additional_time`` seconds to the TTL, or replaces the TTL."""
+        """Adds `additional_time` seconds to the TTL, or replaces the TTL."""
         original: Any = super()
         with self._extending():
             await original.do_extend(additional_time, replace_ttl)
         return True
 
     async def do_reacquire(self) -> Literal[True]:
-        """Resets the TTL to ``timeout``."""
+        """Resets the TTL to `timeout`."""
         original: Any = super()
         with self._extending():
             await original.do_reacquire()

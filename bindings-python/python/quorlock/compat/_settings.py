@@ -30,7 +30,7 @@ class Settings:
 
 
 class Provider:
-    """Calls a client's ``credential_provider`` for each connection of the engine."""
+    """Calls a client's `credential_provider` for each connection of the engine."""
 
     def __init__(self, provider: Any) -> None:
         self._provider = provider
@@ -54,13 +54,13 @@ class Provider:
 
 
 def library_of(client: Any) -> str | None:
-    """Returns the module of the library class of ``client``, such as ``valkey.asyncio.client``."""
+    """Returns the module of the library class of `client`, such as `valkey.asyncio.client`."""
     modules = (base.__module__ for base in type(client).__mro__)
     return next((name for name in modules if name.startswith(("redis.", "valkey."))), None)
 
 
 def is_fake(client: Any) -> bool:
-    """Returns ``True`` if ``client`` is connected to fakeredis, which the engine cannot reach."""
+    """Returns `True` if `client` is connected to fakeredis, which the engine cannot reach."""
     kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
     return any(base.__module__.startswith("fakeredis.") for base in getattr(kind, "__mro__", ()))
 
@@ -69,7 +69,7 @@ def settings_of(client: Any) -> Settings:
     """Returns the settings of a standalone, Sentinel or cluster client. No I/O.
 
     Raises:
-        ConfigError: A setting cannot be honoured. ``argument`` names the setting.
+        ConfigError: A setting cannot be honoured. `argument` names the setting.
     """
     if hasattr(client, "nodes_manager"):
         return _cluster(client)
@@ -190,7 +190,7 @@ def _provider(given: Mapping[str, Any]) -> Provider | None:
 
 
 def _is_fixed(provider: object) -> bool:
-    """Returns ``True`` for the library's provider of a fixed password, often created per request."""
+    """Returns `True` for the library's provider of a fixed password, often created per request."""
     return type(provider).__module__ in ("redis.credentials", "valkey.credentials") and (
         type(provider).__name__ == "UsernamePasswordCredentialProvider"
     )

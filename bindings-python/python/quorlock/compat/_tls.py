@@ -1,4 +1,4 @@
-"""Translates the ``ssl_*`` arguments of redis-py and valkey-py into the engine's TLS options."""
+"""Translates the `ssl_*` arguments of redis-py and valkey-py into the engine's TLS options."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FILE_BYTES_MAX = 4 << 20
 
 @dataclass(frozen=True)
 class Tls:
-    """The TLS settings of a connection. Each field is named after its argument, without ``ssl_``."""
+    """The TLS settings of a connection. Each field is named after its argument, without `ssl_`."""
 
     cert_reqs: bool
     check_hostname: bool
@@ -51,7 +51,7 @@ class Tls:
 
 
 def tls_of(given: Mapping[str, Any], prefix: str = "") -> Tls | None:
-    """Returns the TLS settings among the arguments ``given``, or ``None`` without TLS. No I/O."""
+    """Returns the TLS settings among the arguments `given`, or `None` without TLS. No I/O."""
     if not given["ssl"]:
         return None
     minimum = int(given.get("ssl_min_version") or 0)

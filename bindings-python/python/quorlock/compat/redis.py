@@ -1,6 +1,6 @@
 """Drop-in replacements for the locks of redis-py. Waiters are served in order and woken on release.
 
-Add ``lock_class=Lock``, or ``lock_class=AsyncLock`` with ``redis.asyncio``:
+Add `lock_class=Lock`, or `lock_class=AsyncLock` with `redis.asyncio`:
 
     from quorlock.compat.redis import Lock
 
@@ -8,7 +8,7 @@ Add ``lock_class=Lock``, or ``lock_class=AsyncLock`` with ``redis.asyncio``:
         ...
 
 The lock is the same key on the same server, so it excludes redis-py's locks, and processes can migrate
-one at a time. ``docs/migrating-from-redis-py.md`` lists the differences and the supported settings.
+one at a time. `docs/migrating-from-redis-py.md` lists the differences and the supported settings.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class AsyncLock(AsyncDropIn, redis.asyncio.lock.Lock):
 
 
 def _valkey_lock(kind: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
-    """Returns a lock of `quorlock.compat.valkey` if the client is valkey-py's, or else ``None``."""
+    """Returns a lock of `quorlock.compat.valkey` if the client is valkey-py's, or else `None`."""
     if not str(library_of(client_in(args, options))).startswith("valkey."):
         return None
     return getattr(importlib.import_module("quorlock.compat.valkey"), kind)(*args, **options)

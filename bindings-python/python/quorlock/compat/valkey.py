@@ -1,6 +1,6 @@
 """Drop-in replacements for the locks of valkey-py. See `quorlock.compat.redis` for an example.
 
-Add ``lock_class=Lock``, or ``lock_class=AsyncLock`` with ``valkey.asyncio``. redis-py is not needed.
+Add `lock_class=Lock`, or `lock_class=AsyncLock` with `valkey.asyncio`. redis-py is not needed.
 """
 
 from __future__ import annotations

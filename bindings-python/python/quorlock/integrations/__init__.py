@@ -1,16 +1,16 @@
-"""Locks for queued jobs: ``celery``, ``rq``, ``arq`` and ``dramatiq``.
+"""Locks for queued jobs: `celery`, `rq`, `arq` and `dramatiq`.
 
 Each module requires its queue library. A job gets its lock in one of two ways:
 
 * **When it is published.** The publisher acquires the lock and stores a *ticket* in the job. The worker
   adopts the ticket, renews the lock while the job runs, and releases it at the end.
-* **When it runs.** Give the adapter a ``key``, such as ``"invoice:{invoice}"``. The function then
+* **When it runs.** Give the adapter a `key`, such as `"invoice:{invoice}"`. The function then
   acquires that lock on every path: as a job, as a callback, and in a direct call. A redelivery runs the
   job again, because only a ticket records that a job is done.
 
-A ticket is valid for ``ticket_ttl`` plus the job's delay. After that, the lock is free although the job
-is still queued, so the same work can be published again and both jobs run in turn. Set ``ticket_ttl``
-higher than the longest time in the queue, and let the job check whether its work is already done.
+A ticket is valid for `ticket_ttl` plus the job's delay. After that, the lock is free although the job
+is still queued, so the same work can be published again and both jobs run in turn. Set `ticket_ttl`
+higher than the maximum queue time, and let the job check whether its work is already done.
 
 All queues behave in the same way:
 
@@ -20,12 +20,12 @@ All queues behave in the same way:
 | Publishing fails | The lock is released immediately. |
 | The job has no ticket | The `unlocked` option decides: `"lock"`, `"fail"` or `"run"`. |
 | The job runs | `Guard.current()` returns its guard. |
-| The job succeeds | The lock is released and the ticket is consumed, before the queue's callbacks run. |
-| The job returns a future, thread or process | That work keeps the lock, unless `inspect_result=False`. |
+| The job succeeds | The lock is released and the ticket is consumed, before any callbacks run. |
+| The job returns a future, thread or process | It keeps the lock, unless `inspect_result=False`. |
 | The job will be retried | A new ticket keeps the lock. Without a valid one, the retry reacquires it. |
 | The job fails permanently | The lock is released. |
 | A completed job is redelivered | The job does nothing, and its result is kept. |
-| The lock is held when the job starts | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
+| The lock is held at the start | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
 | The job is requeued | The delay has jitter and grows to 5 s, unless `busy_delay` sets a fixed delay. |
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
 | A function without a `key` is called directly | It runs without a lock. |
@@ -33,7 +33,7 @@ All queues behave in the same way:
 | There is no quorum, or credentials are rejected | The job is requeued, unless `when_held="fail"`. |
 | The ticket is from a newer version | The job is requeued for an upgraded worker. |
 | The job runs for a long time | It keeps the lock until its time limit, or else `hold_max` (1 hour). |
-| The lock is lost during the job | `check()` raises `LeaseLostError`, as does the job when it returns. |
+| The lock is lost during the job | `check()` raises `LeaseLostError`, and so does the job on return. |
 | The worker dies | The lock expires after its TTL. Even with `"skip"`, a redelivery waits for that. |
 
 **A job that never runs** keeps its lock until its ticket expires, unless the lock is released earlier:

@@ -6,17 +6,17 @@ import contextlib
 import traceback
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quorlock import _open_blocks, _work
+from quorlock import _open_blocks, _scopes
+from quorlock._base_guard import Holding
 from quorlock._deferred_results import follow
-from quorlock._holding import Holding
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.integrations._jobs import (
     Delivery,
-    LeftOut,
+    JobSkipped,
     Policy,
-    lock_now,
-    lock_now_async,
-    under,
+    acquire_for_job,
+    acquire_for_job_async,
+    job_scope,
 )
 from quorlock.semaphore import Semaphore
 
@@ -34,7 +34,7 @@ _MODE_STRENGTH = {"read": 1, "upgradeable": 2, "write": 3}
 
 
 def covers(guard: Holding, lock: Lock | AsyncLock) -> bool:
-    """Returns True if holding ``guard`` excludes every caller that holding ``lock`` would exclude."""
+    """Returns True if holding `guard` excludes every caller that holding `lock` would exclude."""
     if not set(lock.names) <= set(guard.resources):
         return False
     mode = getattr(lock, "mode", None)
@@ -50,50 +50,50 @@ def _can_reenter(guard: Holding, lock: Lock | AsyncLock) -> bool:
 
 
 def enclosing_guard(lock: Lock | AsyncLock) -> Any:
-    """Returns the guard of an enclosing job or locked function that covers ``lock``, or ``None``."""
-    work = _work._work.get()
-    while work is not None:
-        if _can_reenter(work.guard, lock):
-            return work.guard
-        work = work.outer
+    """Returns the guard of an enclosing job or locked function that covers `lock`, or `None`."""
+    scope = _scopes._innermost.get()
+    while scope is not None:
+        if _can_reenter(scope.guard, lock):
+            return scope.guard
+        scope = scope.outer
     return None
 
 
 def reenter_enclosing(lock: Lock | AsyncLock) -> Any:
-    """Re-enters ``lock`` if an enclosing job, function or block holds it, else returns ``None``."""
+    """Re-enters `lock` if an enclosing job, function or block holds it, else returns `None`."""
     blocks = (guard for guard in _open_blocks.enclosing() if _can_reenter(guard, lock))
     guard = enclosing_guard(lock) or next(blocks, None)
     return None if guard is None else guard.reenter()
 
 
 def acquire_for_call(lock: Lock, policy: Policy, delivery: Delivery | None = None) -> Guard | None:
-    """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
+    """Acquires or re-enters `lock`. Returns `None` if the call must be skipped."""
     reentered: Guard | None = reenter_enclosing(lock)
     if reentered is not None:
         return reentered
     try:
-        return lock_now(lock, policy.in_place(), delivery or Delivery())
-    except LeftOut:
+        return acquire_for_job(lock, policy.without_queue(), delivery or Delivery())
+    except JobSkipped:
         return None
 
 
 async def acquire_for_call_async(lock: AsyncLock, policy: Policy) -> AsyncGuard | None:
-    """Acquires or re-enters ``lock``. Returns ``None`` if the call must be skipped."""
+    """Acquires or re-enters `lock`. Returns `None` if the call must be skipped."""
     reentered: AsyncGuard | None = reenter_enclosing(lock)
     if reentered is not None:
         return reentered
     try:
-        return await lock_now_async(lock, policy.in_place())
-    except LeftOut:
+        return await acquire_for_job_async(lock, policy.without_queue())
+    except JobSkipped:
         return None
 
 
 def call_locked(lock: Lock, policy: Policy, call: Callable[[], T]) -> T | None:
-    """Runs ``call`` under ``lock``. Returns ``None`` if the call is skipped."""
+    """Runs `call` under `lock`. Returns `None` if the call is skipped."""
     guard = acquire_for_call(lock, policy)
     if guard is None:
         return None
-    with guard, under(guard):
+    with guard, job_scope(guard):
         return for_caller(call(), guard, policy)
 
 
@@ -105,7 +105,7 @@ def for_caller(result: T, guard: Guard | AsyncGuard, policy: Policy) -> T:
 
 @contextlib.contextmanager
 def explain_missing_guard(advice: str) -> Generator[None, None, None]:
-    """Adds ``advice`` to the error that ``Guard.current()`` raises in a call that has no lock."""
+    """Adds `advice` to the error that `Guard.current()` raises in a call that has no lock."""
     try:
         yield
     except LookupError as error:

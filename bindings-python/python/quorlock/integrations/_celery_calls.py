@@ -34,12 +34,12 @@ class Call:
     request_id: str | None
     guard: Guard | None
     message_guard: Guard | None
-    """The guard that ``retry()`` passes on to the next attempt."""
+    """The guard that `retry()` passes on to the next attempt."""
     arguments: tuple[tuple[Any, ...], dict[str, Any]] | None
-    """The arguments of ``run``, or ``None`` if ``__call__`` has not reached ``run`` yet."""
+    """The arguments of `run`, or `None` if `__call__` has not reached `run` yet."""
 
     def continues_with(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        """Returns True if ``run(*args, **kwargs)`` is an inner layer of this call, not a new call."""
+        """Returns True if `run(*args, **kwargs)` is an inner layer of this call, not a new call."""
         if self.guard is not None and not self.guard.is_held and self.guard.loss is None:
             return False
         return self.arguments is None or _identities(*self.arguments) == _identities(args, kwargs)
@@ -54,13 +54,13 @@ _calls: ContextVar[Mapping[Any, Call] | None] = ContextVar("quorlock_celery_call
 
 
 def current_call(task: Any) -> Call | None:
-    """Returns the innermost call of ``task`` in this thread or greenlet."""
+    """Returns the innermost call of `task` in this thread or greenlet."""
     return (_calls.get() or {}).get(task)
 
 
 @contextlib.contextmanager
 def calling(task: Any, call: Call) -> Generator[None, None, None]:
-    """Makes ``call`` the current call of ``task``."""
+    """Makes `call` the current call of `task`."""
     token = _calls.set({**(_calls.get() or {}), task: call})
     try:
         yield
@@ -69,10 +69,10 @@ def calling(task: Any, call: Call) -> Generator[None, None, None]:
 
 
 def inherit_app_task_class(cls: type) -> None:
-    """Adds the application's task class to a class that ``@app.task(base=...)`` created.
+    """Adds the application's task class to a class that `@app.task(base=...)` created.
 
-    Celery uses ``base`` instead of the application's class, which would drop Flask's application
-    context and Django's ``delay_on_commit``.
+    Celery uses `base` instead of the application's class, which would drop Flask's application
+    context and Django's `delay_on_commit`.
 
     Raises:
         InvalidArgumentError: Python cannot combine the two classes.
@@ -93,9 +93,9 @@ def inherit_app_task_class(cls: type) -> None:
 
 
 def class_run(task: Any) -> Callable[..., Any]:
-    """Returns a function that calls the ``run`` of the task's class.
+    """Returns a function that calls the `run` of the task's class.
 
-    The lookup happens on each call, because ``task_annotations`` and mocks replace ``run`` later.
+    The lookup happens on each call, because `task_annotations` and mocks replace `run` later.
     """
 
     def bound() -> Any:
@@ -110,7 +110,7 @@ def class_run(task: Any) -> Callable[..., Any]:
 
 
 def intercepted(run: Callable[..., Any], invoke: Callable[..., Any]) -> Callable[..., Any]:
-    """Returns a replacement for ``run`` that calls ``invoke(run, args, kwargs)``."""
+    """Returns a replacement for `run` that calls `invoke(run, args, kwargs)`."""
     is_intercepted = getattr(run, _WRAPPER, None) is run
     if is_intercepted:
         return run
@@ -124,12 +124,12 @@ def intercepted(run: Callable[..., Any], invoke: Callable[..., Any]) -> Callable
 
 
 def without_wrappers(run: Any) -> Any:
-    """Returns ``run`` without this module's wrappers, which would hide its parameters."""
+    """Returns `run` without this module's wrappers, which would hide its parameters."""
     return inspect.unwrap(run, stop=lambda link: getattr(link, "__globals__", None) is not globals())
 
 
 def batch_request(task: Any) -> Any:
-    """Returns the request of the ``map``, ``starmap`` or chunk that calls ``task``, or ``None``."""
+    """Returns the request of the `map`, `starmap` or chunk that calls `task`, or `None`."""
     batch = task.app.current_worker_task
     if batch is None or batch.name not in ("celery.map", "celery.starmap"):
         return None
@@ -138,7 +138,7 @@ def batch_request(task: Any) -> Any:
 
 
 def is_error_callback(task: Any) -> bool:
-    """Returns True if Celery calls ``task`` for ``link_error``.
+    """Returns True if Celery calls `task` for `link_error`.
 
     Celery calls error callbacks inline and sets no state for them, so only the stack shows this.
     """

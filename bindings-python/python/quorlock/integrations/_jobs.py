@@ -15,9 +15,9 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias, TypeVar
 
-from quorlock import _work
+from quorlock import _scopes
 from quorlock._deferred_results import hold_for
-from quorlock._hearing import logger
+from quorlock._events import logger
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
@@ -67,12 +67,12 @@ _REDELIVERY_SECONDS_MAX = 366 * 86_400.0
 
 # A job with a longer time limit could outlast the default `hold_max` of one hour.
 _LONG_SECONDS = 3500.0
-_ENDING_SECONDS = 60.0
+_SHUTDOWN_SECONDS = 60.0
 
 # A lease that outlives both this and the client's TTL belongs to a queued job, not to a dead worker.
 _DEAD_SECONDS_MAX = 60.0
 _DEFAULT_TTL_SECONDS = 10.0
-_LATE_SECONDS = 0.05
+_MARGIN_SECONDS = 0.05
 _POLL_SECONDS = 0.25
 
 
@@ -83,7 +83,7 @@ class Policy:
     when_held: WhenHeld = "retry"
     expired: Expired = "relock"
     unlocked: Unlocked = "fail"
-    came_before: bool = False
+    is_redelivery: bool = False
     """Whether the job was delivered before. A dead worker's lease may then still hold the lock."""
     has_queue: bool = True
     """Whether the job can be requeued."""
@@ -99,7 +99,7 @@ class Policy:
         key: Any = None,
         inspect_result: bool = True,
     ) -> Policy:
-        """Validates an adapter's options. ``busy`` is a deprecated alias of ``when_held``."""
+        """Validates an adapter's options. `busy` is a deprecated alias of `when_held`."""
         if busy is not None and when_held is not None:
             raise invalid("busy", "is a deprecated alias of when_held. Pass only when_held")
         held = when_held or busy or "retry"
@@ -119,34 +119,34 @@ class Policy:
             )
         return Policy(held, expired, unlocked, inspect_result=flag_of("inspect_result", inspect_result))
 
-    def after(self, tries: int) -> Policy:
-        """Returns the policy after ``tries`` attempts. A started job always relocks an expired ticket."""
+    def after_attempts(self, tries: int) -> Policy:
+        """Returns the policy after `tries` attempts. A started job always relocks an expired ticket."""
         return replace(self, expired="relock") if tries else self
 
-    def delivered(self, before: bool) -> Policy:
-        """Returns the policy with ``is_redelivery`` set to ``before``."""
-        return replace(self, came_before=before)
+    def with_redelivery(self, before: bool) -> Policy:
+        """Returns the policy with `is_redelivery` set to `before`."""
+        return replace(self, is_redelivery=before)
 
-    def in_place(self) -> Policy:
-        """Returns the policy for a call that cannot be requeued. ``"retry"`` becomes ``"wait"``."""
+    def without_queue(self) -> Policy:
+        """Returns the policy for a call that cannot be requeued. `"retry"` becomes `"wait"`."""
         when_held = "wait" if self.when_held == "retry" else self.when_held
         return replace(self, when_held=when_held, has_queue=False)
 
-    def without_lock(self, message: str) -> None:
+    def check_unlocked(self, message: str) -> None:
         """Checks that a job without a ticket or key may run.
 
         Raises:
-            NotHeldError: ``unlocked`` is ``"fail"``. The error has the text ``message``.
+            NotHeldError: `unlocked` is `"fail"`. The error has the text `message`.
         """
         if self.unlocked == "fail":
             raise NotHeldError(message)
 
 
 def check_client(client: Any, kind: type) -> None:
-    """Rejects common mistakes in an adapter's ``client`` argument. Mocks are accepted.
+    """Rejects common mistakes in an adapter's `client` argument. Mocks are accepted.
 
     Raises:
-        InvalidArgumentError: ``client`` is a string, the other client class, or a function. A
+        InvalidArgumentError: `client` is a string, the other client class, or a function. A
             function means that a decorator was used without parentheses.
     """
     if isinstance(client, FunctionType):
@@ -155,19 +155,19 @@ def check_client(client: Any, kind: type) -> None:
         raise invalid("client", f"must be {kind.__name__}, is {type(client).__name__}")
 
 
-class Refused(Exception):
-    """The job must not run now. The adapter requeues it if ``requeue`` is true, or else drops it."""
+class JobRejected(Exception):
+    """The job must not run now. The adapter requeues it if `requeue` is true, or else drops it."""
 
-    def __init__(self, again: bool) -> None:
-        super().__init__(again)
-        self.again = again
+    def __init__(self, requeue: bool) -> None:
+        super().__init__(requeue)
+        self.requeue = requeue
 
 
-class Held(Refused):
+class LockHeld(JobRejected):
     """Another holder has the job's lock, and the job should be retried later."""
 
 
-class LeftOut(Refused):
+class JobSkipped(JobRejected):
     """Another holder has the job's lock, and the job should be dropped."""
 
 
@@ -179,16 +179,16 @@ def publish(
     delay: float = 0.0,
     expires: float | None = None,
 ) -> T | None:
-    """Locks ``key`` and passes the ticket to ``send``. Returns ``None`` if the lock is held.
+    """Locks `key` and passes the ticket to `send`. Returns `None` if the lock is held.
 
-    ``delay`` is the time in seconds before the job may start, and is added to the ticket's TTL.
-    ``expires`` is the time in seconds after which the queue drops the job, and limits that TTL.
+    `delay` is the time in seconds before the job may start, and is added to the ticket's TTL.
+    `expires` is the time in seconds after which the queue drops the job, and limits that TTL.
     """
     guard = client.mutex(key).try_acquire()
     if guard is None:
         return None
     with guard:
-        ticket = guard.detach(_lasting(guard, ttl, delay, expires))
+        ticket = guard.detach(_ticket_ttl(guard, ttl, delay, expires))
     try:
         return send(ticket.encode())
     except BaseException:
@@ -211,7 +211,7 @@ async def publish_async(
     if guard is None:
         return None
     async with guard:
-        ticket = await guard.detach(_lasting(guard, ttl, delay, expires))
+        ticket = await guard.detach(_ticket_ttl(guard, ttl, delay, expires))
     try:
         return await send(ticket.encode())
     except BaseException:
@@ -220,10 +220,10 @@ async def publish_async(
         raise
 
 
-def _lasting(
+def _ticket_ttl(
     guard: Guard | AsyncGuard, ttl: Span | None, delay: float, expires: float | None
 ) -> Span | None:
-    """Returns a ticket's TTL: ``ttl`` plus ``delay``, limited by ``expires``."""
+    """Returns a ticket's TTL: `ttl` plus `delay`, limited by `expires`."""
     if delay <= 0 and expires is None:
         return ttl
     # The lock was just acquired, so its remaining time is close to the client's TTL.
@@ -233,7 +233,7 @@ def _lasting(
 
 
 def abandon(client: Client, text: str) -> bool:
-    """Releases the lock of a job that will not run. Returns ``False`` if the ticket does not hold it.
+    """Releases the lock of a job that will not run. Returns `False` if the ticket does not hold it.
 
     A worker that has adopted the ticket keeps the lock, and a consumed ticket stays consumed.
     """
@@ -262,18 +262,18 @@ class Delivery:
     limit: float | None = None
     """The job's time limit in seconds, if it has one."""
 
-    def terms(self, ticket: Ticket | None = None) -> dict[str, Any]:
+    def acquire_options(self, ticket: Ticket | None = None) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""
-        terms: dict[str, Any] = {}
+        options: dict[str, Any] = {}
         if ticket is not None:
-            terms["redelivery"] = min(self.redelivery + ticket.ttl, _REDELIVERY_SECONDS_MAX)
+            options["redelivery"] = min(self.redelivery + ticket.ttl, _REDELIVERY_SECONDS_MAX)
         if self.limit is not None and self.limit > _LONG_SECONDS:
             # Otherwise a long job loses its lock after an hour. `hold_max` must cover any TTL: one day.
-            terms["hold_max"] = max(self.limit + _ENDING_SECONDS, _TICKET_SECONDS_MAX)
-        return terms
+            options["hold_max"] = max(self.limit + _SHUTDOWN_SECONDS, _TICKET_SECONDS_MAX)
+        return options
 
 
-def _read(text: str, policy: Policy) -> Ticket:
+def _decode_ticket(text: str, policy: Policy) -> Ticket:
     """Decodes a job's ticket. If the ticket is from a newer version, requests a requeue."""
     try:
         return Ticket.decode(text)
@@ -281,10 +281,10 @@ def _read(text: str, policy: Policy) -> Ticket:
         if error.ticket_state != "newer" or not policy.has_queue:
             raise
         logger.warning("requeued a job for a worker with a newer version of Quorlock: %s", error)
-        raise Refused(again=True) from error
+        raise JobRejected(requeue=True) from error
 
 
-def take(
+def adopt_ticket(
     client: Client,
     text: str,
     policy: Policy,
@@ -293,98 +293,98 @@ def take(
 ) -> Guard:
     """Adopts a job's ticket and returns its guard.
 
-    ``lock`` is the job's own lock, if known. A ticket does not show which kind of lock it is for.
+    `lock` is the job's own lock, if known. A ticket does not show which kind of lock it is for.
 
     Raises:
-        Refused: The job must not run now.
-        NotHeldError: The ticket has expired, and ``policy`` fails such jobs.
+        JobRejected: The job must not run now.
+        NotHeldError: The ticket has expired, and `policy` fails such jobs.
     """
-    ticket = _read(text, policy)
-    terms = delivery.terms(ticket)
+    ticket = _decode_ticket(text, policy)
+    options = delivery.acquire_options(ticket)
     if lock is None or ticket.resource not in (lock.name, *lock.names):
         lock = client.mutex(ticket.resource)
 
     def adopt() -> Guard:
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             try:
-                return client.adopt(ticket, **terms)
+                return client.adopt(ticket, **options)
             except NotHeldError as error:
-                if not _relocks(error, policy):
-                    raise _late(error) from error
+                if not _should_relock(error, policy):
+                    raise _with_expiry_hint(error) from error
             try:
-                return client.adopt(ticket, wait=0, relock=True, **terms)
+                return client.adopt(ticket, wait=0, relock=True, **options)
             except LockContendedError as error:
-                _refuse(error, policy)
+                _reject_held(error, policy)
             except NotHeldError as error:
                 # Another delivery of the job adopted the ticket first.
-                _relocks(error, policy)
+                _should_relock(error, policy)
                 raise
 
     while True:
         try:
             return _outlast_dead_worker(adopt, lock, policy)
-        except Held:
+        except LockHeld:
             if policy.when_held != "wait":
                 raise
         # After the wait, the ticket shows whether another delivery completed the job.
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             lock.acquire().abandon()
         if not isinstance(lock, (Mutex, Multi)):
             # A shared lock can be available while the other delivery is still running.
             time.sleep(_POLL_SECONDS)
 
 
-async def take_async(
+async def adopt_ticket_async(
     client: AsyncClient, text: str, policy: Policy, delivery: Delivery = Delivery()
 ) -> AsyncGuard:
-    """Adopts a job's ticket and returns its guard. Raises the same errors as `take`."""
-    ticket = _read(text, policy)
-    terms = delivery.terms(ticket)
+    """Adopts a job's ticket and returns its guard. Raises the same errors as `adopt_ticket`."""
+    ticket = _decode_ticket(text, policy)
+    options = delivery.acquire_options(ticket)
     lock = client.mutex(ticket.resource)
 
     async def adopt() -> AsyncGuard:
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             try:
-                return await client.adopt(ticket, **terms)
+                return await client.adopt(ticket, **options)
             except NotHeldError as error:
-                if not _relocks(error, policy):
-                    raise _late(error) from error
+                if not _should_relock(error, policy):
+                    raise _with_expiry_hint(error) from error
             try:
-                return await client.adopt(ticket, wait=0, relock=True, **terms)
+                return await client.adopt(ticket, wait=0, relock=True, **options)
             except LockContendedError as error:
-                _refuse(error, policy)
+                _reject_held(error, policy)
             except NotHeldError as error:
                 # Another delivery of the job adopted the ticket first.
-                _relocks(error, policy)
+                _should_relock(error, policy)
                 raise
 
     while True:
         try:
             return await _outlast_dead_worker_async(adopt, lock, policy)
-        except Held:
+        except LockHeld:
             if policy.when_held != "wait":
                 raise
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             (await lock.acquire()).abandon()
 
 
 def lock_of(client: Any, key: Any, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
-    """Returns a function that maps the arguments of ``function`` to the lock for ``key``.
+    """Returns a function that maps the arguments of `function` to the lock for `key`.
 
     Raises:
-        InvalidArgumentError: ``key`` is invalid for ``function``.
+        InvalidArgumentError: `key` is invalid for `function`.
     """
     kind = Lock if isinstance(client, Client) else AsyncLock
     return Locking(client, kind, key, "wait", {})._lock_of(function)
 
 
-def check_ticket(text: str, own: Callable[[], Lock | AsyncLock]) -> None:
+def check_ticket(text: str, declared_lock: Callable[[], Lock | AsyncLock]) -> None:
     """Applies `check_key` to a ticket's resource. An invalid ticket is left to `adopt_ticket`."""
     try:
         ticket = Ticket.decode(text)
     except InvalidArgumentError:
         return
-    check_key(ticket.resource, own())
+    check_key(ticket.resource, declared_lock())
 
 
 def check_key(key: str, lock: Lock | AsyncLock) -> None:
@@ -393,59 +393,59 @@ def check_key(key: str, lock: Lock | AsyncLock) -> None:
     Otherwise the job could run concurrently with a job that has the same arguments and no ticket.
 
     Raises:
-        InvalidArgumentError: ``lock`` is not the mutex named ``key``.
+        InvalidArgumentError: `lock` is not the mutex named `key`.
     """
     is_exclusive = isinstance(lock, (Mutex, Multi, AsyncMutex, AsyncMulti))
     if is_exclusive and lock.names == (key,):
         return
-    own = repr(lock.names[0]) if is_exclusive and len(lock.names) == 1 else repr(lock)
+    declared_lock = repr(lock.names[0]) if is_exclusive and len(lock.names) == 1 else repr(lock)
     raise invalid(
         "key",
-        f"is {key!r}, but the job's declared key is {own} for these arguments. "
+        f"is {key!r}, but the job's declared key is {declared_lock} for these arguments. "
         "Use the same key, or two such jobs could run concurrently",
     )
 
 
-def lock_now(lock: Lock, policy: Policy, delivery: Delivery = Delivery()) -> Guard:
+def acquire_for_job(lock: Lock, policy: Policy, delivery: Delivery = Delivery()) -> Guard:
     """Acquires the lock of a job that has no ticket.
 
     Raises:
-        Refused: The job must not run now.
+        JobRejected: The job must not run now.
     """
-    terms = delivery.terms()
+    options = delivery.acquire_options()
 
     def acquire() -> Guard:
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             if policy.when_held == "wait":
-                return lock.acquire(**terms)
+                return lock.acquire(**options)
             try:
-                return lock.acquire(wait=0, **terms)
+                return lock.acquire(wait=0, **options)
             except LockContendedError as error:
-                _refuse(error, policy)
+                _reject_held(error, policy)
 
     return _outlast_dead_worker(acquire, lock, policy)
 
 
-async def lock_now_async(
+async def acquire_for_job_async(
     lock: AsyncLock, policy: Policy, delivery: Delivery = Delivery()
 ) -> AsyncGuard:
-    """Acquires the lock of a job that has no ticket. Raises the same errors as `lock_now`."""
-    terms = delivery.terms()
+    """Acquires the lock of a job that has no ticket. Raises the same errors as `acquire_for_job`."""
+    options = delivery.acquire_options()
 
     async def acquire() -> AsyncGuard:
-        with _nodes_answering(policy):
+        with _requeue_on_outage(policy):
             if policy.when_held == "wait":
-                return await lock.acquire(**terms)
+                return await lock.acquire(**options)
             try:
-                return await lock.acquire(wait=0, **terms)
+                return await lock.acquire(wait=0, **options)
             except LockContendedError as error:
-                _refuse(error, policy)
+                _reject_held(error, policy)
 
     return await _outlast_dead_worker_async(acquire, lock, policy)
 
 
 def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy, function: Any) -> None:
-    """Keeps the lock for unfinished work in the result of ``function``, which a queue has run.
+    """Keeps the lock for unfinished work in the result of `function`, which a queue has run.
 
     Raises:
         InvalidArgumentError: The call only created a generator or coroutine, so the job has not run.
@@ -453,8 +453,8 @@ def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy, fun
     hold_for(result, guard, inspect_result=policy.inspect_result, function=function)
 
 
-def hand_on(guard: Guard, seconds: float) -> str | None:
-    """Returns a ticket for a job's next attempt, or ``None`` if that attempt must reacquire the lock.
+def detach_for_retry(guard: Guard, seconds: float) -> str | None:
+    """Returns a ticket for a job's next attempt, or `None` if that attempt must reacquire the lock.
 
     Never raises `QuorlockError`, which would replace the job's own error and prevent its retry.
     """
@@ -465,7 +465,7 @@ def hand_on(guard: Guard, seconds: float) -> str | None:
         return None
 
 
-async def hand_on_async(guard: AsyncGuard, seconds: float) -> str | None:
+async def detach_for_retry_async(guard: AsyncGuard, seconds: float) -> str | None:
     """The asyncio version of `detach_for_retry`."""
     try:
         return (await guard.detach(min(seconds, _TICKET_SECONDS_MAX))).encode()
@@ -474,39 +474,39 @@ async def hand_on_async(guard: AsyncGuard, seconds: float) -> str | None:
         return None
 
 
-def _late(error: NotHeldError) -> NotHeldError:
-    """Returns a copy of an expired ticket's error that also mentions the ``expired`` option."""
+def _with_expiry_hint(error: NotHeldError) -> NotHeldError:
+    """Returns a copy of an expired ticket's error that also mentions the `expired` option."""
     hint = 'the ticket expired while the job was queued. Increase ticket_ttl, or set expired="relock"'
     late = NotHeldError(f"{error}; {hint}")
     late.__dict__.update(error.__dict__, message=f"{error.message}; {hint}")
     return late
 
 
-def _relocks(error: NotHeldError, policy: Policy) -> bool:
+def _should_relock(error: NotHeldError, policy: Policy) -> bool:
     """Returns whether to reacquire a rejected ticket's lock. Raises if the job must not run now."""
     if error.ticket_state == "spent":
-        raise Refused(again=False) from error
+        raise JobRejected(requeue=False) from error
     if error.ticket_state == "adopted":
-        _refuse(error, policy)
+        _reject_held(error, policy)
     if policy.expired == "skip":
-        raise Refused(again=False) from error
+        raise JobRejected(requeue=False) from error
     return policy.expired == "relock"
 
 
-def _refuse(error: QuorlockError, policy: Policy) -> NoReturn:
-    """Raises the exception that ``when_held`` specifies for a job whose lock is held."""
+def _reject_held(error: QuorlockError, policy: Policy) -> NoReturn:
+    """Raises the exception that `when_held` specifies for a job whose lock is held."""
     if policy.when_held == "fail":
         # Like `locked`, report contention even if the holder is another delivery of this job.
         contended = LockContendedError(str(error))
         contended.__dict__.update(error.__dict__)
         raise contended from error
     if policy.when_held == "skip":
-        raise LeftOut(again=False) from error
-    raise Held(again=True) from error
+        raise JobSkipped(requeue=False) from error
+    raise LockHeld(requeue=True) from error
 
 
 @contextlib.contextmanager
-def _nodes_answering(policy: Policy) -> Generator[None, None, None]:
+def _requeue_on_outage(policy: Policy) -> Generator[None, None, None]:
     """Requests a requeue if there is no quorum. Otherwise an outage could fail the job permanently.
 
     Rejected credentials and ACL errors are treated alike, so that a mistake in a password rotation does
@@ -519,21 +519,21 @@ def _nodes_answering(policy: Policy) -> Generator[None, None, None]:
         if not is_node_error or policy.when_held == "fail" or not policy.has_queue:
             raise
         logger.warning("requeued a job because the lock servers are unavailable: %s", error)
-        raise Refused(again=True) from error
+        raise JobRejected(requeue=True) from error
 
 
 def _outlast_dead_worker(attempt: Callable[[], Guard], lock: Lock, policy: Policy) -> Guard:
-    """Repeats ``attempt`` for a redelivered job until the lease of its previous worker has expired.
+    """Repeats `attempt` for a redelivered job until the lease of its previous worker has expired.
 
-    Otherwise ``when_held="skip"`` would drop the job because its own dead worker holds the lock. A
+    Otherwise `when_held="skip"` would drop the job because its own dead worker holds the lock. A
     live holder renews its lease in the meantime, and the job is skipped.
     """
     deadline = None
     while True:
-        is_last = not policy.came_before or (deadline is not None and time.monotonic() >= deadline)
+        is_last = not policy.is_redelivery or (deadline is not None and time.monotonic() >= deadline)
         try:
             return attempt()
-        except LeftOut:
+        except JobSkipped:
             if is_last:
                 raise
         if deadline is None:
@@ -547,10 +547,10 @@ async def _outlast_dead_worker_async(
     """The asyncio version of `_outlast_dead_worker`."""
     deadline = None
     while True:
-        is_last = not policy.came_before or (deadline is not None and time.monotonic() >= deadline)
+        is_last = not policy.is_redelivery or (deadline is not None and time.monotonic() >= deadline)
         try:
             return await attempt()
-        except LeftOut:
+        except JobSkipped:
             if is_last:
                 raise
         if deadline is None:
@@ -559,7 +559,7 @@ async def _outlast_dead_worker_async(
 
 
 def _expiry(lock: Lock | AsyncLock, inspection: Inspection) -> float:
-    """Returns the monotonic time by which a dead worker's lease on ``lock`` has expired."""
+    """Returns the monotonic time by which a dead worker's lease on `lock` has expired."""
     option = lock._client._reporter.ttl
     ttl = _DEFAULT_TTL_SECONDS if option is None else seconds_of("ttl", option)
     if isinstance(lock, (Semaphore, AsyncSemaphore)):
@@ -571,7 +571,7 @@ def _expiry(lock: Lock | AsyncLock, inspection: Inspection) -> float:
         leases = [node.remaining or 0.0 for node in inspection.nodes]
     longest = max(ttl, _DEAD_SECONDS_MAX)
     left = max((lease for lease in leases if lease <= longest), default=0.0)
-    return time.monotonic() + left + _LATE_SECONDS
+    return time.monotonic() + left + _MARGIN_SECONDS
 
 
 def _pause_before(deadline: float) -> float:
@@ -582,16 +582,16 @@ _job: ContextVar[object] = ContextVar("quorlock_job", default=None)
 
 
 @contextlib.contextmanager
-def under(guard: Any, job: object = None) -> Generator[None, None, None]:
-    """Makes ``guard`` the current guard. If given, ``job`` becomes the current job."""
-    begun, job_before = _work.begin(guard), _job.set(_job.get() if job is None else job)
+def job_scope(guard: Any, job: object = None) -> Generator[None, None, None]:
+    """Makes `guard` the current guard. If given, `job` becomes the current job."""
+    scope_token, job_before = _scopes.begin(guard), _job.set(_job.get() if job is None else job)
     try:
         yield
     finally:
         _job.reset(job_before)
-        _work.end(begun)
+        _scopes.end(scope_token)
 
 
-def is_under(job: object) -> bool:
-    """Returns whether the calling code runs inside ``job``, which already holds its lock."""
+def is_current_job(job: object) -> bool:
+    """Returns whether the calling code runs inside `job`, which already holds its lock."""
     return _job.get() == job

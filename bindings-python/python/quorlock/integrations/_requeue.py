@@ -17,7 +17,7 @@ _random = random.SystemRandom()
 
 
 class _Backoff:
-    """Marks the default ``busy_delay``: the maximum of a growing delay, not a fixed delay."""
+    """Marks the default `busy_delay`: the maximum of a growing delay, not a fixed delay."""
 
 
 class _FloatBackoff(_Backoff, float): ...
@@ -31,14 +31,14 @@ BACKOFF_WHOLE_SECONDS: int = _IntBackoff(5)
 
 
 def check_delay(busy_delay: float) -> float:
-    """Validates ``busy_delay`` and returns it in seconds."""
+    """Validates `busy_delay` and returns it in seconds."""
     return busy_delay if isinstance(busy_delay, _Backoff) else seconds_of("busy_delay", busy_delay)
 
 
 def requeue_delay(busy_delay: float, requeues: int, first: float = _FIRST_SECONDS) -> float:
-    """Returns the delay in seconds for a job that was already requeued ``requeues`` times.
+    """Returns the delay in seconds for a job that was already requeued `requeues` times.
 
-    An explicit ``busy_delay`` is returned unchanged. The default grows from ``first`` and has jitter,
+    An explicit `busy_delay` is returned unchanged. The default grows from `first` and has jitter,
     so that jobs that were requeued together do not return together.
     """
     if not isinstance(busy_delay, _Backoff):

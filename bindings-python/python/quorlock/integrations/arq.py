@@ -8,10 +8,10 @@ Examples:
     ... async def charge(ctx: dict[str, object], invoice: int) -> None:
     ...     AsyncGuard.current().check()
 
-    Publish the job with ``await enqueue_locked(pool, client, "invoice:42", "charge", 42)``. The call
-    returns ``None`` if the lock is held or the job ID already exists.
+    Publish the job with `await enqueue_locked(pool, client, "invoice:42", "charge", 42)`. The call
+    returns `None` if the lock is held or the job ID already exists.
 
-    A job with a ``key`` acquires its lock when it runs, also after ``enqueue_job()`` or from cron:
+    A job with a `key` acquires its lock when it runs, also after `enqueue_job()` or from cron:
 
     >>> @locked_job(client, key="report:{day}", when_held="skip")
     ... async def report(ctx: dict[str, object], day: str) -> str:
@@ -43,21 +43,21 @@ from quorlock.integrations._jobs import (
     REQUEUES,
     Delivery,
     Expired,
+    JobRejected,
     Policy,
-    Refused,
     Unlocked,
     WhenHeld,
     abandon_async,
+    acquire_for_job_async,
+    adopt_ticket_async,
     check_client,
     check_ticket,
-    hand_on_async,
+    detach_for_retry_async,
     inspect_returned,
-    is_under,
-    lock_now_async,
+    is_current_job,
+    job_scope,
     lock_of,
     publish_async,
-    take_async,
-    under,
 )
 from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay
 from quorlock.locked import _is_plain
@@ -101,25 +101,25 @@ async def enqueue_locked(
     ticket_ttl: Span | None = None,
     **options: Any,
 ) -> Job | None:
-    """Acquires the lock ``key`` and enqueues a job that carries its ticket.
+    """Acquires the lock `key` and enqueues a job that carries its ticket.
 
     If the lock belongs to a job that was aborted or removed from its queue, the new job takes it over.
 
     Args:
         pool: The arq connection.
         client: Acquires the lock.
-        key: The resource to lock. If `locked_job` has a ``key``, this must equal that key for the given
+        key: The resource to lock. If `locked_job` has a `key`, this must equal that key for the given
             arguments. Otherwise the job fails in the worker.
         function: The name of a function that is decorated with `locked_job`. An undecorated function
-            fails in the worker on the unexpected argument ``quorlock_ticket``. Its lock then stays held
+            fails in the worker on the unexpected argument `quorlock_ticket`. Its lock then stays held
             until the ticket expires or the same work is enqueued again.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: the
-            client's ``ttl``. The job's delay is added, up to 24 h in total, and ``_expires`` limits it.
-        **options: Passed to ``pool.enqueue_job``.
+            client's `ttl`. The job's delay is added, up to 24 h in total, and `_expires` limits it.
+        **options: Passed to `pool.enqueue_job`.
 
     Returns:
-        The job, or ``None`` if the lock is held or a job with this ``_job_id`` exists.
+        The job, or `None` if the lock is held or a job with this `_job_id` exists.
     """
 
     async def send(ticket: str) -> Job:
@@ -130,14 +130,14 @@ async def enqueue_locked(
         # The job is enqueued, so an error here must not be reported as a failure to enqueue.
         with contextlib.suppress(Exception):
             queue = options.get("_queue_name") or pool.default_queue_name
-            await _note(pool, job.job_id, ticket, queue)
+            await _store_ticket(pool, job.job_id, ticket, queue)
         return job
 
     delay, expires = _delay_of(**options), options.get("_expires")
     seconds = None if expires is None else seconds_of("_expires", expires)
     try:
         job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
-        if job is None and await _is_left(pool, client, key):
+        if job is None and await _release_orphan(pool, client, key):
             job = await publish_async(client, key, ticket_ttl, send, delay, seconds)
     except _NotEnqueued:
         return None
@@ -155,34 +155,34 @@ async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool
         job: The job or its ID. The job may already be deleted.
 
     Returns:
-        ``True`` if the lock was released. ``False`` if the job is running or complete, or its ticket
+        `True` if the lock was released. `False` if the job is running or complete, or its ticket
         has expired.
 
     Raises:
         QuorumUnavailableError: Too few nodes responded.
     """
     job_id = job if isinstance(job, str) else job.job_id
-    noted = await pool.hget(_noted_under(job_id), "ticket")
-    return noted is not None and await abandon_async(client, _text(noted))
+    stored = await pool.hget(_ticket_key(job_id), "ticket")
+    return stored is not None and await abandon_async(client, _text(stored))
 
 
-async def _note(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:
+async def _store_ticket(redis: ArqRedis, job_id: str, text: str, queue: str | None = None) -> None:
     """Stores the ticket and the lock's job ID in separate keys, which survive the job's deletion."""
     ticket = Ticket.decode(text)
-    lives_ms = int(ticket.ttl * 1000) + 1
-    noted: dict[Any, Any] = {"ticket": text} if queue is None else {"ticket": text, "queue": queue}
+    ttl_ms = int(ticket.ttl * 1000) + 1
+    stored: dict[Any, Any] = {"ticket": text} if queue is None else {"ticket": text, "queue": queue}
     async with redis.pipeline(transaction=True) as pipe:
-        pipe.hset(_noted_under(job_id), mapping=noted)
-        pipe.pexpire(_noted_under(job_id), lives_ms)
-        pipe.set(_holder_of(ticket.resource), job_id, px=lives_ms)
+        pipe.hset(_ticket_key(job_id), mapping=stored)
+        pipe.pexpire(_ticket_key(job_id), ttl_ms)
+        pipe.set(_holder_key(ticket.resource), job_id, px=ttl_ms)
         await pipe.execute()
 
 
-def _noted_under(job_id: str) -> str:
+def _ticket_key(job_id: str) -> str:
     return f"arq:{FIELD}:{job_id}"
 
 
-def _holder_of(resource: str) -> str:
+def _holder_key(resource: str) -> str:
     return f"arq:{FIELD}_holder:{resource}"
 
 
@@ -190,13 +190,13 @@ def _text(value: bytes | str) -> str:
     return value.decode() if isinstance(value, bytes) else value
 
 
-async def _is_left(pool: ArqRedis, client: AsyncClient, key: str) -> bool:
-    """Releases the lock ``key`` if its job will never run. Returns whether it was released."""
-    holder = await pool.get(_holder_of(key))
+async def _release_orphan(pool: ArqRedis, client: AsyncClient, key: str) -> bool:
+    """Releases the lock `key` if its job will never run. Returns whether it was released."""
+    holder = await pool.get(_holder_key(key))
     if holder is None:
         return False
     job_id = _text(holder)
-    queue = await pool.hget(_noted_under(job_id), "queue")
+    queue = await pool.hget(_ticket_key(job_id), "queue")
     if queue is None:
         return False
     is_known = await pool.exists(job_key_prefix + job_id)
@@ -235,22 +235,22 @@ def locked_job(
         client: Acquires and adopts the locks.
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
             call: a template over its arguments, a lock or a callable, as for `AsyncClient.locked`.
-        when_held: What a job does if its lock is held. ``"retry"`` (default) requeues the job,
-            ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's ``wait``, and
-            ``"fail"`` fails it. A direct call cannot be requeued, so it waits instead.
-        busy: Deprecated alias of ``when_held``.
-        expired: What a job does if its ticket expired in the queue. ``"relock"`` acquires the lock
-            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the job.
-        unlocked: What a job does if it was published without a ticket. ``"lock"`` acquires ``key``,
-            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
-            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        when_held: What a job does if its lock is held. `"retry"` (default) requeues the job,
+            `"skip"` drops it, `"wait"` waits in the worker for up to the client's `wait`, and
+            `"fail"` fails it. A direct call cannot be requeued, so it waits instead.
+        busy: Deprecated alias of `when_held`.
+        expired: What a job does if its ticket expired in the queue. `"relock"` acquires the lock
+            again, `"fail"` raises `NotHeldError`, and `"skip"` drops the job.
+        unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
+            `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
+            with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds for requeued jobs. By default, the delay has jitter and
-            grows from 0.2 s to 5 s. A requeue does not count as a try. With ``retry_jobs=False``, the
+            grows from 0.2 s to 5 s. A requeue does not count as a try. With `retry_jobs=False`, the
             job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
-            for the retry's delay plus ``busy_delay``. A later attempt acquires the lock again.
+            for the retry's delay plus `busy_delay`. A later attempt acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See ``docs/return-values.md``.
+            lock until it finishes. See `docs/return-values.md`.
     """
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)
@@ -267,12 +267,12 @@ def locked_job(
         async def acquire(ctx: dict[str, Any], first: str | None, call: Any) -> AsyncGuard:
             """Adopts the job's newest ticket, or acquires the job's key if it has no ticket."""
             # arq does not distinguish a redelivery from a retry.
-            delivered = policy.delivered(ctx.get("job_try", 1) > 1)
+            job_policy = policy.with_redelivery(ctx.get("job_try", 1) > 1)
             if first is None and lock is not None:
-                return await lock_now_async(lock(*call), delivered, await _delivery(ctx))
+                return await acquire_for_job_async(lock(*call), job_policy, await _delivery(ctx))
             ticket = await _newest_ticket(ctx, first or "")
-            tried = delivered.after(ctx["job_try"] - 1)
-            return await take_async(client, ticket, tried, await _delivery(ctx))
+            tried = job_policy.after_attempts(ctx["job_try"] - 1)
+            return await adopt_ticket_async(client, ticket, tried, await _delivery(ctx))
 
         async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
             """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
@@ -283,31 +283,31 @@ def locked_job(
             if guard is None:
                 return None
             async with guard:
-                with under(guard):
+                with job_scope(guard):
                     return for_caller(await function(ctx, *args, **kwargs), guard, policy)
 
         @functools.wraps(function)
         async def under_lock(ctx: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
             first = kwargs.pop(FIELD, None)
             job = (ctx or {}).get("job_id")
-            is_direct = job is None or is_under(job) or (lock is not None and "redis" not in ctx)
+            is_direct = job is None or is_current_job(job) or (lock is not None and "redis" not in ctx)
             if first is None and is_direct:
                 return await call_directly(ctx, args, kwargs)
             if first is None and lock is None:
-                policy.without_lock(
+                policy.check_unlocked(
                     "this job has no lock: publish it with enqueue_locked(), not enqueue_job(), "
                     "or give locked_job() a key"
                 )
                 return await function(ctx, *args, **kwargs)
             if first is not None and lock is not None:
-                own = functools.partial(lock, (ctx, *args), kwargs)
-                await _check_ticket(client, first, own)
+                declared_lock = functools.partial(lock, (ctx, *args), kwargs)
+                await _check_ticket(client, first, declared_lock)
             try:
                 return await run_locked(ctx, first, args, kwargs)
             except asyncio.CancelledError as error:
                 # A timeout or an abort can arrive before the ticket is adopted, or after the lock was
                 # detached for a retry. No guard releases the lock in those cases.
-                if first is not None and not _run_of(ctx).comes_again(error):
+                if first is not None and not _run_of(ctx).will_retry(error):
                     with contextlib.suppress(QuorlockError, RedisError):
                         await abandon_async(client, await _newest_ticket(ctx, first))
                 raise
@@ -318,8 +318,8 @@ def locked_job(
                 try:
                     guard = await acquire(ctx, first, ((ctx, *args), kwargs))
                     break
-                except Refused as refused:
-                    if not refused.again:
+                except JobRejected as rejection:
+                    if not rejection.requeue:
                         return await _result_of(ctx)
                     if _run_of(ctx).retries:
                         defer = requeue_delay(delay, await _count_requeue(ctx))
@@ -328,11 +328,11 @@ def locked_job(
                         raise Retry(defer=defer) from None
                 await asyncio.sleep(requeue_delay(delay, next(attempts)))
             async with guard:
-                with under(guard, ctx["job_id"]):
+                with job_scope(guard, ctx["job_id"]):
                     try:
                         result = await function(ctx, *args, **kwargs)
                     except (Retry, RetryJob, asyncio.CancelledError) as error:
-                        if first is not None and _run_of(ctx).comes_again(error):
+                        if first is not None and _run_of(ctx).will_retry(error):
                             defer = (getattr(error, "defer_score", None) or 0) / 1000
                             await _finish(_keep(ctx, guard, first, min(defer + delay, longest)))
                         raise
@@ -344,10 +344,12 @@ def locked_job(
     return decorated
 
 
-async def _check_ticket(client: AsyncClient, ticket: str, own: Callable[[], AsyncLock]) -> None:
+async def _check_ticket(
+    client: AsyncClient, ticket: str, declared_lock: Callable[[], AsyncLock]
+) -> None:
     """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
     try:
-        check_ticket(ticket, own)
+        check_ticket(ticket, declared_lock)
     except Exception:
         await abandon_async(client, ticket)
         raise
@@ -363,7 +365,7 @@ async def _count_requeue(ctx: dict[str, Any]) -> int:
     return int(count) - 1
 
 
-def _kept_under(ctx: dict[str, Any], first: str) -> str:
+def _retry_ticket_key(ctx: dict[str, Any], first: str) -> str:
     """Returns the Redis key of a job's newest ticket. arq cannot change a job's arguments for a retry.
 
     The key includes the first ticket, because a later job may reuse the job ID.
@@ -373,7 +375,7 @@ def _kept_under(ctx: dict[str, Any], first: str) -> str:
 
 async def _newest_ticket(ctx: dict[str, Any], first: str) -> str:
     """Returns the ticket that an earlier attempt stored, or else the job's first ticket."""
-    return _text(await _cancellable(ctx["redis"].get(_kept_under(ctx, first))) or first)
+    return _text(await _cancellable(ctx["redis"].get(_retry_ticket_key(ctx, first))) or first)
 
 
 async def _cancellable(command: Awaitable[Any]) -> Any:
@@ -385,7 +387,7 @@ async def _cancellable(command: Awaitable[Any]) -> Any:
 
 
 async def _finish(step: Coroutine[Any, Any, None]) -> None:
-    """Runs ``step`` to completion. A cancellation that arrives meanwhile is raised afterwards."""
+    """Runs `step` to completion. A cancellation that arrives meanwhile is raised afterwards."""
     task = asyncio.ensure_future(step)
     try:
         await asyncio.shield(task)
@@ -395,11 +397,11 @@ async def _finish(step: Coroutine[Any, Any, None]) -> None:
 
 
 async def _keep(ctx: dict[str, Any], guard: AsyncGuard, first: str, retry_ttl: float) -> None:
-    ticket = await hand_on_async(guard, retry_ttl)
+    ticket = await detach_for_retry_async(guard, retry_ttl)
     if ticket is not None:
-        await ctx["redis"].set(_kept_under(ctx, first), ticket, ex=_KEPT_SECONDS)
+        await ctx["redis"].set(_retry_ticket_key(ctx, first), ticket, ex=_KEPT_SECONDS)
         with contextlib.suppress(RedisError):
-            await _note(ctx["redis"], ctx["job_id"], ticket)
+            await _store_ticket(ctx["redis"], ctx["job_id"], ticket)
 
 
 async def _result_of(ctx: dict[str, Any]) -> Any:
@@ -433,7 +435,7 @@ class _Run:
         """Whether the worker retries jobs."""
         return self._worker is None or self._worker.retry_jobs
 
-    def comes_again(self, error: BaseException) -> bool:
+    def will_retry(self, error: BaseException) -> bool:
         """Returns whether arq will retry the job, after a retry request or a worker shutdown."""
         if not self.retries or self._try >= self._tries_max:
             return False
@@ -445,7 +447,7 @@ class _Run:
 
 
 def _has_timed_out(task: asyncio.Task[Any], worker: Worker) -> bool:
-    """Returns True if `asyncio.wait_for`, which arq calls in ``task``, has cancelled the job.
+    """Returns True if `asyncio.wait_for`, which arq calls in `task`, has cancelled the job.
 
     A timeout and a shutdown raise the same error in the job. Clocks cannot distinguish them, because
     arq records a rounded wall-clock time while the timeout runs on the event loop's clock.

@@ -1,4 +1,4 @@
-"""Locked Celery tasks. See ``docs/celery.md`` and `quorlock.integrations`.
+"""Locked Celery tasks. See `docs/celery.md` and `quorlock.integrations`.
 
 Examples:
     >>> from celery import Celery
@@ -13,7 +13,7 @@ Examples:
 
     With these two options, Celery redelivers the task if its worker dies.
 
-    A task with a ``key`` acquires its lock whenever its body runs, for example after ``delay()``:
+    A task with a `key` acquires its lock whenever its body runs, for example after `delay()`:
 
     >>> @app.task(base=locked_task(client, key="report:{day}", when_held="skip"))
     ... def report(day: str) -> str:
@@ -44,7 +44,7 @@ from celery.backends.base import BaseKeyValueStoreBackend
 from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from quorlock._hearing import logger
+from quorlock._events import logger
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
 from quorlock.integrations._calls import (
@@ -70,20 +70,20 @@ from quorlock.integrations._jobs import (
     REQUEUES,
     Delivery,
     Expired,
+    JobRejected,
     Policy,
-    Refused,
     Unlocked,
     WhenHeld,
     abandon,
+    acquire_for_job,
+    adopt_ticket,
     check_client,
     check_key,
-    hand_on,
+    detach_for_retry,
     inspect_returned,
-    lock_now,
+    job_scope,
     lock_of,
     publish,
-    take,
-    under,
 )
 from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
 
@@ -101,9 +101,9 @@ __all__ = ["LockedTask", "locked_task", "purge_locked"]
 
 # The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
 # an hour, and RabbitMQ at most half an hour.
-_VISIBLE_SECONDS = 3600.0
+_VISIBILITY_SECONDS = 3600.0
 # With Redis, workers poll for such tasks. These are the defaults of the polling interval and throttle.
-_LOOK_SECONDS, _LOOK_EVERY = 10.0, 10.0
+_RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
 
 
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
@@ -124,8 +124,8 @@ _started: WeakSet[Any] = WeakSet()
 class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     """The base class of locked tasks. Create it with `locked_task`.
 
-    ``__call__`` acquires the lock, so the lock also covers the application's task class. If a subclass
-    skips that ``__call__``, ``run`` acquires the lock. The instance holds the wrapper of ``run``, which
+    `__call__` acquires the lock, so the lock also covers the application's task class. If a subclass
+    skips that `__call__`, `run` acquires the lock. The instance holds the wrapper of `run`, which
     a subclass cannot override.
     """
 
@@ -136,7 +136,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     quorlock_key: Any = None
 
     def __new__(cls, *_args: Any, **_kwargs: Any) -> LockedTask:
-        """Creates the task with the application's task class and a locked ``run``."""
+        """Creates the task with the application's task class and a locked `run`."""
         inherit_app_task_class(cls)
         task: LockedTask = super().__new__(cls)
         task.run = class_run(task)
@@ -156,7 +156,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             lock_of(cls.quorlock_client, cls.quorlock_key, without_wrappers(cls.__new__(cls).run))
 
     def _lock_for(self, args: Any, kwargs: Any) -> Lock | None:
-        """Returns the lock for these arguments, or ``None`` if the task has no key."""
+        """Returns the lock for these arguments, or `None` if the task has no key."""
         if self.quorlock_key is None:
             return None
         run = without_wrappers(self.run)
@@ -172,23 +172,23 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         ticket_ttl: Span | None = None,
         **options: Any,
     ) -> AsyncResult | None:
-        """Acquires the lock ``key`` and sends the task with its ticket.
+        """Acquires the lock `key` and sends the task with its ticket.
 
         Args:
-            key: The resource to lock. If `locked_task` has a ``key``, this must equal that key for the
+            key: The resource to lock. If `locked_task` has a `key`, this must equal that key for the
                 given arguments.
             args: The task's positional arguments.
             kwargs: The task's keyword arguments.
             ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: the
-                client's ``ttl``. The task's delay is added, up to 24 h in total, and ``expires`` limits
+                client's `ttl`. The task's delay is added, up to 24 h in total, and `expires` limits
                 it.
-            **options: Passed to ``apply_async``.
+            **options: Passed to `apply_async`.
 
         Returns:
-            The task's result, or ``None`` if the lock is held.
+            The task's result, or `None` if the lock is held.
 
         Raises:
-            InvalidArgumentError: ``key`` differs from the task's declared key.
+            InvalidArgumentError: `key` differs from the task's declared key.
         """
         if (lock := self._lock_for(args or (), kwargs or {})) is not None:
             check_key(key, lock)
@@ -196,7 +196,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         def send(ticket: str) -> AsyncResult:
             headers = {**(options.pop("headers", None) or {}), FIELD: ticket}
             sent: AsyncResult = self.apply_async(args, kwargs, headers=headers, **options)
-            self._note(sent, ticket)
+            self._store_ticket(sent, ticket)
             return sent
 
         delay, expires = self._delay_of(options), self._expires_after(options)
@@ -213,7 +213,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 works if the result backend is a key-value store, such as Redis.
 
         Returns:
-            ``True`` if the lock was released. ``False`` if the task is running or complete, or its
+            `True` if the lock was released. `False` if the task is running or complete, or its
             ticket has expired.
 
         Raises:
@@ -225,7 +225,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         else:
             task_id: Any = getattr(task, "id", task)
             # After a retry, the result backend has a newer ticket than the result object.
-            ticket = self._noted(task_id) or getattr(task, FIELD, None)
+            ticket = self._stored_ticket(task_id) or getattr(task, FIELD, None)
         if ticket is None:
             raise invalid(
                 "task",
@@ -234,7 +234,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             )
         return abandon(self.quorlock_client, ticket)
 
-    def _note(self, sent: Any, ticket: str) -> None:
+    def _store_ticket(self, sent: Any, ticket: str) -> None:
         """Stores the ticket for `give_back`, on the result object and in the result backend."""
         # The task is sent, so an error here must not be reported as a failure to send.
         with contextlib.suppress(Exception):
@@ -242,7 +242,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             if isinstance(self.backend, BaseKeyValueStoreBackend):
                 self.backend.set(self.backend.get_key_for_task(sent.id, f"-{FIELD}"), ticket)
 
-    def _noted(self, task_id: str) -> str | None:
+    def _stored_ticket(self, task_id: str) -> str | None:
         if not isinstance(self.backend, BaseKeyValueStoreBackend):
             return None
         ticket = self.backend.get(self.backend.get_key_for_task(task_id, f"-{FIELD}"))
@@ -270,13 +270,15 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return float((at - self.app.now()).total_seconds())
 
     def _delivery(self, request: Any) -> Delivery:
-        """Returns the broker's redelivery time and the time limit of ``request``."""
+        """Returns the broker's redelivery time and the time limit of `request`."""
         options = self.app.conf.broker_transport_options or {}
-        poll_delay = float(options.get("unacked_restore_interval") or _LOOK_SECONDS)
-        poll_delay *= float(options.get("unacked_restore_throttle") or _LOOK_EVERY)
-        visibility_timeout = float(options.get("visibility_timeout") or _VISIBLE_SECONDS)
+        poll_delay = float(options.get("unacked_restore_interval") or _RESTORE_INTERVAL_SECONDS)
+        poll_delay *= float(options.get("unacked_restore_throttle") or _RESTORE_THROTTLE)
+        visibility_timeout = float(options.get("visibility_timeout") or _VISIBILITY_SECONDS)
         hard, soft = request.timelimit or (None, None)
-        return Delivery(visibility_timeout + poll_delay, hard or self.time_limit or soft or self.soft_time_limit)
+        return Delivery(
+            visibility_timeout + poll_delay, hard or self.time_limit or soft or self.soft_time_limit
+        )
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Sends the task. An eager task fails in the same cases as a task in a worker."""
@@ -285,16 +287,16 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return super().apply_async(*args, **options)
 
     def apply(self, *args: Any, lock_key: str | None = None, **options: Any) -> Any:
-        """Runs the task in this process, like Celery's ``apply``.
+        """Runs the task in this process, like Celery's `apply`.
 
         Args:
-            *args: Passed to Celery's ``apply``.
+            *args: Passed to Celery's `apply`.
             lock_key: The resource to lock, for a task that is normally sent with `lock_and_apply`.
-            **options: Passed to Celery's ``apply``.
+            **options: Passed to Celery's `apply`.
 
         Raises:
-            InvalidArgumentError: ``lock_key`` is given, but the task has its own key.
-            LockTimeoutError: ``lock_key`` was held for longer than the client's ``wait``.
+            InvalidArgumentError: `lock_key` is given, but the task has its own key.
+            LockTimeoutError: `lock_key` was held for longer than the client's `wait`.
         """
         if lock_key is None:
             return super().apply(*args, **options)
@@ -306,7 +308,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         try:
             return super().apply(*args, **options)
         except BaseException:
-            _leave_out(self, ticket)
+            _release_unrun(self, ticket)
             raise
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -323,7 +325,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return self._invoke(call, args, kwargs, is_run=False)
 
     def _run_locked(self, run: Callable[..., Any], args: Any, kwargs: Any) -> Any:
-        """Calls ``run``, and acquires the lock unless an outer layer of this call holds it."""
+        """Calls `run`, and acquires the lock unless an outer layer of this call holds it."""
         outer = current_call(self)
         if outer is None or not outer.continues_with(args, kwargs):
             return self._invoke(run, args, kwargs, is_run=True)
@@ -340,7 +342,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return request not in _started or self.quorlock_key is None
 
     def _invoke(self, body: Callable[..., Any], args: Any, kwargs: Any, *, is_run: bool) -> Any:
-        """Acquires the lock for one call of the task, and runs ``body``."""
+        """Acquires the lock for one call of the task, and runs `body`."""
         request, outer, is_message = self.request, current_call(self), self._is_message()
         lock = self._lock_for(args, kwargs)
         guard = None
@@ -362,7 +364,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if guard is None:
             with calling(self, call), explain_missing_guard(_TEST_ADVICE):
                 return body(*args, **kwargs)
-        with guard, under(guard), calling(self, call):
+        with guard, job_scope(guard), calling(self, call):
             result = body(*args, **kwargs)
             if not is_message and (outer is not None or batch_request(self) is None):
                 return for_caller(result, guard, self.quorlock_policy)
@@ -370,39 +372,39 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             return result
 
     def _check_unlocked(self, is_message: bool) -> None:
-        """Applies ``unlocked`` if Celery runs a task that has neither a ticket nor a key."""
+        """Applies `unlocked` if Celery runs a task that has neither a ticket nor a key."""
         request = self.request
         if is_message:
             # `apply()` counts as a direct call.
             if not request.is_eager or _SENT in (request.headers or {}):
-                self.quorlock_policy.without_lock(
+                self.quorlock_policy.check_unlocked(
                     "this task has no lock: publish it with lock_and_apply(), not delay(), "
                     "or give locked_task() a key"
                 )
         elif current_call(self) is None and (batch_request(self) or is_error_callback(self)):
-            self.quorlock_policy.without_lock(
+            self.quorlock_policy.check_unlocked(
                 "this task has no lock: chunks(), map(), starmap() and link_error cannot carry a "
                 "ticket. Give locked_task() a key"
             )
 
     def _acquire_for_call(self, lock: Lock) -> Guard | None:
-        """Returns the guard for a call that has no message, or ``None`` to skip the call."""
+        """Returns the guard for a call that has no message, or `None` to skip the call."""
         batch = batch_request(self) if current_call(self) is None else None
         if batch is None or batch.is_eager:
             return acquire_for_call(lock, self.quorlock_policy, self._delivery(self.request))
         # Requeueing a batch would repeat its completed items, so the item retries in the worker.
-        policy = self.quorlock_policy.delivered(_is_redelivered(batch))
+        policy = self.quorlock_policy.with_redelivery(_is_redelivered(batch))
         attempts = itertools.count()
         while True:
             try:
-                return lock_now(lock, policy, self._delivery(batch))
-            except Refused as refused:
-                if not refused.again:
+                return acquire_for_job(lock, policy, self._delivery(batch))
+            except JobRejected as rejection:
+                if not rejection.requeue:
                     return None
             time.sleep(requeue_delay(self.quorlock_busy_delay, next(attempts)))
 
     def _acquire_for_message(self, lock: Lock | None) -> Guard | None:
-        """Returns the guard for the current request, or ``None`` to skip the task.
+        """Returns the guard for the current request, or `None` to skip the task.
 
         Raises:
             Ignore: The task was requeued, or another delivery provides its result.
@@ -412,24 +414,24 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         requeues = requeue_count(_header(request, REQUEUES))
         # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
         was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
-        policy = self.quorlock_policy.after(request.retries)
+        policy = self.quorlock_policy.after_attempts(request.retries)
         if request.is_eager:
-            policy = policy.in_place()
+            policy = policy.without_queue()
         else:
-            policy = policy.delivered(_is_redelivered(request) or bool(was_resent))
+            policy = policy.with_redelivery(_is_redelivered(request) or bool(was_resent))
         while True:
             try:
                 if ticket is not None:
-                    guard = take(client, ticket, policy, delivery, lock)
+                    guard = adopt_ticket(client, ticket, policy, delivery, lock)
                     if lock is None or covers(guard, lock):
                         return guard
                     # The ticket was issued for other arguments.
                     guard.abandon()
                     ticket = None
                 assert lock is not None
-                return lock_now(lock, policy, delivery)
-            except Refused as refused:
-                if not refused.again:
+                return acquire_for_job(lock, policy, delivery)
+            except JobRejected as rejection:
+                if not rejection.requeue:
                     if ticket is None and not _is_redelivered(request):
                         return None
                     raise Ignore from None
@@ -455,7 +457,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def retry(self, *args: Any, **options: Any) -> Any:
         """Retries the task, and keeps the lock for the next attempt.
 
-        If new ``args`` or ``kwargs`` change the task's key, the next attempt acquires its own lock.
+        If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
         """
         call, request = current_call(self), self.request
         guard = None if call is None else call.message_guard
@@ -468,16 +470,16 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if self._keeps_key(guard, given.get("args"), given.get("kwargs")):
             has_delay = given.get("eta") or given.get("countdown") is not None
             delay = max(0.0, self._delay_of(given)) if has_delay else self.default_retry_delay
-            ticket = hand_on(guard, delay + self.quorlock_busy_delay)
+            ticket = detach_for_retry(guard, delay + self.quorlock_busy_delay)
             if ticket is None:
                 ticket = _ticket_of(request)
             else:
-                self._note(request, ticket)
+                self._store_ticket(request, ticket)
         changes = {**(options.get("headers") or {}), FIELD: ticket, REQUEUES: None}
         return super().retry(*args, **{**options, "headers": _headers(request, changes)})
 
     def _keeps_key(self, guard: Guard, args: Any, kwargs: Any) -> bool:
-        """Returns True if ``guard`` covers a retry with these arguments."""
+        """Returns True if `guard` covers a retry with these arguments."""
         if args is None and kwargs is None:
             return True
         request = self.request
@@ -502,25 +504,25 @@ def locked_task(
     busy_delay: float = BACKOFF,
     inspect_result: bool = True,
 ) -> type[LockedTask]:
-    """Returns a ``base`` for tasks that lock with ``client``. Tasks keep the application's task class.
+    """Returns a `base` for tasks that lock with `client`. Tasks keep the application's task class.
 
     Args:
         client: Acquires and adopts the locks.
         key: The lock that the task acquires whenever its body runs without a ticket: a template over
             its arguments, a lock or a callable, as for `Client.locked`.
-        when_held: What a task does if its lock is held. ``"retry"`` (default) requeues the task,
-            ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's ``wait``, and
-            ``"fail"`` fails it. A direct call cannot be requeued, so it waits instead.
-        busy: Deprecated alias of ``when_held``.
-        expired: What a task does if its ticket expired in the queue. ``"relock"`` acquires the lock
-            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the task.
-        unlocked: What a task does if it was published without a ticket. ``"lock"`` acquires ``key``,
-            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
-            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        when_held: What a task does if its lock is held. `"retry"` (default) requeues the task,
+            `"skip"` drops it, `"wait"` waits in the worker for up to the client's `wait`, and
+            `"fail"` fails it. A direct call cannot be requeued, so it waits instead.
+        busy: Deprecated alias of `when_held`.
+        expired: What a task does if its ticket expired in the queue. `"relock"` acquires the lock
+            again, `"fail"` raises `NotHeldError`, and `"skip"` drops the task.
+        unlocked: What a task does if it was published without a ticket. `"lock"` acquires `key`,
+            `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
+            with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds for requeued tasks. By default, the delay has jitter and
             grows from 0.2 s to 5 s.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See ``docs/return-values.md``.
+            lock until it finishes. See `docs/return-values.md`.
     """
     check_client(client, Client)
     settings = {
@@ -535,7 +537,7 @@ def locked_task(
 
 
 def purge_locked(app: Celery, *queues: str) -> int:
-    """Empties queues like ``app.control.purge()``, and releases the locks of their tasks.
+    """Empties queues like `app.control.purge()`, and releases the locks of their tasks.
 
     Args:
         app: The application that defines the tasks. Each task's own client releases its lock.
@@ -550,7 +552,7 @@ def purge_locked(app: Celery, *queues: str) -> int:
             queue = app.amqp.queues[name](connection.default_channel)
             queue.declare()
             while (message := queue.get()) is not None:
-                _leave_out(app.tasks.get(message.headers.get("task")), message.headers.get(FIELD))
+                _release_unrun(app.tasks.get(message.headers.get("task")), message.headers.get(FIELD))
                 message.ack()
                 count += 1
     return count
@@ -558,21 +560,21 @@ def purge_locked(app: Celery, *queues: str) -> int:
 
 def _revoked(sender: Any = None, request: Any = None, **_: object) -> None:
     """Releases the lock of a revoked or expired task that a worker has discarded."""
-    _leave_out(sender, _ticket_of(request))
+    _release_unrun(sender, _ticket_of(request))
 
 
 def _failed(sender: Any = None, **_: object) -> None:
-    """Releases the lock of a task that failed before it adopted its ticket, as in ``before_start``."""
+    """Releases the lock of a task that failed before it adopted its ticket, as in `before_start`."""
     if isinstance(sender, LockedTask) and sender.request not in _started:
-        _leave_out(sender, _ticket_of(sender.request))
+        _release_unrun(sender, _ticket_of(sender.request))
 
 
 signals.task_revoked.connect(_revoked)
 signals.task_failure.connect(_failed)
 
 
-def _leave_out(task: Any, ticket: str | None) -> None:
-    """Releases the lock of a task that will not run. After an error, the ticket is left to expire."""
+def _release_unrun(task: Any, ticket: str | None) -> None:
+    """Releases the lock of a task that will not run. On an error, lets the ticket expire."""
     if isinstance(task, LockedTask) and ticket is not None:
         with contextlib.suppress(QuorlockError):
             abandon(task.quorlock_client, ticket)
@@ -584,12 +586,12 @@ def _ticket_of(request: Any) -> str | None:
 
 
 def _header(request: Any, name: str) -> Any:
-    """Returns a custom header, which Celery stores in ``headers`` or as an attribute."""
+    """Returns a custom header, which Celery stores in `headers` or as an attribute."""
     return (request.headers or {}).get(name) or request.get(name)
 
 
 def _headers(request: Any, changes: dict[str, Any]) -> dict[str, Any]:
-    """Returns the headers for resending ``request``. ``None`` removes a Quorlock header."""
+    """Returns the headers for resending `request`. `None` removes a Quorlock header."""
     headers = {**(request.as_execution_options().get("headers") or {}), **changes}
     return {
         name: value

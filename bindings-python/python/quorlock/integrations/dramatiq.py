@@ -14,10 +14,10 @@ Examples:
     ...     Guard.current().check()
     >>> sent = send_locked(client, "invoice:42", charge.message(42))  # None if the lock is held
 
-    The middleware applies to all actors of the broker. ``unlocked="fail"`` makes this actor require a
-    lock, so ``charge.send(42)`` raises `NotLockedError`. By default, that message would run unlocked.
+    The middleware applies to all actors of the broker. `unlocked="fail"` makes this actor require a
+    lock, so `charge.send(42)` raises `NotLockedError`. By default, that message would run unlocked.
 
-    An actor with a ``lock_key`` acquires its lock when it runs, also after a plain ``send()``:
+    An actor with a `lock_key` acquires its lock when it runs, also after a plain `send()`:
 
     >>> @dramatiq.actor(lock_key="report:{day}", when_held="skip")
     ... def report(day: str) -> str:
@@ -49,8 +49,8 @@ from dramatiq.middleware import (
     TimeLimit,
 )
 
-from quorlock import _work
-from quorlock._hearing import logger
+from quorlock import _scopes
+from quorlock._events import logger
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
@@ -62,18 +62,18 @@ from quorlock.integrations._jobs import (
     TRIED,
     Delivery,
     Expired,
+    JobRejected,
     Policy,
-    Refused,
     WhenHeld,
     abandon,
+    acquire_for_job,
+    adopt_ticket,
     check_client,
     check_key,
-    hand_on,
+    detach_for_retry,
     inspect_returned,
-    lock_now,
     lock_of,
     publish,
-    take,
 )
 from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
 
@@ -92,16 +92,16 @@ __all__ = ["NotLockedError", "QuorlockMiddleware", "flush_locked", "give_back", 
 _brokers: WeakSet[Broker] = WeakSet()
 
 # The message option that marks a message as skipped by this middleware, and not by another one.
-_LEFT_OUT = f"{FIELD}_left_out"
+_SKIPPED = f"{FIELD}_left_out"
 
 # The attribute of an actor's wrapper that holds the original function.
 _BODY = "quorlock_body"
 
 # RabbitMQ redelivers a message that a worker has not acknowledged within this time.
-_SILENT_SECONDS = 1800.0
+_ACK_TIMEOUT_SECONDS = 1800.0
 # With Redis, each poll requeues dead workers' messages with a probability of `maintenance_chance` in a
 # million. After seven times the expected number of polls, that has almost certainly happened.
-_LOOKS, _LOOKS_SCALE = 7, 1_000_000
+_POLL_FACTOR, _CHANCE_SCALE = 7, 1_000_000
 
 
 def send_locked(
@@ -113,24 +113,24 @@ def send_locked(
     delay: int | None = None,
     broker: Broker | None = None,
 ) -> Message[Any] | None:
-    """Acquires the lock ``key`` and sends ``message`` with its ticket.
+    """Acquires the lock `key` and sends `message` with its ticket.
 
     Args:
         client: Acquires the lock.
-        key: The resource to lock. If the actor has a ``lock_key``, this must equal that key for the
+        key: The resource to lock. If the actor has a `lock_key`, this must equal that key for the
             message's arguments.
-        message: The result of ``actor.message(...)``.
+        message: The result of `actor.message(...)`.
         ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: the
-            client's ``ttl``. ``delay`` is added, up to 24 h in total, and ``max_age`` limits it.
-        delay: Milliseconds before the message may run, as for ``broker.enqueue``.
+            client's `ttl`. `delay` is added, up to 24 h in total, and `max_age` limits it.
+        delay: Milliseconds before the message may run, as for `broker.enqueue`.
         broker: The broker to send to. Default: the actor's broker, or else Dramatiq's global broker.
 
     Returns:
-        The enqueued message, or ``None`` if the lock is held.
+        The enqueued message, or `None` if the lock is held.
 
     Raises:
         InvalidArgumentError: The broker has no `QuorlockMiddleware`, several brokers have an actor of
-            this name, or ``key`` differs from the actor's ``lock_key``.
+            this name, or `key` differs from the actor's `lock_key`.
     """
     target = broker or _broker_of(message)
     if not _has(target, QuorlockMiddleware):
@@ -141,8 +141,8 @@ def send_locked(
         )
     actor = target.actors.get(message.actor_name)
     if actor is not None and actor.options.get("lock_key") is not None:
-        own = lock_of(client, actor.options["lock_key"], _body(actor))
-        check_key(key, own(message.args, message.kwargs))
+        declared_lock = lock_of(client, actor.options["lock_key"], _body(actor))
+        check_key(key, declared_lock(message.args, message.kwargs))
 
     def send(ticket: str) -> Message[Any]:
         return target.enqueue(message.copy(options={FIELD: ticket}), delay=delay)
@@ -160,7 +160,7 @@ def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> b
         message: The result of `send_locked`, or the encoded message from the queue.
 
     Returns:
-        ``True`` if the lock was released. ``False`` if the message is running or complete, or its
+        `True` if the lock was released. `False` if the message is running or complete, or its
         ticket has expired.
 
     Raises:
@@ -175,7 +175,7 @@ def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> b
 
 
 def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
-    """Empties a queue like ``broker.flush()``, and releases the locks of its messages.
+    """Empties a queue like `broker.flush()`, and releases the locks of its messages.
 
     Returns:
         The number of messages that were removed.
@@ -185,7 +185,7 @@ def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
         consumer = broker.consume(name, timeout=100)
         try:
             while (message := next(consumer)) is not None:
-                _leave_out(client, message)
+                _release_unrun(client, message)
                 consumer.ack(message)
                 count += 1
         finally:
@@ -205,9 +205,9 @@ class _WrongOptionError(InvalidArgumentError, MiddlewareError):
 
 
 class QuorlockMiddleware(Middleware):
-    """Runs each message under its lock, if it has a ticket or its actor has a ``lock_key``.
+    """Runs each message under its lock, if it has a ticket or its actor has a `lock_key`.
 
-    Add it after ``Retries``: ``broker.add_middleware(QuorlockMiddleware(client), after=Retries)``.
+    Add it after `Retries`: `broker.add_middleware(QuorlockMiddleware(client), after=Retries)`.
     """
 
     def __init__(
@@ -225,12 +225,12 @@ class QuorlockMiddleware(Middleware):
 
         Args:
             client: Acquires and adopts the locks.
-            when_held: What a message does if its lock is held. ``"retry"`` (default) requeues the
-                message, ``"skip"`` drops it, ``"wait"`` waits in the worker for up to the client's
-                ``wait``, and ``"fail"`` fails it. An actor can override this option.
-            busy: Deprecated alias of ``when_held``.
-            expired: What a message does if its ticket expired in the queue. ``"relock"`` acquires the
-                lock again, ``"fail"`` fails the message, and ``"skip"`` drops it.
+            when_held: What a message does if its lock is held. `"retry"` (default) requeues the
+                message, `"skip"` drops it, `"wait"` waits in the worker for up to the client's
+                `wait`, and `"fail"` fails it. An actor can override this option.
+            busy: Deprecated alias of `when_held`.
+            expired: What a message does if its ticket expired in the queue. `"relock"` acquires the
+                lock again, `"fail"` fails the message, and `"skip"` drops it.
             busy_delay: A fixed delay in seconds for requeued messages. By default, the delay has
                 jitter and grows from 0.2 s to 5 s.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
@@ -248,14 +248,14 @@ class QuorlockMiddleware(Middleware):
 
     @property
     def actor_options(self) -> set[str]:
-        """The options that this middleware adds to ``@dramatiq.actor``.
+        """The options that this middleware adds to `@dramatiq.actor`.
 
-        * ``lock_key``: the lock that a message without a ticket acquires. It is a template over the
+        * `lock_key`: the lock that a message without a ticket acquires. It is a template over the
           actor's arguments, a lock or a callable, as for `Client.locked`.
-        * ``unlocked``: what happens to a message without a ticket. ``"lock"`` acquires ``lock_key``,
-          ``"fail"`` raises `NotLockedError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
-          with a ``lock_key``, otherwise ``"run"``.
-        * ``when_held`` and ``inspect_result``: override the middleware's options.
+        * `unlocked`: what happens to a message without a ticket. `"lock"` acquires `lock_key`,
+          `"fail"` raises `NotLockedError`, and `"run"` runs it without a lock. Default: `"lock"`
+          with a `lock_key`, otherwise `"run"`.
+        * `when_held` and `inspect_result`: override the middleware's options.
         """
         return {"unlocked", "lock_key", "when_held", "inspect_result"}
 
@@ -283,7 +283,7 @@ class QuorlockMiddleware(Middleware):
 
         @functools.wraps(body)
         def locked_body(*args: Any, **kwargs: Any) -> Any:
-            lock, guard = lock_for(args, kwargs), _work.current()
+            lock, guard = lock_for(args, kwargs), _scopes.current()
             is_message = any(guard is running for running, _ in list(self._running.values()))
             if is_message and covers(guard, lock):
                 return body(*args, **kwargs)
@@ -298,7 +298,7 @@ class QuorlockMiddleware(Middleware):
             actor.fn = locked_body
 
     def before_enqueue(self, broker: Broker, message: Message[Any], delay: int | None) -> None:
-        """Rejects a message without a ticket if its actor has ``unlocked="fail"``."""
+        """Rejects a message without a ticket if its actor has `unlocked="fail"`."""
         if FIELD not in message.options:
             _check_unlocked(broker, message.actor_name)
 
@@ -311,17 +311,17 @@ class QuorlockMiddleware(Middleware):
             return
         while True:
             try:
-                guard = self._take(broker, message, actor)
+                guard = self._acquire(broker, message, actor)
                 break
-            except Refused as refused:
-                if refused.again:
+            except JobRejected as rejection:
+                if rejection.requeue:
                     requeues = requeue_count(message.options.get(REQUEUES))
                     message.options[REQUEUES] = requeues + 1
                     delay = requeue_delay(self._busy_delay, requeues)
                     if not self._requeue(broker, message, delay):
                         time.sleep(delay)
                         continue
-                message.options[_LEFT_OUT] = True
+                message.options[_SKIPPED] = True
                 # Otherwise `Results` would overwrite the result of another delivery with `None`.
                 message.options["store_results"] = False
                 raise SkipMessage from None
@@ -329,7 +329,7 @@ class QuorlockMiddleware(Middleware):
                 # Dramatiq logs any other exception from this hook and runs the message anyway.
                 raise NotLockedError(str(error)) from error
         message.options.pop(REQUEUES, None)
-        self._running[get_ident(), message.message_id] = (guard, _work.begin(guard))
+        self._running[get_ident(), message.message_id] = (guard, _scopes.begin(guard))
 
     def _policy_of(self, actor: Actor[..., Any] | None) -> Policy:
         """Returns the middleware's policy, overridden by the actor's options."""
@@ -340,20 +340,20 @@ class QuorlockMiddleware(Middleware):
         inspect_result = actor.options.get("inspect_result", self._policy.inspect_result)
         return Policy.of(when_held, None, self._policy.expired, unlocked, key, inspect_result)
 
-    def _take(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
+    def _acquire(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
         # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
         # heartbeat timeout, when the dead worker's lease has normally expired.
-        came_before = getattr(message, "redelivered", False) or REQUEUES in message.options
-        policy = self._policy_of(actor).delivered(came_before)
+        is_redelivery = getattr(message, "redelivered", False) or REQUEUES in message.options
+        policy = self._policy_of(actor).with_redelivery(is_redelivery)
         delivery = Delivery(_redelivery(broker), _limit_of(broker, message))
         if FIELD not in message.options and actor is not None:
             lock = lock_of(self._client, actor.options["lock_key"], _body(actor))
-            return lock_now(lock(message.args, message.kwargs), policy, delivery)
-        policy = policy.after(message.options.get(TRIED, 0))
-        return take(self._client, message.options[FIELD], policy, delivery)
+            return acquire_for_job(lock(message.args, message.kwargs), policy, delivery)
+        policy = policy.after_attempts(message.options.get(TRIED, 0))
+        return adopt_ticket(self._client, message.options[FIELD], policy, delivery)
 
     def _requeue(self, broker: Broker, message: MessageProxy, delay: float) -> bool:
-        """Resends the message after ``delay`` seconds. Returns False if the broker fails."""
+        """Resends the message after `delay` seconds. Returns False if the broker fails."""
         try:
             broker.enqueue(message.copy(), delay=int(delay * 1000))
         except Exception as error:
@@ -371,7 +371,7 @@ class QuorlockMiddleware(Middleware):
         exception: BaseException | None = None,
     ) -> None:
         """Releases the lock, or keeps it for the next attempt if the message failed."""
-        guard = self._ended(message)
+        guard = self._end_scope(message)
         if guard is None:
             return
         if exception is None:
@@ -382,7 +382,7 @@ class QuorlockMiddleware(Middleware):
         elif FIELD in message.options and _has(broker, Retries):
             # `Retries` decides after this hook. If it does not retry, `after_nack` releases the lock.
             message.options[TRIED] = True
-            ticket = hand_on(guard, self._retry_seconds)
+            ticket = detach_for_retry(guard, self._retry_seconds)
             if ticket is not None:
                 message.options[FIELD] = ticket
         else:
@@ -405,26 +405,26 @@ class QuorlockMiddleware(Middleware):
 
     def after_skip_message(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that another middleware has skipped."""
-        guard = self._ended(message)
+        guard = self._end_scope(message)
         if guard is not None:
             guard.abandon()
-        elif _LEFT_OUT not in message.options:
-            _leave_out(self._client, message)
+        elif _SKIPPED not in message.options:
+            _release_unrun(self._client, message)
 
-    def _ended(self, message: MessageProxy) -> Guard | None:
+    def _end_scope(self, message: MessageProxy) -> Guard | None:
         """Ends the message's scope on this thread. Returns its guard, if it had one."""
-        guard, begun = self._running.pop((get_ident(), message.message_id), (None, None))
-        if begun is not None:
-            _work.end(begun)
+        guard, scope_token = self._running.pop((get_ident(), message.message_id), (None, None))
+        if scope_token is not None:
+            _scopes.end(scope_token)
         return guard
 
     def after_nack(self, broker: Broker, message: MessageProxy) -> None:
         """Releases the lock of a message that has failed permanently."""
-        _leave_out(self._client, message)
+        _release_unrun(self._client, message)
 
 
-def _leave_out(client: Client, message: MessageProxy) -> None:
-    """Releases the lock of a message that will not run. After an error, the ticket is left to expire."""
+def _release_unrun(client: Client, message: MessageProxy) -> None:
+    """Releases the lock of a message that will not run. On an error, lets the ticket expire."""
     ticket = message.options.get(FIELD)
     if ticket is not None:
         try:
@@ -434,7 +434,7 @@ def _leave_out(client: Client, message: MessageProxy) -> None:
 
 
 def _body(actor: Actor[..., Any]) -> Any:
-    """Returns the user's function of an actor. For a class-based actor, this is ``perform``."""
+    """Returns the user's function of an actor. For a class-based actor, this is `perform`."""
     function = actor.fn.perform if isinstance(actor.fn, GenericActor) else actor.fn
     original = getattr(function, _BODY, None)
     # A decorator on top of the wrapper copies the attribute, and must not be skipped.
@@ -491,9 +491,9 @@ def _redelivery(broker: Any) -> float:
     """Returns the seconds within which the broker redelivers the message of a dead worker."""
     chance = getattr(broker, "maintenance_chance", None)
     if not chance:
-        return _SILENT_SECONDS
+        return _ACK_TIMEOUT_SECONDS
     # A worker polls each of its queues at least once per second.
-    return float(broker.heartbeat_timeout / 1000 + _LOOKS * _LOOKS_SCALE / chance)
+    return float(broker.heartbeat_timeout / 1000 + _POLL_FACTOR * _CHANCE_SCALE / chance)
 
 
 def _has(broker: Broker, kind: type[Middleware]) -> bool:

@@ -8,10 +8,10 @@ Examples:
     ... def charge(invoice: int) -> None:
     ...     Guard.current().check()
 
-    Publish the job with ``enqueue_locked(queue, client, "invoice:42", charge, 42)``. The call returns
-    ``None`` if the lock is held.
+    Publish the job with `enqueue_locked(queue, client, "invoice:42", charge, 42)`. The call returns
+    `None` if the lock is held.
 
-    A job with a ``key`` acquires its lock when it runs, also after a plain ``queue.enqueue()``:
+    A job with a `key` acquires its lock when it runs, also after a plain `queue.enqueue()`:
 
     >>> @locked_job(client, key="report:{day}", when_held="skip")
     ... def report(day: str) -> str:
@@ -37,7 +37,7 @@ from rq.job import Job, JobStatus
 from rq.scheduler import RQScheduler
 from rq.utils import parse_timeout
 
-from quorlock._hearing import logger
+from quorlock._events import logger
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
 from quorlock.errors import InvalidArgumentError, invalid
@@ -54,22 +54,22 @@ from quorlock.integrations._jobs import (
     TRIED,
     Delivery,
     Expired,
+    JobRejected,
     Policy,
-    Refused,
     Unlocked,
     WhenHeld,
     abandon,
+    acquire_for_job,
+    adopt_ticket,
     check_client,
     check_key,
     check_ticket,
-    hand_on,
+    detach_for_retry,
     inspect_returned,
-    is_under,
-    lock_now,
+    is_current_job,
+    job_scope,
     lock_of,
     publish,
-    take,
-    under,
 )
 from quorlock.integrations._requeue import (
     BACKOFF_WHOLE_SECONDS,
@@ -98,7 +98,7 @@ R = TypeVar("R")
 _LOCKED = "quorlock_locked"
 
 # The attribute of a decorated function that maps arguments to its lock, or `None` without a key.
-_OWN = "quorlock_own"
+_LOCK_FOR = "quorlock_own"
 
 # The `meta` field that saves a job's retry count while the job is requeued for its lock.
 _TRIES = f"{FIELD}_tries"
@@ -131,33 +131,33 @@ def enqueue_locked(
     kwargs: dict[str, Any] | None = None,
     **options: Any,
 ) -> Job | None:
-    """Acquires the lock ``key`` and enqueues a job that carries its ticket.
+    """Acquires the lock `key` and enqueues a job that carries its ticket.
 
     If the lock belongs to a job that was cancelled or deleted, the new job takes it over.
 
     Args:
         queue: The queue for the job.
         client: Acquires the lock.
-        key: The resource to lock. If `locked_job` has a ``key``, this must equal that key for the given
+        key: The resource to lock. If `locked_job` has a `key`, this must equal that key for the given
             arguments.
         function: A function that is decorated with `locked_job`.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
-            in seconds. Default: the client's ``ttl``. The job's own ``ttl`` limits it.
+            in seconds. Default: the client's `ttl`. The job's own `ttl` limits it.
         kwargs: Passed to the function.
-        **options: Passed to ``queue.enqueue``.
+        **options: Passed to `queue.enqueue`.
 
     Returns:
-        The job, or ``None`` if the lock is held.
+        The job, or `None` if the lock is held.
 
     Raises:
-        InvalidArgumentError: The function is not decorated, or ``key`` differs from its declared key.
+        InvalidArgumentError: The function is not decorated, or `key` differs from its declared key.
     """
     if callable(function) and not hasattr(function, _LOCKED):
         raise invalid("function", "is not decorated with locked_job, so no worker would adopt its lock")
-    if (own := getattr(function, _OWN, None)) is not None:
+    if (declared_lock := getattr(function, _LOCK_FOR, None)) is not None:
         owner = (function.__self__,) if inspect.ismethod(function) else ()
-        check_key(key, own((*owner, *args), kwargs or {}))
+        check_key(key, declared_lock((*owner, *args), kwargs or {}))
     meta = options.pop("meta", None) or {}
     expires = parse_timeout(options.get("ttl"))
 
@@ -167,14 +167,14 @@ def enqueue_locked(
         )
         # The job is enqueued, so an error here must not be reported as a failure to enqueue.
         with contextlib.suppress(Exception):
-            _note(options.get("pipeline") or queue.connection, job.id, ticket)
+            _store_ticket(options.get("pipeline") or queue.connection, job.id, ticket)
         return job
 
     def enqueue() -> Job | None:
         return publish(client, key, ticket_ttl, send, expires=expires)
 
     job = enqueue()
-    if job is None and _is_left(queue, client, key):
+    if job is None and _release_orphan(queue, client, key):
         job = enqueue()
     return job
 
@@ -190,36 +190,36 @@ def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
         job: The job or its ID. The job may already be deleted.
 
     Returns:
-        ``True`` if the lock was released. ``False`` if the job is running or complete, or its ticket
+        `True` if the lock was released. `False` if the job is running or complete, or its ticket
         has expired.
 
     Raises:
         QuorumUnavailableError: Too few nodes responded.
     """
     job_id = job if isinstance(job, str) else job.id
-    noted: Any = queue.connection.get(_noted_under(job_id))
-    return noted is not None and abandon(client, noted.decode())
+    stored: Any = queue.connection.get(_ticket_key(job_id))
+    return stored is not None and abandon(client, stored.decode())
 
 
-def _note(connection: Redis, job_id: str, text: str) -> None:
+def _store_ticket(connection: Redis, job_id: str, text: str) -> None:
     """Stores the ticket and the lock's job ID in separate keys, which survive the job's deletion."""
     ticket = Ticket.decode(text)
-    lives_ms = int(ticket.ttl * 1000) + 1
-    connection.set(_noted_under(job_id), text, px=lives_ms)
-    connection.set(_holder_of(ticket.resource), job_id, px=lives_ms)
+    ttl_ms = int(ticket.ttl * 1000) + 1
+    connection.set(_ticket_key(job_id), text, px=ttl_ms)
+    connection.set(_holder_key(ticket.resource), job_id, px=ttl_ms)
 
 
-def _noted_under(job_id: str) -> str:
+def _ticket_key(job_id: str) -> str:
     return f"rq:{FIELD}:{job_id}"
 
 
-def _holder_of(resource: str) -> str:
+def _holder_key(resource: str) -> str:
     return f"rq:{FIELD}_holder:{resource}"
 
 
-def _is_left(queue: Queue, client: Client, key: str) -> bool:
-    """Releases the lock ``key`` if its job will never run. Returns whether it was released."""
-    holder: Any = queue.connection.get(_holder_of(key))
+def _release_orphan(queue: Queue, client: Client, key: str) -> bool:
+    """Releases the lock `key` if its job will never run. Returns whether it was released."""
+    holder: Any = queue.connection.get(_holder_key(key))
     if holder is None:
         return False
     job_id = holder.decode()
@@ -252,22 +252,22 @@ def locked_job(
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
             call or as a callback: a template over its arguments, a lock or a callable, as for
             `Client.locked`.
-        when_held: What a job does if its lock is held. ``"retry"`` (default) requeues the job, which
-            requires a worker with ``--with-scheduler``. ``"skip"`` drops it, ``"wait"`` waits in the
-            worker for up to the client's ``wait``, and ``"fail"`` fails it. A direct call cannot be
+        when_held: What a job does if its lock is held. `"retry"` (default) requeues the job, which
+            requires a worker with `--with-scheduler`. `"skip"` drops it, `"wait"` waits in the
+            worker for up to the client's `wait`, and `"fail"` fails it. A direct call cannot be
             requeued, so it waits instead.
-        busy: Deprecated alias of ``when_held``.
-        expired: What a job does if its ticket expired in the queue. ``"relock"`` acquires the lock
-            again, ``"fail"`` raises `NotHeldError`, and ``"skip"`` drops the job.
-        unlocked: What a job does if it was published without a ticket. ``"lock"`` acquires ``key``,
-            ``"fail"`` raises `NotHeldError`, and ``"run"`` runs it without a lock. Default: ``"lock"``
-            with a ``key``, otherwise ``"fail"``. Without a ``key``, a direct call runs without a lock.
+        busy: Deprecated alias of `when_held`.
+        expired: What a job does if its ticket expired in the queue. `"relock"` acquires the lock
+            again, `"fail"` raises `NotHeldError`, and `"skip"` drops the job.
+        unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
+            `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
+            with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, the delay has
             jitter and grows from 1 s to 5 s.
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. A later
             attempt acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See ``docs/return-values.md``.
+            lock until it finishes. See `docs/return-values.md`.
     """
     check_client(client, Client)
     delay = check_delay(busy_delay)
@@ -275,12 +275,12 @@ def locked_job(
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
-        """Stores a ticket for the job's next attempt, even if the job has overwritten its ``meta``."""
-        newer = hand_on(guard, retry_seconds)
+        """Stores a ticket for the job's next attempt, even if the job has overwritten its `meta`."""
+        newer = detach_for_retry(guard, retry_seconds)
         job.meta.update({TRIED: True, FIELD: newer or ticket})
         if newer is not None:
             with contextlib.suppress(RedisError):
-                _note(job.connection, job.id, newer)
+                _store_ticket(job.connection, job.id, newer)
         job.save_meta()  # type: ignore[no-untyped-call]
 
     def decorated(function: Callable[P, R]) -> Callable[P, R | Retry | None]:
@@ -291,7 +291,7 @@ def locked_job(
             call: Callable[[], Any] = functools.partial(function, *args, **kwargs)
             if lock is None:
                 if len(args) > 1 and isinstance(args[0], Job) and args[1] is args[0].connection:
-                    declared.without_lock(
+                    declared.check_unlocked(
                         "this callback has no lock: callbacks cannot carry a ticket. "
                         "Give locked_job() a key"
                     )
@@ -304,48 +304,48 @@ def locked_job(
         @functools.wraps(function)
         def under_lock(*args: P.args, **kwargs: P.kwargs) -> R | Retry | None:
             job = get_current_job()
-            if job is None or is_under(job.id):
+            if job is None or is_current_job(job.id):
                 return cast("R | None", call_directly(args, kwargs))
             ticket = job.meta.get(FIELD)
             if ticket is None and not _is_job_of(job, function):
                 # The job's function, or its class, calls this function.
                 return cast("R | None", call_directly(args, kwargs))
             # A queue with is_async=False runs each job inline, and cannot requeue it.
-            is_in_place = getattr(job, "worker_name", None) == "sync"
-            policy = declared.in_place() if is_in_place else declared
-            policy = policy.delivered(job.meta.get(_BEGUN, False))
-            _count_on(job)
+            is_inline = getattr(job, "worker_name", None) == "sync"
+            policy = declared.without_queue() if is_inline else declared
+            policy = policy.with_redelivery(job.meta.get(_BEGUN, False))
+            _restore_retry_count(job)
             try:
                 if ticket is not None:
                     if lock is not None:
                         # A publisher that enqueues by name cannot check the key, so check it here.
                         _check_ticket(client, ticket, functools.partial(lock, args, kwargs))
-                    policy = policy.after(job.meta.get(TRIED, 0))
-                    guard = take(client, ticket, policy, _delivery(job))
+                    policy = policy.after_attempts(job.meta.get(TRIED, 0))
+                    guard = adopt_ticket(client, ticket, policy, _delivery(job))
                 elif lock is None:
-                    policy.without_lock(
+                    policy.check_unlocked(
                         "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
                         "or give locked_job() a key"
                     )
                     return function(*args, **kwargs)
                 else:
-                    guard = lock_now(lock(args, kwargs), policy, _delivery(job))
-            except Refused as refused:
-                if refused.again:
-                    return _later(job, delay)
+                    guard = acquire_for_job(lock(args, kwargs), policy, _delivery(job))
+            except JobRejected as rejection:
+                if rejection.requeue:
+                    return _requeue(job, delay)
                 # RQ stores the return value, so keep the result of the delivery that completed the job.
                 done: R | None = job.return_value()
                 return done
-            with guard, under(guard, job.id):
+            with guard, job_scope(guard, job.id):
                 if job.meta.pop(REQUEUES, None) is not None:
                     job.save_meta()  # type: ignore[no-untyped-call]
-                if policy.when_held == "skip" and not policy.came_before:
+                if policy.when_held == "skip" and not policy.is_redelivery:
                     job.meta[_BEGUN] = True
                     job.save_meta()  # type: ignore[no-untyped-call]
                 if ticket is None:
-                    return _ended(function(*args, **kwargs), guard, policy, function)
+                    return _final_result(function(*args, **kwargs), guard, policy, function)
                 try:
-                    result = _ended(function(*args, **kwargs), guard, policy, function)
+                    result = _final_result(function(*args, **kwargs), guard, policy, function)
                 except Exception:
                     if job.retries_left:
                         keep(job, guard, ticket)
@@ -362,34 +362,34 @@ def locked_job(
                 return result
 
         setattr(under_lock, _LOCKED, function)
-        setattr(under_lock, _OWN, lock)
+        setattr(under_lock, _LOCK_FOR, lock)
         return under_lock
 
     return decorated
 
 
 def _is_job_of(job: Job, function: Any) -> bool:
-    """Returns True if ``job`` was enqueued for ``function``, possibly under other decorators."""
+    """Returns True if `job` was enqueued for `function`, possibly under other decorators."""
     name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}"
     return getattr(job, "func_name", None) == name or getattr(job.func, _LOCKED, None) is function
 
 
-def _check_ticket(client: Client, ticket: str, own: Callable[[], Lock]) -> None:
+def _check_ticket(client: Client, ticket: str, declared_lock: Callable[[], Lock]) -> None:
     """Fails a job whose ticket does not match its declared key, and releases the ticket's lock."""
     try:
-        check_ticket(ticket, own)
+        check_ticket(ticket, declared_lock)
     except Exception:
         abandon(client, ticket)
         raise
 
 
 async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> Any:
-    """Awaits ``call`` under ``lock``. The blocking client's I/O runs outside the event loop."""
+    """Awaits `call` under `lock`. The blocking client's I/O runs outside the event loop."""
     guard = reenter_enclosing(lock) or await asyncio.to_thread(acquire_for_call, lock, policy)
     if guard is None:
         return None
     try:
-        with under(guard):
+        with job_scope(guard):
             result = for_caller(await call(), guard, policy)
     except BaseException:
         guard.abandon()
@@ -398,7 +398,7 @@ async def _await_locked(lock: Lock, policy: Policy, call: Callable[[], Any]) -> 
     return result
 
 
-def _ended(result: R, guard: Guard, policy: Policy, function: Any) -> R:
+def _final_result(result: R, guard: Guard, policy: Policy, function: Any) -> R:
     """Returns a job's final result. Runs a coroutine now, because RQ would run it without the lock."""
     # Before Python 3.12, `iscoroutine` is also true for generators, so RQ runs those too.
     if asyncio.iscoroutine(result) and not inspect.isgeneratorfunction(inspect.unwrap(function)):
@@ -415,7 +415,7 @@ def _delivery(job: Job) -> Delivery:
     return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None)
 
 
-def _later(job: Job, busy_delay: float) -> Retry:
+def _requeue(job: Job, busy_delay: float) -> Retry:
     """Requeues a job whose lock is held, without consuming one of the job's retries."""
     requeues = requeue_count(job.meta.get(REQUEUES))
     job.meta[REQUEUES] = requeues + 1
@@ -433,7 +433,7 @@ def _later(job: Job, busy_delay: float) -> Retry:
     return Retry(tries + 1, delay)
 
 
-def _count_on(job: Job) -> None:
+def _restore_retry_count(job: Job) -> None:
     """Restores the retry count that a job had before it was requeued for its lock."""
     if _TRIES in job.meta:
         job.number_of_retries = job.meta.pop(_TRIES)

@@ -1,7 +1,7 @@
-"""Who hears what the engine tells beside the results of calls: losses and events.
+"""Dispatches the engine's notifications: lost locks, events and credential requests.
 
-The compiled module names a guard or a client by a number; here the number finds the object. Only
-weakly: a callback that knows its own guard or client keeps neither alive.
+The compiled module identifies a guard or client by an integer key, which is looked up here.
+The references are weak, so a callback that refers to its own guard or client does not keep it alive.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 from weakref import WeakValueDictionary
 
 from quorlock._quorlock import NativeAsked, NativeClient
-from quorlock.credentials import Asker
+from quorlock.credentials import CredentialsFetcher
 from quorlock.options import check_names
 from quorlock.reports import Event
 
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("quorlock")
 
-# Levels below which the engine does not even tell of an event.
-_EVERYTHING = 0
+# The minimum log levels that can be requested from the engine, which discards events below the level.
+_ALL_LEVELS = 0
 _DEBUG = logging.DEBUG
 _INFO = logging.INFO
 
@@ -37,41 +37,41 @@ EventParts: TypeAlias = tuple[dict[str, Any], int, str]
 
 
 class Listener(Protocol):
-    """Hears what is told under its key."""
+    """An object that receives the notifications for its key."""
 
     def hear(self, told: Any) -> None:
-        """What was told: a reason of loss, or the parts of an event."""
+        """Handles a notification: a loss reason, an event or a credential request."""
 
 
 _keys = itertools.count(1)
 _listeners: WeakValueDictionary[int, Listener] = WeakValueDictionary()
 
 
-def enlist(listener: Listener) -> int:
-    """A key under which ``listener`` hears, as long as somebody else keeps it."""
+def register_listener(listener: Listener) -> int:
+    """Registers `listener` weakly, and returns its key."""
     key = next(_keys)
     _listeners[key] = listener
     return key
 
 
-def tell(rest: Iterable[tuple[str, int, Any]]) -> None:
-    """Tells each listener what a drain left over."""
-    for kind, key, told in rest:
+def dispatch(notifications: Iterable[tuple[str, int, Any]]) -> None:
+    """Passes each notification from `NativeBridge.drain` to its listener."""
+    for kind, key, payload in notifications:
         if kind == "dropped":
-            logger.warning("%d events were dropped: they came faster than they were heard", told)
+            logger.warning("%d events were dropped because they were not handled fast enough", payload)
             continue
         listener = _listeners.get(key)
         if listener is None:
             continue
         try:
-            listener.hear(told)
+            listener.hear(payload)
         except Exception:
-            # Where logging itself raises, as with a faulty filter, the others are to hear all the same.
+            # Logging itself can raise, for example in a filter. Still notify the other listeners.
             traceback.print_exc()
 
 
-def called_back(callback: Callable[[Any], object], argument: object) -> None:
-    """Calls a callback of the user; what it raises is logged, for it has no caller to raise to."""
+def run_callback(callback: Callable[[Any], object], argument: object) -> None:
+    """Calls a user's callback. Its exception is logged, because there is no caller to receive it."""
     try:
         callback(argument)
     except (Exception, CancelledError, SystemExit):
@@ -79,7 +79,7 @@ def called_back(callback: Callable[[Any], object], argument: object) -> None:
 
 
 class Reporter:
-    """Logs the events of one client and passes them to its ``on_event``; asks for its credentials."""
+    """Logs one client's events, passes them to `on_event`, and serves its credential requests."""
 
     def __init__(
         self,
@@ -89,27 +89,29 @@ class Reporter:
         self.on_event = on_event
         # The kinds of events that are not logged.
         self.unlogged: frozenset[str] = frozenset()
-        self._asker = None if credentials is None else Asker(credentials)
+        self._fetcher = None if credentials is None else CredentialsFetcher(credentials)
         # The client's `ttl` option. Queue adapters wait this long for a dead worker's lease.
         self.ttl: Span | None = None
-        self.key = enlist(self)
-        self.level_min = _INFO if on_event is None else _EVERYTHING
+        self.key = register_listener(self)
+        self.level_min = _INFO if on_event is None else _ALL_LEVELS
 
     def client(
         self, nodes: Iterable[str], options: ClientOptions, silence_max: Span | None
     ) -> NativeClient:
-        """The engine's client, whose events are heard here."""
+        """Creates the engine's client, which sends its events to this reporter."""
         check_names(options, has_loop=silence_max is not None)
         self.ttl = options.get("ttl")
-        return NativeClient(nodes, dict(options), self.key, self.level_min, silence_max, self.asks)
+        return NativeClient(
+            nodes, dict(options), self.key, self.level_min, silence_max, self.has_credentials
+        )
 
     @property
-    def asks(self) -> bool:
+    def has_credentials(self) -> bool:
         """Whether connections get their credentials from a function."""
-        return self._asker is not None
+        return self._fetcher is not None
 
-    def follow(self, native: NativeClient) -> None:
-        """Follows the logger's level, which may be set long after the client was made."""
+    def sync_log_level(self, native: NativeClient) -> None:
+        """Passes the logger's current level to the engine. The level can change at any time."""
         if self.on_event is None:
             wanted = _DEBUG if logger.isEnabledFor(_DEBUG) else _INFO
             if wanted != self.level_min:
@@ -117,15 +119,15 @@ class Reporter:
                 native.listen(wanted)
 
     def hear(self, told: EventParts | NativeAsked) -> None:
-        """Logs an event and passes it on, or asks for credentials."""
+        """Logs an event and passes it to `on_event`, or serves a credential request."""
         if isinstance(told, NativeAsked):
-            if self._asker is not None:
-                self._asker.answer(told)
+            if self._fetcher is not None:
+                self._fetcher.serve(told)
             return
         fields, level, message = told
         event = Event._from_native(fields)
         if event.kind not in self.unlogged and logger.isEnabledFor(level):
-            about = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
-            logger.log(level, "%s", message, extra=about)
+            attributes = {"quorlock_event": event.kind, "quorlock_resource": event.resource}
+            logger.log(level, "%s", message, extra=attributes)
         if self.on_event is not None:
-            called_back(self.on_event, event)
+            run_callback(self.on_event, event)

@@ -1,4 +1,7 @@
-"""The base class that `Guard` and `AsyncGuard` share."""
+"""The base class that `Guard` and `AsyncGuard` share.
+
+The names `Holding` and `Holding.hear` are internal, but are part of the API that 1.x keeps stable.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,8 @@ import warnings
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from quorlock import _running, _work
-from quorlock._hearing import called_back, enlist, logger
+from quorlock import _running, _scopes
+from quorlock._events import logger, register_listener, run_callback
 from quorlock._retention import Hold, Retention
 from quorlock.errors import invalid
 
@@ -53,13 +56,13 @@ class Holding:
 
     @classmethod
     def current(cls) -> Self:
-        """Returns the guard of the innermost ``locked`` function or locked job that is running.
+        """Returns the guard of the innermost `locked` function or locked job that is running.
 
         Raises:
             LookupError: No such function is running in this thread or task, or its guard belongs to the
                 other client class.
         """
-        guard = _work.current()
+        guard = _scopes.current()
         if not isinstance(guard, cls):
             raise LookupError(
                 f"there is no current {cls.__name__} in this thread or task. Decorate the function "
@@ -85,7 +88,7 @@ class Holding:
 
     @property
     def mode(self) -> Mode | None:
-        """The mode in which a read/write lock is held. ``None`` for other locks."""
+        """The mode in which a read/write lock is held. `None` for other locks."""
         return cast("Mode | None", self._native.mode)
 
     @property
@@ -93,7 +96,7 @@ class Holding:
         """Whether the lock is held now.
 
         Reads the local clock, with no I/O. If the lease expired while the process was paused or the
-        event loop was blocked, this is ``False`` immediately, even before ``on_lost`` is called.
+        event loop was blocked, this is `False` immediately, even before `on_lost` is called.
         """
         return self._native.is_held()
 
@@ -106,7 +109,7 @@ class Holding:
     def fencing_token(self) -> int | None:
         """The fencing token. Pass it with every write, so that the store can reject stale holders.
 
-        Each holder of a resource gets a larger token than the previous holder. ``None`` if fencing is
+        Each holder of a resource gets a larger token than the previous holder. `None` if fencing is
         off, or if the ACL on a majority of nodes denies the commands that fencing needs.
         """
         return self._native.fencing_token
@@ -123,7 +126,7 @@ class Holding:
 
     @property
     def loss(self) -> LossReason | None:
-        """The reason why the lock was lost, or ``None``."""
+        """The reason why the lock was lost, or `None`."""
         return cast("LossReason | None", self._native.loss())
 
     def check(self) -> None:
@@ -137,17 +140,17 @@ class Holding:
         self._native.check()
 
     def keep_until(self, future: object) -> None:
-        """Keeps the lock until ``future`` is done, even if the block or locked function ends first.
+        """Keeps the lock until `future` is done, even if the block or locked function ends first.
 
-        Returns immediately. The guard stays valid after its ``with`` block, and the lock is released
+        Returns immediately. The guard stays valid after its `with` block, and the lock is released
         in the background. If the future fails or is cancelled, the job does not count as done.
 
         Args:
-            future: A future or task of `concurrent.futures` or `asyncio`, a pool's ``AsyncResult``,
+            future: A future or task of `concurrent.futures` or `asyncio`, a pool's `AsyncResult`,
                 or a started thread, greenlet or process.
 
         Raises:
-            InvalidArgumentError: ``future`` has none of these types.
+            InvalidArgumentError: `future` has none of these types.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
         """
@@ -170,7 +173,7 @@ class Holding:
             self._retention.fail()
 
     def _defer_exit(self, error: BaseException | None) -> bool:
-        """Returns ``True`` if unfinished work releases the lock instead of the ending block."""
+        """Returns `True` if unfinished work releases the lock instead of the ending block."""
         if self._retention is None or not self.is_held:
             return False
         if error is not None:
@@ -180,17 +183,17 @@ class Holding:
     def _watch(self) -> None:
         """Subscribes to the engine's notification that the lock was lost."""
         if self._key is None:
-            self._key = enlist(self)
-            self._native.watch(self._client._hearing(), self._client._native, self._key)
+            self._key = register_listener(self)
+            self._native.watch(self._client._notification_bridge(), self._client._native, self._key)
 
     def hear(self, told: Any) -> None:
         """Internal: handles the engine's notification that the lock was lost. Do not call it."""
         del told
-        self._over()
+        self._wake_waiters()
         if self._on_lost is not None:
-            self._context.run(called_back, self._on_lost, self)
+            self._context.run(run_callback, self._on_lost, self)
 
-    def _over(self) -> None:
+    def _wake_waiters(self) -> None:
         """Hook for subclasses. Called when the lock may have been lost, released or detached."""
 
     def __del__(self) -> None:

@@ -1,4 +1,4 @@
-"""Tracks the guards of the locked functions and jobs that are running, for ``Guard.current()``.
+"""Tracks the guards of the locked functions and jobs that are running, for `Guard.current()`.
 
 The scopes form a stack in a context variable, so each thread and task has its own.
 """
@@ -30,19 +30,19 @@ _innermost: ContextVar[Scope | None] = ContextVar("quorlock_work", default=None)
 
 
 def begin(guard: Any) -> Token[Scope | None]:
-    """Makes ``guard`` the current guard. Returns the token to pass to `end`."""
+    """Makes `guard` the current guard. Returns the token to pass to `end`."""
     if guard is not None and guard._baseline is None:
         guard._baseline = Baseline()
     return _innermost.set(Scope(guard, _current_owner(), _innermost.get()))
 
 
-def end(begun: Token[Scope | None]) -> None:
+def end(scope_token: Token[Scope | None]) -> None:
     """Restores the previous guard."""
-    _innermost.reset(begun)
+    _innermost.reset(scope_token)
 
 
 def current() -> Any:
-    """Returns the guard of the innermost scope, or ``None``."""
+    """Returns the guard of the innermost scope, or `None`."""
     scope = _innermost.get()
     return None if scope is None else scope.guard
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from quorlock._entered import Entered
     from quorlock._quorlock import NativeLock
+    from quorlock._with_blocks import Entered
 
 
-class Described:
-    """The names of a lock. Its only mutable state is the list of its open ``with`` blocks."""
+class BaseLock:
+    """The names of a lock. Its only mutable state is the list of its open `with` blocks."""
 
     def __init__(self, client: Any, native: NativeLock) -> None:
         self._client = client

@@ -1,6 +1,6 @@
-"""Matches each exit of ``with lock:`` to the guard that the same block acquired.
+"""Matches each exit of `with lock:` to the guard that the same block acquired.
 
-Threads and tasks can share one lock object, and ``__exit__`` receives no reference to its block. Each
+Threads and tasks can share one lock object, and `__exit__` receives no reference to its block. Each
 guard is therefore recorded with the frame and the thread or task that entered the block.
 """
 
@@ -29,7 +29,7 @@ _POOLS = frozenset({"concurrent.futures.thread", "anyio._backends._asyncio"})
 
 
 def enter(entered: Entered[G], owner: object, guard: G) -> None:
-    """Records the block that is calling ``__enter__``. ``owner`` identifies its thread or task."""
+    """Records the block that is calling `__enter__`. `owner` identifies its thread or task."""
     frame = sys._getframe(2)
     # Keep the frame and not its ID, because a new frame can reuse the address of a finished one.
     block = (frame, None if _is_pool(frame) else owner, guard)
@@ -45,7 +45,7 @@ def enter(entered: Entered[G], owner: object, guard: G) -> None:
 
 
 def leave(entered: Entered[G], get_owner: Callable[[], object]) -> G:
-    """Removes the block that is calling ``__exit__``, and returns its guard.
+    """Removes the block that is calling `__exit__`, and returns its guard.
 
     Web frameworks and test fixtures may exit a block in another thread or task. If only one block is
     open, it is chosen. Otherwise the block is matched by its frame, and then by its thread or task.
