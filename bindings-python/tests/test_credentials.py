@@ -182,7 +182,7 @@ def test_wrong_options_are_named(tmp_path: Path) -> None:
     async def credentials(_: CredentialsRequest) -> Credentials:
         return Credentials()
 
-    with pytest.raises(InvalidArgumentError, match="credentials: must be a plain function"):
+    with pytest.raises(InvalidArgumentError, match="credentials: is a coroutine function"):
         Client(["memory://"], credentials=credentials)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="password_file: file not found"):
         Client(["memory://"], password_file=tmp_path / "none")

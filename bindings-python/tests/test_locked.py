@@ -165,7 +165,7 @@ def test_a_call_waits_for_the_task_that_made_it(async_client: AsyncClient) -> No
 
     @async_client.locked("a")
     async def before() -> None:
-        with pytest.raises(InvalidArgumentError, match=r"use AsyncGuard.current\(\).reenter\(\)"):
+        with pytest.raises(InvalidArgumentError, match=r"Use AsyncGuard.current\(\).reenter\(\)"):
             await after()
         made.append(asyncio.create_task(after()))
 

@@ -262,7 +262,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return min((seconds for seconds in found if seconds is not None), default=None)
 
     def _seconds_until(self, moment: Any) -> float | None:
-        """Converts a datetime or ISO 8601 string to seconds from now. Numbers are returned unchanged."""
+        """Converts a datetime or ISO 8601 string to seconds from now. Numbers are unchanged."""
         if moment is None or isinstance(moment, (int, float)):
             return moment
         # Apply the time zone in the same way as the worker.
