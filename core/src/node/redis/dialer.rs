@@ -129,6 +129,10 @@ impl Dialer {
                 {
                     fault.detail = format!("{} ({problems})", fault.detail).into();
                 }
+                // The two options exclude each other, so the advice must name the one that the user set.
+                if self.config.settings.sources.file("tls_ca_file").is_some() {
+                    fault.detail = fault.detail.replace("tls_ca_pem", "tls_ca_file").into();
+                }
                 Err(fault)
             }
         }

@@ -198,6 +198,26 @@ async fn a_good_certificate_is_accepted_and_bad_ones_are_told_apart() {
 }
 
 #[tokio::test]
+async fn health_names_the_ca_option_that_the_user_set() {
+    let server = Server::start(ServerKind::Valkey);
+    let acceptor = Authority::new().acceptor("127.0.0.1", 2100);
+    let url = terminator(acceptor, server.addr()).await;
+    let directory = TempDir::new().expect("a directory");
+    let other_ca = directory.join("ca.pem");
+    std::fs::write(&other_ca, Authority::new().pem()).expect("written");
+    let builder = quorlock::Client::builder().connect_timeout(Duration::from_secs(20));
+    let client = builder
+        .tls_ca_file(&other_ca)
+        .connect([url])
+        .expect("valid");
+    let warning = client.health().await.expect("open").warnings[0].to_string();
+    assert!(
+        warning.contains("tls_ca_file") && !warning.contains("tls_ca_pem"),
+        "{warning}"
+    );
+}
+
+#[tokio::test]
 async fn a_server_that_asks_for_a_client_certificate_gets_it() {
     let server = Server::start(ServerKind::Valkey);
     let (authority, stranger) = (Authority::new(), Authority::new());
