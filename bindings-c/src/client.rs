@@ -9,10 +9,10 @@ use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::callback::CallbackGate;
 use crate::canceller::{Canceller, CancellerHandle};
-use crate::client_options::{ClientOptions, optional_span};
 use crate::convert::read_str_array;
 use crate::credentials::CredentialsProvider;
 use crate::handle::{Live, Table};
+use crate::options::{ClientOptions, optional_span};
 use crate::out_params::Out;
 use crate::panic_hook::install_panic_hook;
 use crate::pulse::Watchdog;
@@ -113,14 +113,11 @@ pub unsafe extern "C" fn quorlock_client_connect(
         // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
         let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
         // SAFETY: the caller's promise: a struct of the size it says, with texts in it.
-        let options = unsafe { ClientOptions::read(options) }?;
-        // SAFETY: the same.
-        let (builder, callbacks) = unsafe { options.builder() }?;
+        let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
         // C programs may close the library's descriptors. See "Closed descriptors" in the README.
         engine::enable_fd_guard();
-        let connected = builder.connect(urls);
-        let client = connected.map_err(|error| options.as_typed(error))?;
+        let client = builder.connect(urls)?;
         out.set(CLIENTS.insert(ClientEntry { client, callbacks })?);
         Ok(())
     })

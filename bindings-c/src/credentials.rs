@@ -7,8 +7,8 @@ use engine::{Credentials, CredentialsRequest, span_from_ms};
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::callback::CallbackGate;
-use crate::client_options::UNSET;
 use crate::convert::{read_optional_str, to_c_string};
+use crate::options::UNSET;
 use crate::status::Status;
 
 /// A connection that is to get its credentials. It is there until the callback returns.

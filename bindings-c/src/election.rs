@@ -7,16 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use engine::{FencingToken, Process};
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::{boundary, boundary_or};
 use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::optional_span;
 use crate::convert::{read_str, to_c_string};
 use crate::guard::{GuardHandle, guard_handle};
 use crate::handle::{Live, Table};
 use crate::last_error::COutcome;
+use crate::options::AcquireOptionsGiven;
+use crate::options::optional_span;
 use crate::out_params::{Out, OutStruct};
 use crate::release::{ReleaseResult, UnconfirmedNodes};
 use crate::status::Status;

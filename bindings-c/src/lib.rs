@@ -3,13 +3,11 @@
 //!
 //! The documentation of the exported items is the header's text, so it speaks C.
 
-mod acquire_options;
 mod boundary;
 mod call_error;
 mod callback;
 mod canceller;
 mod client;
-mod client_options;
 mod convert;
 mod credentials;
 mod election;
@@ -23,6 +21,9 @@ mod loss;
 mod mutex;
 mod nonblocking;
 mod once;
+#[rustfmt::skip]
+mod option_structs;
+mod options;
 mod out_params;
 mod panic_hook;
 mod pulse;
@@ -39,4 +40,3 @@ mod tokio_features;
 mod version;
 mod versioned;
 mod wait;
-mod zeroed;

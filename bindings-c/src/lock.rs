@@ -2,11 +2,11 @@
 
 use engine::{Guard, Lock};
 
-use crate::acquire_options::{AcquireOptionsGiven, Given};
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
 use crate::guard::{GuardHandle, guard_handle};
+use crate::options::{AcquireOptionsGiven, Given};
 use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::wait_or_cancel;

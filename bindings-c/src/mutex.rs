@@ -2,11 +2,11 @@
 
 use std::ffi::c_char;
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::client::ClientHandle;
 use crate::convert::{read_str, read_str_array};
 use crate::guard::GuardHandle;
 use crate::lock::{acquire, try_acquire};
+use crate::options::AcquireOptionsGiven;
 use crate::status::Status;
 
 /// Takes the lock `name`, waiting for it: first in, first out over all processes. Waits for

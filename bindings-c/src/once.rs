@@ -4,13 +4,13 @@ use std::ffi::c_char;
 
 use engine::{Once, span_from_ms};
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::callback::ensure_may_block;
 use crate::client::{ClientHandle, client_of};
 use crate::convert::read_str;
 use crate::guard::{GuardHandle, guard_handle, guard_of};
+use crate::options::AcquireOptionsGiven;
 use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};

@@ -9,8 +9,8 @@ use std::ptr;
 use engine::report_schema::{self, Fields, Value};
 
 use crate::call_error::to_c_message;
-use crate::client_options::UNSET;
 use crate::convert::{micros, millis, to_c_string};
+use crate::options::UNSET;
 use crate::rwlock::Mode;
 
 /// A C struct that represents one of the engine's reports.

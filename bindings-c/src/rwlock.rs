@@ -4,13 +4,13 @@ use std::ffi::c_char;
 
 use engine::ModeLock;
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::{boundary, boundary_or};
 use crate::call_error::CallError;
 use crate::client::ClientHandle;
 use crate::convert::read_str;
 use crate::guard::{GuardHandle, guard_of};
 use crate::lock::{acquire, try_acquire};
+use crate::options::AcquireOptionsGiven;
 use crate::out_params::{EmptyValue, Out};
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};

@@ -4,15 +4,15 @@ use std::ffi::c_char;
 
 use engine::Semaphore;
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::count;
 use crate::convert::read_str;
 use crate::guard::GuardHandle;
 use crate::inspection::{InspectionHandle, inspection_handle};
 use crate::lock::{acquire, try_acquire};
+use crate::options::AcquireOptionsGiven;
+use crate::options::count;
 use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::wait;

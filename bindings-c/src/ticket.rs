@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use engine::{FencingToken, Guard, Pending, Ticket};
 
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::optional_span;
 use crate::convert::{millis, read_str, to_c_string};
 use crate::guard::{GuardHandle, guard_handle, guard_of};
 use crate::handle::{Live, Table};
+use crate::options::AcquireOptionsGiven;
+use crate::options::optional_span;
 use crate::out_params::{Out, OutStruct};
 use crate::status::Status;
 use crate::versioned::Versioned;

@@ -55,12 +55,11 @@ export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from '
  */
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
-import type { AcquireOptions, Lock } from '../lock.js';
+import type { Lock } from '../lock.js';
+import type { AcquireOptions } from '../options.js';
 import type { Mode } from '../reports.js';
 /** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
 export declare const DEFAULT_QUEUE_WAIT_MS = 10000;
-/** The maximum TTL of a ticket: 24 h. */
-export declare const TICKET_MS_MAX = 86400000;
 /** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
     /** The name of the locked resource. */
@@ -120,7 +119,7 @@ export declare function lockFromData(client: Client, { resource, resources, mode
 import { type Job } from 'bullmq';
 import type { Client } from '../client.js';
 import type { Guard } from '../guard.js';
-import { type AcquireOptions } from '../lock.js';
+import type { AcquireOptions } from '../options.js';
 import { type Locked } from './locked-data.js';
 /** The function that processes a job. `signal` is aborted if the lock is lost or BullMQ cancels the job. */
 export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<T>, R>, guard: G, signal: AbortSignal) => Promise<R>;
@@ -218,7 +217,7 @@ export declare function lockedProcessor<T extends object, R>(client: Client, wor
  */
 import type { Job, JobsOptions } from 'bullmq';
 import type { Guard } from '../guard.js';
-import type { AcquireOptions } from '../lock.js';
+import type { AcquireOptions } from '../options.js';
 import type { Mutex } from '../mutex.js';
 import { type Locked } from './locked-data.js';
 /** Options of {@link addLocked} and {@link addWithGuard}. */
@@ -329,128 +328,22 @@ export declare function giveBackRemoved(queue: object, events: QueueEvents): voi
  * The locking logic is in the Rust engine. This class checks argument types, forwards calls through `bridge.ts`, and
  * turns the engine's events into callbacks and process warnings.
  */
-import { type CredentialsProvider } from './credentials.js';
 import { Election, type ElectOptions } from './election.js';
 import { type Guard } from './guard.js';
-import { type AcquireOptions } from './lock.js';
 import { Multi } from './multi.js';
 import { Mutex } from './mutex.js';
 import { Once } from './once.js';
-import type { Health, Inspection, LockEvent, Stats } from './reports.js';
+import { type AdoptOptions, type ClientOptions } from './options.js';
+import type { Health, Inspection, Stats } from './reports.js';
 import { RwLock } from './rwlock.js';
 import { Semaphore } from './semaphore.js';
 import { Ticket } from './ticket.js';
-/** What one {@link Client.adopt} may set apart from the client's own options. */
-export interface AdoptOptions extends AcquireOptions {
-    /**
-     * Where the ticket has run out, takes its lock afresh, waiting for it as `acquire` does. The ticket is used up
-     * with that work all the same, so that a job that is delivered once more is not done twice. False by default.
-     */
-    readonly relock?: boolean | undefined;
-    /**
-     * How long the job's queue may take to deliver it again, where its worker dies before it says that the job is
-     * done: up to 366 days, 0 by default. The nodes remember for `ticketRetentionMs` after that that the work is done.
-     */
-    readonly redeliveryMs?: number | undefined;
-}
 /** Options of {@link Client.changeNodes}. */
 export interface ChangeNodesOptions {
     /** The maximum time to wait for the change, in milliseconds. Default: the client's `waitMs`. */
     readonly waitMs?: number | undefined;
     /** Cancels the call when aborted. */
     readonly signal?: AbortSignal | undefined;
-}
-/** Options of a {@link Client}; each is checked before any I/O. */
-export interface ClientOptions {
-    /** How long a lease lives without renewal: 10 ms to 24 h, 10 s by default. */
-    readonly ttlMs?: number | undefined;
-    /** How long `acquire` waits at most: 30 s by default. */
-    readonly waitMs?: number | undefined;
-    /** Whether leases are renewed in the background: yes by default. */
-    readonly renew?: boolean | undefined;
-    /** How long a lease may be held in all, renewals included: 1 h by default. */
-    readonly holdMaxMs?: number | undefined;
-    /** How often a lease may be renewed: 100,000 times by default. */
-    readonly renewalsMax?: number | undefined;
-    /**
-     * Strict limit for the response of one node. By default a call waits for a node that the majority
-     * needs for half of the ttl, and for 5 s at most.
-     */
-    readonly nodeTimeoutMs?: number | undefined;
-    /** How long making a connection may take, each phase: 1 s by default. */
-    readonly connectTimeoutMs?: number | undefined;
-    /** What every key begins with: nothing by default. At most 256 bytes, no `{` or `}`. */
-    readonly keyPrefix?: string | undefined;
-    /** Whether leases carry a fencing token: where the nodes can count, by default. */
-    readonly fencing?: 'auto' | 'required' | 'off' | undefined;
-    /** How long the nodes remember that a ticket's work is done: 1 h by default. */
-    readonly ticketRetentionMs?: number | undefined;
-    /** The most callers of this client that may wait at once: 10,000 by default and at most. */
-    readonly waitersMax?: number | undefined;
-    /** Free text that `inspect` shows beside host, process and language of a holder. */
-    readonly label?: string | undefined;
-    /** Certificates to trust for `rediss://`, in PEM, beside the built-in roots. */
-    readonly tlsCaPem?: string | undefined;
-    /**
-     * The certificate this client shows to servers that ask for one, as Redis and Valkey do by default, in PEM,
-     * with those between it and its authority behind it. Needs `tlsKeyPem`.
-     */
-    readonly tlsCertPem?: string | undefined;
-    /** The private key of `tlsCertPem`, in PEM, not encrypted. Never shown or logged. */
-    readonly tlsKeyPem?: string | undefined;
-    /**
-     * `tlsCaPem` in a file. This and the files that follow are read again for each connection, so that what is renewed
-     * is taken while the program runs.
-     */
-    readonly tlsCaFile?: string | undefined;
-    /** `tlsCertPem` in a file. */
-    readonly tlsCertFile?: string | undefined;
-    /** `tlsKeyPem` in a file. */
-    readonly tlsKeyFile?: string | undefined;
-    /** A file with the user to log in as, in place of one in the URLs. */
-    readonly userFile?: string | undefined;
-    /** A file with the password, in place of one in the URLs. A line break at its end is no part of it. */
-    readonly passwordFile?: string | undefined;
-    /**
-     * Asked for credentials for each connection, in time before they run out, and where a server refused the last. What
-     * it throws is told to `process` as a warning, and it is asked again soon.
-     */
-    readonly credentials?: CredentialsProvider | undefined;
-    /** `false` switches the checks of certificates off: for tests only. */
-    readonly tlsVerify?: boolean | undefined;
-    /**
-     * Whether a node that came back without its data is kept from voting until it is safe: with three nodes
-     * or more, by default.
-     */
-    readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
-    /**
-     * Whether a cluster of which every node answers and none has ever been used may be used at once: yes by
-     * default; `false` waits for the longest ttl.
-     */
-    readonly assumeFresh?: boolean | undefined;
-    /**
-     * Whether a released mutex goes straight to the next caller of this client, without a word to the
-     * servers: yes by default, for 10 ms at a time, and sixteen times at most while other clients wait.
-     */
-    readonly localHandover?: boolean | undefined;
-    /**
-     * How long the event loop may be blocked before its locks are given up, because a dead-locked
-     * process would otherwise hold them up to `holdMaxMs`: 60 s by default, 100 ms at least.
-     */
-    readonly hostSilenceMaxMs?: number | undefined;
-    /**
-     * Hears of everything that happens to this client's locks, in the AsyncLocalStorage context in which the client
-     * was made. Does not keep the process alive.
-     */
-    readonly onEvent?: ((event: LockEvent) => void) | undefined;
-    /** The older name of `holdMaxMs`. */
-    readonly holdMsMax?: number | undefined;
-    /** The older name of `hostSilenceMaxMs`. */
-    readonly hostSilenceMsMax?: number | undefined;
-    /** The older name of `localHandover`. */
-    readonly cohort?: boolean | undefined;
-    /** The older name of `label`. */
-    readonly owner?: string | undefined;
 }
 /**
  * A client for one or more independent Redis or Valkey servers ("nodes"), or for an in-process node (`memory://name`).
@@ -1077,47 +970,25 @@ export declare function unpinGuardsOf(client: Client): void;
  *
  * @packageDocumentation
  */
-export { Client, type AdoptOptions, type ChangeNodesOptions, type ClientOptions } from './client.js';
+export { Client, type ChangeNodesOptions } from './client.js';
 export type { Credentials, CredentialsProvider, CredentialsRequest } from './credentials.js';
 export { Election, type ElectOptions, type WonOptions } from './election.js';
 export { AbortError, ClientClosedError, ConfigError, InternalError, InvalidArgumentError, LeaseLostError, LockContendedError, LockTimeoutError, NotHeldError, ProtocolError, QuorlockError, QuorumUnavailableError, type ErrorCode, } from './errors.js';
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js';
-export { Lock, type AcquireOptions, type InspectOptions, type Work } from './lock.js';
+export { Lock, type InspectOptions, type Work } from './lock.js';
 export { Multi } from './multi.js';
 export { Mutex } from './mutex.js';
 export { Once } from './once.js';
+export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
 export type { Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
-export { Semaphore, type PermitOptions } from './semaphore.js';
+export { Semaphore } from './semaphore.js';
 export { Ticket } from './ticket.js';
 
 // lock.d.ts
 /** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
-import type { NativeTerms } from '../native/index.js';
 import { type Guard } from './guard.js';
-/** What one call may set apart from the client's own options. */
-export interface AcquireOptions {
-    /** How long the lease lives without renewal, in milliseconds: 10 ms to 24 h. */
-    readonly ttlMs?: number | undefined;
-    /** How long to wait for the lock at most, in milliseconds; 0 means one try. */
-    readonly waitMs?: number | undefined;
-    /** Whether the lease is renewed in the background until it is released. */
-    readonly renew?: boolean | undefined;
-    /** How long the lease may be held in all, in milliseconds; there it ends and is lost. */
-    readonly holdMaxMs?: number | undefined;
-    /** The older name of `holdMaxMs`. */
-    readonly holdMsMax?: number | undefined;
-    /** Gives up waiting when aborted: nothing is left behind. */
-    readonly signal?: AbortSignal | undefined;
-}
-export declare const ACQUIRE_OPTIONS: ReadonlySet<string>;
-/** What the engine is told, and the signal that stays on this side. */
-export interface Call {
-    readonly terms: NativeTerms | undefined;
-    readonly signal: AbortSignal | undefined;
-}
-/** `options` with every type checked; `known` are their names, where there are more than the usual ones. */
-export declare function callOf(options: AcquireOptions | undefined, known?: ReadonlySet<string>): Call;
+import { type AcquireOptions } from './options.js';
 /** Options of calls that run a function under a lock. */
 export interface InspectOptions {
     /**
@@ -1206,7 +1077,8 @@ export {};
 
 // multi.d.ts
 /** Defines the lock on several resources. Its methods are inherited from `Lock`. */
-import { Lock, type AcquireOptions } from './lock.js';
+import { Lock } from './lock.js';
+import type { AcquireOptions } from './options.js';
 /**
  * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.
  *
@@ -1228,7 +1100,8 @@ export declare class Multi extends Lock<AcquireOptions> {
 
 // mutex.d.ts
 /** Defines the exclusive lock. Its methods are inherited from `Lock`. */
-import { Lock, type AcquireOptions } from './lock.js';
+import { Lock } from './lock.js';
+import type { AcquireOptions } from './options.js';
 /**
  * A lock with one holder at a time, across all processes that use the same nodes, key prefix and name.
  *
@@ -1476,7 +1349,7 @@ export { InjectQuorlock, quorlockToken } from './tokens.js';
  * client stays open until the call ends.
  */
 import 'reflect-metadata';
-import { type AcquireOptions } from '../lock.js';
+import { type AcquireOptions } from '../options.js';
 import type { Mode } from '../reports.js';
 /** A lock name, a list of names, or a function that computes either from the method's arguments. */
 export type LockKey<Args extends readonly unknown[]> = string | readonly string[] | ((...args: Args) => string | readonly string[]);
@@ -1576,7 +1449,7 @@ export declare class QuorlockModule {
 // nestjs/options.d.ts
 /** Declares the options of `QuorlockModule`. */
 import type { ModuleMetadata, Type } from '@nestjs/common';
-import type { ClientOptions } from '../client.js';
+import type { ClientOptions } from '../options.js';
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {
     /** `redis://`, `rediss://`, `unix://` or `memory://name` URLs, one for each server. */
@@ -1619,7 +1492,7 @@ export interface QuorlockAsyncOptions extends QuorlockNaming, Pick<ModuleMetadat
 // nestjs/testing.d.ts
 /** Provides an in-memory client for tests of Nest applications. */
 import { type DynamicModule } from '@nestjs/common';
-import type { ClientOptions } from '../client.js';
+import type { ClientOptions } from '../options.js';
 import type { QuorlockNaming } from './options.js';
 /**
  * A replacement for {@link QuorlockModule} in tests. Its client uses a new in-memory node, so tests need no server and
@@ -1650,7 +1523,8 @@ export declare function InjectQuorlock(name?: string): PropertyDecorator & Param
 // once.d.ts
 /** Exposes jobs that run once: a mutex, plus a completion record on the nodes. */
 import { type Guard } from './guard.js';
-import { type AcquireOptions, type InspectOptions, type Work } from './lock.js';
+import { type InspectOptions, type Work } from './lock.js';
+import { type AcquireOptions } from './options.js';
 /**
  * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
  * with {@link Client.once}.
@@ -1703,6 +1577,238 @@ export declare class Once {
      * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
      */
     isDone(): Promise<boolean>;
+}
+
+// option-types.d.ts
+/** The engine's options for a client. */
+export interface EngineClientOptions {
+    /**
+     * Time after which a lock expires unless it is renewed. If a holder crashes, other clients wait at most this long.
+     * The unit is milliseconds. Default: 10 s. Range: 10 ms to 24 h.
+     */
+    readonly ttlMs?: number | undefined;
+    /**
+     * Maximum time to wait for a lock that is already held. Zero means a single attempt. The unit is milliseconds.
+     * Default: 30 s. Range: 0 s to 7 days.
+     */
+    readonly waitMs?: number | undefined;
+    /**
+     * Whether locks are renewed in the background until they are released. A renewal is due after a third of the TTL.
+     * Default: `true`.
+     */
+    readonly renew?: boolean | undefined;
+    /**
+     * Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked process
+     * cannot keep it forever. If `ttlMs` is longer than the default, the default is `ttlMs`. The unit is milliseconds.
+     * Default: 1 h. Range: at least `ttlMs`.
+     */
+    readonly holdMaxMs?: number | undefined;
+    /**
+     * Maximum number of renewals per acquired lock. To turn renewal off, set `renew` to `false`. Default: 100000. Range:
+     * 1 to 4294967295.
+     */
+    readonly renewalsMax?: number | undefined;
+    /**
+     * Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By default, a call waits half
+     * of the TTL, and at most 5 s, for a node that it needs for a majority. The unit is milliseconds. Range: 1 ms to
+     * `ttlMs`.
+     */
+    readonly nodeTimeoutMs?: number | undefined;
+    /**
+     * Time limit for each phase of opening a connection, such as the TCP connect and the TLS handshake. The unit is
+     * milliseconds. Default: 1 s. Range: 1 ms to 60 s.
+     */
+    readonly connectTimeoutMs?: number | undefined;
+    /**
+     * Prefix of every key that the client writes. It must not contain `{` or `}`. Default: empty. Range: at most 256
+     * bytes.
+     */
+    readonly keyPrefix?: string | undefined;
+    /**
+     * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, it gets
+     * one if a majority of nodes allows the commands that fencing needs. With `'required'`, acquiring fails without a
+     * token. `'off'` saves the servers that work. Default: `'auto'`.
+     */
+    readonly fencing?: 'auto' | 'required' | 'off' | undefined;
+    /**
+     * How long the nodes remember that the job of a ticket has completed. Set it to at least the time in which your queue
+     * can redeliver a job. Servers without persistence forget completed tickets when they restart, so leave this much
+     * time between two restarts. The unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
+     */
+    readonly ticketRetentionMs?: number | undefined;
+    /**
+     * Maximum number of calls of this client that can wait for locks at the same time. Default: 10000. Range: 1 to 10000.
+     */
+    readonly waitersMax?: number | undefined;
+    /**
+     * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
+     * Default: empty.
+     */
+    readonly label?: string | undefined;
+    /**
+     * Additional CA certificates to trust for `rediss://`, in PEM format. The bundled roots, the system's store,
+     * `SSL_CERT_FILE` and `SSL_CERT_DIR` remain trusted.
+     */
+    readonly tlsCaPem?: string | undefined;
+    /**
+     * Client certificate in PEM format, followed by any intermediate certificates. Redis and Valkey ask TLS clients for a
+     * certificate by default (`tls-auth-clients`). Requires `tlsKeyPem`.
+     */
+    readonly tlsCertPem?: string | undefined;
+    /**
+     * Unencrypted private key for `tlsCertPem`, in PEM format (PKCS #8, PKCS #1 or SEC 1). The key is never logged.
+     */
+    readonly tlsKeyPem?: string | undefined;
+    /**
+     * Path of a file to use instead of `tlsCaPem`. The file is read for each new connection, so you can replace it
+     * without a restart.
+     */
+    readonly tlsCaFile?: string | undefined;
+    /**
+     * Path of a file to use instead of `tlsCertPem`. The file is read for each new connection.
+     */
+    readonly tlsCertFile?: string | undefined;
+    /**
+     * Path of a file to use instead of `tlsKeyPem`. The file is read for each new connection.
+     */
+    readonly tlsKeyFile?: string | undefined;
+    /**
+     * Path of a file with the ACL user name for all nodes, instead of a user in their URLs. The file is read for each new
+     * connection. A trailing newline is ignored.
+     */
+    readonly userFile?: string | undefined;
+    /**
+     * Path of a file with the password for all nodes, instead of a password in their URLs. The file is read for each new
+     * connection, so you can rotate the password without a restart. A trailing newline is ignored.
+     */
+    readonly passwordFile?: string | undefined;
+    /**
+     * Whether server certificates are verified. With `false`, anyone on the network path can read and change the traffic,
+     * and the client emits an `unverified` event for each TLS node. Default: `true`.
+     */
+    readonly tlsVerify?: boolean | undefined;
+    /**
+     * Whether a node that restarted without its data is excluded from voting until all locks that it may have forgotten
+     * have expired. `'auto'` enables this for three or more nodes. Default: `'auto'`.
+     */
+    readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
+    /**
+     * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
+     * restart guard first waits for the longest TTL. That is safe even if all nodes lost their data at the same time.
+     * Default: `true`.
+     */
+    readonly assumeFresh?: boolean | undefined;
+    /**
+     * Whether a released mutex passes directly to the next waiting call of this client, without a round trip to the
+     * servers. The client does this for 10 ms at a time, and at most 16 times while other clients are waiting. Each
+     * holder still gets a new fencing token. Default: `true`.
+     */
+    readonly localHandover?: boolean | undefined;
+    /**
+     * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
+     * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. C and Rust watch
+     * an event loop only if this option is set. The unit is milliseconds. Range: at least 100 ms.
+     */
+    readonly hostSilenceMaxMs?: number | undefined;
+    /**
+     * Deprecated alias of `holdMaxMs`. Setting both is an error.
+     */
+    readonly holdMsMax?: number | undefined;
+    /**
+     * Deprecated alias of `label`. Setting both is an error.
+     */
+    readonly owner?: string | undefined;
+    /**
+     * Deprecated alias of `localHandover`. Setting both is an error.
+     */
+    readonly cohort?: boolean | undefined;
+    /**
+     * Deprecated alias of `hostSilenceMaxMs`. Setting both is an error.
+     */
+    readonly hostSilenceMsMax?: number | undefined;
+}
+/** The engine's options for every call that acquires a lock. */
+export interface EngineAcquireOptions {
+    /**
+     * Time after which the lock expires unless it is renewed. Overrides the client's option. The unit is milliseconds.
+     * Range: 10 ms to 24 h.
+     */
+    readonly ttlMs?: number | undefined;
+    /**
+     * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. The unit is
+     * milliseconds. Range: 0 s to 7 days.
+     */
+    readonly waitMs?: number | undefined;
+    /**
+     * Whether the lock is renewed in the background until it is released. Overrides the client's option.
+     */
+    readonly renew?: boolean | undefined;
+    /**
+     * Maximum total time to hold the lock, including renewals. The lock is lost after this time. Overrides the client's
+     * option. The unit is milliseconds. Range: at least `ttlMs`.
+     */
+    readonly holdMaxMs?: number | undefined;
+    /**
+     * Deprecated alias of `holdMaxMs`. Setting both is an error.
+     */
+    readonly holdMsMax?: number | undefined;
+}
+/** The engine's options for acquiring a semaphore. */
+export interface EnginePermitOptions {
+    /**
+     * Number of semaphore permits to acquire, up to the semaphore's limit. The call gets all of them or none. Other kinds
+     * of lock reject this option. Default: 1. Range: at least 1.
+     */
+    readonly permits?: number | undefined;
+}
+/** The engine's options for adopting a ticket. */
+export interface EngineAdoptOptions {
+    /**
+     * Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire. Completing the job still
+     * consumes the ticket, so a redelivered job does not run twice. Only for adopting a ticket. Default: `false`.
+     */
+    readonly relock?: boolean | undefined;
+    /**
+     * Maximum time that the job's queue can take to redeliver it, such as the visibility timeout of SQS. The nodes
+     * remember the completed ticket for this long in addition to `ticketRetentionMs`. Only for adopting a ticket. The
+     * unit is milliseconds. Default: 0 s. Range: 0 s to 366 days.
+     */
+    readonly redeliveryMs?: number | undefined;
+}
+
+// options.d.ts
+/**
+ * Defines the options of a client and of the calls that acquire a lock, and prepares them for the engine.
+ *
+ * The engine's options come from the generated `option-types.ts`. This file adds those that exist only in JavaScript,
+ * such as callbacks and abort signals. It checks names and types. The engine decides defaults and ranges.
+ */
+import type { CredentialsProvider } from './credentials.js';
+import { type EngineAcquireOptions, type EngineAdoptOptions, type EngineClientOptions, type EnginePermitOptions } from './option-types.js';
+import type { LockEvent } from './reports.js';
+/** Options of a `Client`. The constructor throws if one is invalid or unknown. */
+export interface ClientOptions extends EngineClientOptions {
+    /**
+     * Supplies credentials for each connection, shortly before they expire, and after a server has rejected them. If the
+     * function throws, the client emits a process warning and calls it again soon.
+     */
+    readonly credentials?: CredentialsProvider | undefined;
+    /**
+     * Receives every event of this client. It runs in the `AsyncLocalStorage` context in which the client was created,
+     * and does not keep the process alive.
+     */
+    readonly onEvent?: ((event: LockEvent) => void) | undefined;
+}
+/** Options of one call that acquires a lock. Omitted options use the client's value. */
+export interface AcquireOptions extends EngineAcquireOptions {
+    /** Cancels the call when aborted. A cancelled call does not leave the lock held. */
+    readonly signal?: AbortSignal | undefined;
+}
+/** Options for acquiring a `Semaphore`. */
+export interface PermitOptions extends AcquireOptions, EnginePermitOptions {
+}
+/** Options of `Client.adopt`. */
+export interface AdoptOptions extends AcquireOptions, EngineAdoptOptions {
 }
 
 // redlock/arguments.d.ts
@@ -1778,7 +1884,7 @@ export declare class ExecutionError extends Error {
  * @packageDocumentation
  */
 import { EventEmitter } from 'node:events';
-import type { ClientOptions } from '../client.js';
+import type { ClientOptions } from '../options.js';
 import { type Settings } from './arguments.js';
 import { type Callback, type Disposer } from './callbacks.js';
 import type { RedisClient } from './clients.js';
@@ -1929,196 +2035,346 @@ export declare class Lock {
 }
 
 // reports.d.ts
-/** What one node said in an operation. */
+/** How one node responded during an operation. */
 export interface NodeOutcome {
-    /** The node's address without user, password or query. */
+    /** The node's address, without credentials or query parameters. */
     readonly node: string;
-    /** What it said. */
+    /** The node's response. */
     readonly status: NodeStatus;
-    /** Why it could not serve, where `status` is `faulted`. */
+    /** The class of the error if `status` is `faulted`, otherwise `null`. */
     readonly fault: FaultClass | null;
-    /** The fault in a few words. */
+    /** A description of the error if `status` is `faulted`, otherwise `null`. */
     readonly detail: string | null;
-    /** From sending to the answer, or to the end of waiting for one, in milliseconds. */
+    /** How long the client waited for this node, in milliseconds. */
     readonly elapsedMs: number;
 }
+/**
+ * A node's response to a request.
+ *
+ * - `granted`: the request succeeded.
+ * - `held_by_another`: another owner holds the key.
+ * - `queued`: the key is free, but earlier waiters are in the queue.
+ * - `missing`: the key does not exist.
+ * - `spent`: the ticket's job is already completed.
+ * - `faulted`: the request failed with an error.
+ * - `unheard`: the operation was decided before this node responded.
+ * - `not_asked`: the operation was decided without a request to this node.
+ */
 export type NodeStatus = 'granted' | 'held_by_another' | 'queued' | 'missing' | 'spent' | 'faulted' | 'unheard' | 'not_asked';
+/**
+ * The class of a node's error.
+ *
+ * - `unreachable`: no connection could be made.
+ * - `disconnected`: the connection closed before the response arrived.
+ * - `timeout`: the node did not respond within `nodeTimeoutMs`.
+ * - `stalled`: the request was not sent, because an earlier request is still unanswered.
+ * - `transient`: the server is temporarily unavailable, for example `LOADING` or `BUSY`.
+ * - `operator`: the server needs attention, for example `OOM`, `MISCONF` or `READONLY`.
+ * - `permission`: authentication failed, or the ACL denies the request.
+ * - `topology`: the node list or the cluster layout does not match the servers.
+ * - `unsupported`: the server lacks a required command.
+ * - `foreign_format`: the lock's key holds another Redis data type.
+ * - `protocol`: the response was invalid.
+ * - `tls`: the TLS handshake failed.
+ * - `unknown`: the server returned an unrecognized error.
+ * - `closed`: the client was closed.
+ * - `guarded`: the node may have lost its data and cannot vote yet.
+ */
 export type FaultClass = 'unreachable' | 'disconnected' | 'timeout' | 'stalled' | 'transient' | 'operator' | 'permission' | 'topology' | 'unsupported' | 'foreign_format' | 'protocol' | 'tls' | 'unknown' | 'closed' | 'guarded';
-/** A node's failure to serve a command. */
+/** An error from one node. */
 export interface Fault {
+    /** The class of the error. */
     readonly class: FaultClass;
+    /** A description for people to read. It never contains a secret. */
     readonly detail: string;
 }
-/** Why a lock was lost. */
+/**
+ * The reason why a lock was lost.
+ *
+ * - `majority`: a majority of nodes no longer has the lock's key.
+ * - `expired`: the lease expired, because renewal is off or no majority confirmed a renewal in time.
+ * - `hold_limit`: the lock was held for `holdMaxMs`.
+ * - `renewal_limit`: the lease was renewed `renewalsMax` times.
+ * - `host_silent`: the event loop was blocked for `hostSilenceMaxMs`.
+ * - `resigned`: the leader resigned.
+ * - `closed`: the client was closed.
+ */
 export type LossReason = 'majority' | 'expired' | 'hold_limit' | 'renewal_limit' | 'host_silent' | 'resigned' | 'closed';
-/** What became of a release. */
+/**
+ * The mode in which a read/write lock is held.
+ *
+ * - `read`: shared with other readers and with one upgradeable holder.
+ * - `upgradeable`: shared with readers only. The holder can upgrade to `write`.
+ * - `write`: exclusive.
+ */
+export type Mode = 'read' | 'upgradeable' | 'write';
+/** The result of releasing a lock. */
 export interface Released {
     /**
-     * `released`: a majority deleted the key, or the next caller of the same client has the lock, and no
-     * server was asked (`localHandover`). `already_expired`: there was nothing left to give back, or the
-     * client was closed before: a job that is done once, or came by a ticket, does not count as done then.
-     * `still_held`: other guards of the lock are left, see `Guard.reenter`.
-     * `unknown`: too few nodes answered; the engine goes on releasing until they do or the ttl ends.
+     * What happened to the lock:
+     *
+     * - `released`: the lock was released, or handed to the next waiter in the same client.
+     * - `already_expired`: the lease had expired or the client was closed. A run-once job or an
+     *   adopted ticket is not recorded as completed.
+     * - `still_held`: another guard from `Guard.reenter` still holds the lock.
+     * - `unknown`: too few nodes responded. The client retries in the background until they respond
+     *   or the TTL expires.
      */
     readonly result: 'released' | 'already_expired' | 'still_held' | 'unknown';
-    /** The nodes that did not answer, where the result is `unknown`. */
+    /** The nodes that did not confirm the release. Empty unless `result` is `unknown`. */
     readonly nodes: readonly NodeOutcome[];
 }
-/** Who holds a resource, node by node. */
+/** The result of inspecting a lock: who holds it, and what each node stores for it. */
 export interface Inspection {
+    /** The name of the lock. */
     readonly resource: string;
+    /** What each node stores for the lock, in the configured order. */
+    readonly nodes: readonly NodeView[];
     /**
-     * `host/pid/language/text` of the owner that a majority shows, `foreign` for another library's, `newer` for one that
-     * only a newer version of Quorlock can read.
+     * The owner that holds the mutex on a majority of nodes, as `host/pid/language/label`. The
+     * value is `foreign` if another library wrote the key, and `newer` if only a newer version of
+     * Quorlock can read it. `null` if no owner has a majority, which is also the case during an
+     * outage: check `state`.
      */
     readonly holder: string | null;
-    /** Votes that make a majority. */
+    /** The number of nodes that form a majority. */
     readonly quorum: number;
-    readonly nodes: readonly NodeView[];
-    /** The slots of a semaphore that a majority shows as taken, see `Semaphore.inspect`; else empty. */
+    /** The semaphore permits that are held on a majority of nodes. Other locks have none. */
     readonly slots: readonly HeldSlot[];
     /**
-     * `free` or `held` if a quorum of nodes confirms it, otherwise `unknown`. `holder` alone is `null` both for a free
-     * lock and during an outage. `Client.inspect` covers the mutex and the read/write lock of the name. For
-     * `Semaphore.inspect`, `held` means that at least one permit is held.
+     * `free` or `held` if a majority of nodes confirms it, otherwise `unknown`. Inspecting a name
+     * covers both its mutex and its read/write lock. For a semaphore, `held` means that at least
+     * one permit is held.
      */
     readonly state: 'free' | 'held' | 'unknown';
 }
-/** A slot of a semaphore and who holds it, as `host/pid/language/text`. */
+/** A semaphore permit that is held. Each permit is stored in a numbered slot. */
 export interface HeldSlot {
+    /** The number of the slot, starting at 0. */
     readonly slot: number;
+    /** The owner of the permit, as `host/pid/language/label`. */
     readonly holder: string;
 }
-/** What one node shows of a resource. */
+/** What one node stores for a lock. */
 export interface NodeView {
+    /** The node's address, without credentials. */
     readonly node: string;
+    /**
+     * The owner of the mutex key on this node, as `host/pid/language/label`. The value is
+     * `foreign` if another library wrote the key, and `newer` if only a newer version of Quorlock
+     * can read it. `null` if there is no key.
+     */
     readonly owner: string | null;
-    /** How long the key still lives, in milliseconds. */
+    /**
+     * The time until the key expires, in milliseconds. `null` if there is no key or its expiry is
+     * unknown.
+     */
     readonly remainingMs: number | null;
+    /** The value of the lock's fencing counter on this node. `null` if unknown. */
     readonly fencingCounter: number | null;
-    /** Waiters in the queue there; `null` where the user may not ask. */
+    /**
+     * The number of waiters in the mutex's queue on this node. `null` if unknown, for example
+     * because the ACL denies reading the queue.
+     */
     readonly waiters: number | null;
-    /** How long its answers do not count, where it came back without its data; else `null`. */
-    readonly notVotingMs: number | null;
-    /** The older name of `notVotingMs`. */
+    /** The original name of `notVotingMs`, with the same value, in milliseconds. */
     readonly guardedMs: number | null;
-    /** Who holds the read/write lock of the name there: the strongest first. */
+    /**
+     * The holders of the read/write lock with the same name. A writer or upgradeable holder comes
+     * first, followed by the readers in order of expiry.
+     */
     readonly sharers: readonly Sharer[];
-    /** Waiters for the read/write lock; `null` where the user may not ask. */
+    /**
+     * The number of waiters for the read/write lock. `null` if unknown, for example because the
+     * ACL denies reading the queue.
+     */
     readonly sharersWaiting: number | null;
-    /** Why the node did not answer, if it did not. */
+    /** The error that prevented reading this node. `null` if no error occurred. */
     readonly fault: Fault | null;
+    /**
+     * The time until a node that restarted without its data can vote again, in milliseconds.
+     * Until then, its keys do not count towards a majority. `null` for any other node.
+     */
+    readonly notVotingMs: number | null;
 }
-/** How a read/write lock is held: beside readers, beside readers with the right to write, or alone. */
-export type Mode = 'read' | 'upgradeable' | 'write';
-/** One holder of a read/write lock, as one node shows it. */
+/** One holder of a read/write lock, as one node stores it. */
 export interface Sharer {
+    /** The mode in which the lock is held. */
     readonly mode: Mode;
+    /** The owner, as `host/pid/language/label`. */
     readonly owner: string;
-    /** How long its place still lives, in milliseconds. */
+    /** The time until this holder's lease expires on the node, in milliseconds. */
     readonly remainingMs: number;
 }
-/** What is known of the nodes, and what is wrong with them. */
+/** The result of a health check: the state of each node, and the problems that were found. */
 export interface Health {
-    /** What this client runs as: the native module, or WebAssembly where there is none. */
-    readonly engine: 'native' | 'webassembly';
-    /** True where a majority can be reached: locks can be had. */
-    readonly hasQuorum: boolean;
-    readonly quorum: number;
+    /** The state of each node, in the configured order. */
     readonly nodes: readonly NodeHealth[];
-    /** Everything worth a look, most serious first. */
+    /** The number of nodes that form a majority. */
+    readonly quorum: number;
+    /** The problems that were found, most serious first. */
     readonly warnings: readonly HealthWarning[];
+    /** True if a majority of nodes can vote, so that locks can be acquired. */
+    readonly hasQuorum: boolean;
+    /** Whether this client runs on the native addon or on its WebAssembly fallback. */
+    readonly engine: 'native' | 'webassembly';
 }
-/** What one node says of itself, as far as its user may ask. */
+/**
+ * The state of one node in a health check. A server detail is `null` if the node did not
+ * respond or its ACL hides that detail.
+ */
 export interface NodeHealth {
+    /** The node's address, without credentials. */
     readonly node: string;
+    /**
+     * The error that keeps the node from voting, for example because it is unreachable, responds
+     * too slowly or rejects writes. `null` if no error occurred.
+     */
     readonly fault: Fault | null;
+    /**
+     * The node's response time, in milliseconds. For a slow node, this is the best of up to three
+     * attempts.
+     */
     readonly roundTripMs: number;
-    /** `redis`, `valkey` or `memory`. */
+    /** The server software: `redis`, `valkey` or `memory`. `null` if unknown. */
     readonly server: string | null;
+    /** The server's version. `null` if unknown. */
     readonly version: string | null;
-    /** `standalone`, `cluster` or `sentinel`. */
+    /** The server's mode: `standalone`, `cluster` or `sentinel`. `null` if unknown. */
     readonly mode: string | null;
-    /** `master` or `slave`. */
+    /** The server's replication role: `master` or `slave`. `null` if unknown. */
     readonly role: string | null;
+    /** Whether AOF persistence is on. `null` if unknown. */
     readonly appendOnly: boolean | null;
+    /** The server's `maxmemory-policy`. `null` if unknown. */
     readonly eviction: string | null;
+    /** The number of connected replicas. `null` if unknown. */
     readonly replicas: number | null;
-    /** How long its answers do not count, where it came back without its data; else `null`. */
-    readonly notVotingMs: number | null;
-    /** The older name of `notVotingMs`. */
+    /** The original name of `notVotingMs`, with the same value, in milliseconds. */
     readonly guardedMs: number | null;
+    /**
+     * The time until a node that restarted without its data can vote again, in milliseconds.
+     * `null` for any other node.
+     */
+    readonly notVotingMs: number | null;
 }
-/** One thing worth a look. */
+/** A problem that a health check found. */
 export interface HealthWarning {
+    /** The stable name of the problem. */
     readonly name: 'same_server' | 'not_primary' | 'mode' | 'evicts' | 'guarded' | 'few_rights' | 'no_channels' | 'unguarded' | 'run_unknown' | 'active_replicas' | 'no_persistence' | 'weak_vote' | 'few_replicas' | 'unreachable' | 'refuses_writes' | 'too_slow' | 'even_nodes' | 'no_spare' | 'unreadable_ca' | 'sentinel_acl';
+    /**
+     * A description of the problem and its fix, for people to read. The wording can change
+     * between versions.
+     */
     readonly message: string;
 }
-/** What one client did since it was made. */
+/**
+ * A snapshot of one client's counters and timings, since the client was created in this
+ * process.
+ */
 export interface Stats {
+    /** The number of locks that were acquired. Adopted locks are counted in `adopted`. */
     readonly acquired: number;
-    /** Tries that found somebody else holding the lock. */
+    /** The number of calls that did not wait because the lock was already held. */
     readonly contended: number;
+    /** The number of acquire, adopt and run-once calls that failed with an error. */
     readonly failed: number;
+    /** The number of lease renewals that a majority of nodes confirmed. */
     readonly renewed: number;
+    /** The number of locks that were lost while they were held. */
     readonly lost: number;
+    /** The number of locks that were released. */
     readonly released: number;
+    /** The number of locks that were detached as tickets. */
     readonly detached: number;
+    /** The number of locks that were adopted from tickets. */
     readonly adopted: number;
-    /** Nodes that could not serve their part of a failed call. */
+    /** The number of node errors in failed calls. One call can add one for each node. */
     readonly nodeFaults: number;
-    /** Rounds it took to win, in all. */
+    /** The total number of attempts that the acquired and adopted locks needed. */
     readonly rounds: number;
-    /** Time from the call to the lock, over all locks won. */
+    /** The total time that callers waited for the acquired locks, in milliseconds. */
     readonly waitedMs: number;
-    /** Time locks were held, over all given back. */
+    /** The total time for which the released locks were held, in milliseconds. */
     readonly heldMs: number;
-    /** The least validity that was left when a renewal was confirmed; `null` before the first. */
+    /**
+     * The shortest time that any lease had left when its renewal was confirmed, in milliseconds.
+     * A value near zero means that a lock was almost lost. `null` before the first renewal.
+     */
     readonly renewalMarginMinMs: number | null;
-    /** The older name of `renewalMarginMinMs`. */
-    readonly renewalMarginMsMin: number | null;
-    /** How often a node was lost. */
+    /** The number of times that a node became unavailable. */
     readonly nodesLost: number;
-    /** How often a node became so slow that its votes did not count. */
+    /** The number of times that a node became slow. */
     readonly nodesSlow: number;
-    /** How often a node that was lost or slow came back. */
+    /** The number of times that an unavailable or slow node recovered. */
     readonly nodesBack: number;
+    /** The original name of `renewalMarginMinMs`, with the same value. */
+    readonly renewalMarginMsMin: number | null;
 }
-/** One thing that happened to a lock of a client. */
+/** Something that happened to one of a client's locks or nodes. */
 export interface LockEvent {
+    /**
+     * What happened. These kinds are about a node, and all others are about a lock:
+     *
+     * - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
+     * - `admitted`: a guarded node can vote again.
+     * - `unverified`: the node's TLS certificate is not verified.
+     * - `unshared`: a `memory://` node is used by one of several processes, which do not share
+     *   it.
+     * - `left_behind`: the client closed before the node had confirmed every release.
+     * - `warned`: the first connection to the node found a problem that weakens its locks.
+     * - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or
+     *   recovered.
+     */
     readonly kind: 'acquired' | 'contended' | 'failed' | 'renewed' | 'lost' | 'released' | 'detached' | 'adopted' | 'guarded' | 'admitted' | 'unverified' | 'unshared' | 'left_behind' | 'warned' | 'node_lost' | 'node_slow' | 'node_back';
-    /** The resource; empty where it is about a node. */
+    /** The name of the lock. Empty for an event about a node. */
     readonly resource: string;
     /**
-     * `failed`: the error's code. `lost`: the reason. `released`: `released`, `already_expired` or
-     * `unknown`. `detached`: the ticket's id. `guarded`, `admitted`, `left_behind`, `unshared`,
-     * `unverified` (its certificate is not checked), `node_lost` (it cannot be reached or used), `node_slow` (its votes
-     * come too late), `node_back`: the node. `warned`: the name of a
-     * {@link HealthWarning} that weakens the locks on a node, told once when the client is first
-     * connected to it. Else empty.
+     * A short value that depends on `kind`:
+     *
+     * - `failed`: the error code.
+     * - `lost`: the reason, such as `expired`.
+     * - `released`: the result, which is `released`, `already_expired` or `unknown`.
+     * - `detached`: the ticket's ID.
+     * - `warned`: the name of the health warning, such as `evicts`.
+     * - Other events about a node: the node's address.
+     * - Other events about a lock: empty.
      */
     readonly detail: string;
     /**
-     * `acquired`, `adopted`, `failed`: time since the call. `renewed`: validity that was left.
-     * `released`: how long the lock was held. `guarded`: until the node votes. `node_slow`: how long its
-     * answers take. `node_back`: how long it was away or slow. Else 0.
-     */
-    readonly spanMs: number;
-    /** Rounds tried; 0 where there are none. */
-    readonly attempts: number;
-    /**
-     * `lost`: why nodes did not renew it, where that is the reason. `warned`: what is wrong with which
-     * node, and what helps. `node_lost`, `node_slow`, `node_back`: what happened to which node, how many can vote, and
-     * how many more may fail before no lock can be had. Else empty.
+     * An explanation for people to read, which depends on `kind`:
+     *
+     * - `lost`: the node errors that prevented the renewal, if there were any.
+     * - `warned`: the node, its problem, and the fix.
+     * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+     * - Other kinds: empty.
      */
     readonly cause: string;
+    /**
+     * A duration that depends on `kind`, in milliseconds:
+     *
+     * - `acquired`, `adopted`, `failed`: how long the call took.
+     * - `renewed`: the time that the lease had left before the renewal.
+     * - `released`: how long the lock was held.
+     * - `guarded`: the time until the node can vote.
+     * - `node_slow`: the node's response time.
+     * - `node_back`: how long the node was unavailable or slow.
+     * - Other kinds: zero.
+     */
+    readonly spanMs: number;
+    /**
+     * The number of attempts that an `acquired`, `adopted` or `failed` call made. 0 for other
+     * kinds.
+     */
+    readonly attempts: number;
 }
 
 // rwlock.d.ts
 /**
  * Defines the read/write lock. `RwLock` selects a mode, and the resulting `ModeLock` inherits its methods from `Lock`.
  */
-import { Lock, type AcquireOptions } from './lock.js';
+import { Lock } from './lock.js';
+import type { AcquireOptions } from './options.js';
 import type { Mode } from './reports.js';
 /**
  * A lock that many readers or one writer can hold at a time, across all processes that use the same nodes. Create one
@@ -2157,13 +2413,9 @@ export declare class ModeLock extends Lock<AcquireOptions> {
 
 // semaphore.d.ts
 /** Defines the counting semaphore. Most of its methods are inherited from `Lock`. */
-import { Lock, type AcquireOptions } from './lock.js';
+import { Lock } from './lock.js';
+import { type PermitOptions } from './options.js';
 import type { Inspection } from './reports.js';
-/** Options for acquiring a {@link Semaphore}. */
-export interface PermitOptions extends AcquireOptions {
-    /** The number of permits to acquire together, from 1 to the semaphore's limit. Default: 1. */
-    readonly permits?: number | undefined;
-}
 /**
  * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
  *

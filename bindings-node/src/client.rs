@@ -14,7 +14,7 @@ use crate::election::NativeElection;
 use crate::failure::Failure;
 use crate::link::Link;
 use crate::lock::NativeLock;
-use crate::options::{NativeClientOptions, NativeTerms, acquire_options, count};
+use crate::options::{NativeClientOptions, NativeTerms, acquire_options, client_builder, count};
 use crate::report::ReportObject;
 
 /// The native side of a `Client`.
@@ -40,31 +40,28 @@ fn is_warning(event: &Event) -> bool {
     )
 }
 
-/// A client over `nodes`. Its events are delivered as news to the listener `id`, only warnings unless it
-/// `is_observed`, and so are connections that wait for their credentials if it `asks`.
+/// Creates a client. Its events go to the listener `id`: all events if `is_observed`, and otherwise only warnings. If
+/// `has_provider`, requests for credentials go to that listener too.
 #[napi]
 pub fn connect(
     bridge: &Bridge,
     id: i64,
     nodes: Vec<String>,
-    mut options: NativeClientOptions,
+    options: NativeClientOptions,
     is_observed: bool,
-    asks: bool,
+    has_provider: bool,
 ) -> Either<NativeClient, Failure> {
     let link = bridge.link.clone();
-    let typed = options.typed();
-    let made = || -> Result<Client> {
-        let silence_max = options.host_silence_max()?;
+    let build = || -> Result<Client> {
         let listener = link.clone();
-        let mut builder = options
-            .builder()?
-            .pulse(&link.pulse(), silence_max)
+        let mut builder = client_builder(options)?
+            .watch_event_loop(&link.pulse())
             .on_event(move |event| {
                 if is_observed || is_warning(event) {
                     listener.push(Delivery::news(id, Answer::Event(event.clone())));
                 }
             });
-        if asks {
+        if has_provider {
             let asked = link.clone();
             builder = builder.credentials_later(move |request, reply| {
                 let waiting = NativeAsked::new(request, reply);
@@ -73,20 +70,12 @@ pub fn connect(
         }
         builder.connect(&nodes)
     };
-    match made() {
+    match build() {
         Ok(client) => {
             link.add_client(id, client.clone());
             Either::A(NativeClient { client, link, id })
         }
-        Err(error) => {
-            let mut typed = typed.into_iter();
-            let older = typed.find(|(field, _)| error.field() == Some(field));
-            let older = older.and_then(|(_, name)| name);
-            Either::B(Failure::from(&match older {
-                Some(name) => error.typed_as(name),
-                None => error,
-            }))
-        }
+        Err(error) => Either::B(Failure::from(&error)),
     }
 }
 

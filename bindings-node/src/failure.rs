@@ -3,6 +3,7 @@
 //! napi cannot throw the package's error classes, so `ts/errors.ts` creates them from these objects.
 
 use napi_derive::napi;
+use quorlock::option_schema::Language;
 use quorlock::{Error, NodeOutcome, NodeStatus};
 
 /// The fields of an error.
@@ -21,20 +22,12 @@ pub struct Failure {
     pub ticket_state: Option<String>,
 }
 
-/// How JavaScript's callers spell an option of the engine: `holdMaxMs` for `hold_max_ms`.
+/// Returns JavaScript's name for an option: `holdMaxMs` for `hold_max_ms`.
 fn javascript_name(option: &str) -> String {
-    if option == "silence_max_ms" {
-        return "hostSilenceMaxMs".to_owned();
-    }
-    let mut words = option.split('_');
-    let first = words.next().unwrap_or_default().to_owned();
-    words.fold(first, |name, word| {
-        let (initial, rest) = word.split_at(word.len().min(1));
-        name + &initial.to_uppercase() + rest
-    })
+    Language::Node.spell(option)
 }
 
-/// What the engine says outside of errors, with the names of options that JavaScript's callers know.
+/// Replaces the option names in a message from the engine with JavaScript's names.
 pub(crate) fn in_javascript(text: &str) -> String {
     let none = Error::invalid("", "");
     none.renamed(javascript_name).rename(text)

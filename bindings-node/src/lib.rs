@@ -28,6 +28,8 @@ mod failure;
 mod guard;
 mod link;
 mod lock;
+#[rustfmt::skip]
+mod option_structs;
 mod options;
 mod report;
 mod ticket;

@@ -1,59 +1,59 @@
-//! Options that there are not, and what their caller meant.
+//! Builds the error for an unknown option, with a suggestion of the option that the caller probably meant.
 
 use napi_derive::napi;
 use quorlock::Error;
 
 use crate::failure::Failure;
 
-/// Words at which a name ends or is parted that say no more than its unit.
+/// Words in an option name that only state its unit.
 const UNITS: [&str; 6] = ["ms", "millis", "milliseconds", "s", "sec", "seconds"];
 
-/// What others call an option, without its unit.
-const ALSO: [(&str, &str); 4] = [
+/// Names that other libraries use for an option, and our name for it, in the form that `normalize` returns.
+const SYNONYMS: [(&str, &str); 4] = [
     ("prefix", "keyprefix"),
     ("timeout", "wait"),
     ("username", "user"),
     ("token", "password"),
 ];
 
-/// An error about the option `typed` of `field`, beside those that are `known`.
+/// Returns the error for the unknown key `typed` in the options object `field`. `known` lists the valid keys.
 #[napi]
 pub fn unknown_option(field: String, typed: String, known: Vec<String>) -> Failure {
-    let message = match meant(&typed, &known) {
-        Some(name) => format!("is not an option here; write {name}"),
-        None => format!("is not an option here, which are {}", known.join(", ")),
+    let message = match suggestion(&typed, &known) {
+        Some(name) => format!("unknown option. Did you mean {name}?"),
+        None => format!("unknown option. The options are {}", known.join(", ")),
     };
     let error = Error::invalid(format!("{field}.{typed}"), message);
     Failure::named(&error, as_typed)
 }
 
-/// An option as its caller typed it, and not as JavaScript would spell it.
+/// Returns the key from an error field unchanged, instead of converting it to camel case.
 fn as_typed(field: &str) -> String {
     field.rsplit('.').next().unwrap_or(field).to_owned()
 }
 
-/// The option that `typed` stands for: spelt in another way, without its unit or with another one, or mistyped.
-fn meant<'a>(typed: &str, known: &'a [String]) -> Option<&'a String> {
-    let mut wanted = bare(typed);
-    if let Some((_, name)) = ALSO.iter().find(|(other, _)| *other == wanted) {
+/// Returns the known option that differs from `typed` only in its case, separators, unit, or a small typo.
+fn suggestion<'a>(typed: &str, known: &'a [String]) -> Option<&'a String> {
+    let mut wanted = normalize(typed);
+    if let Some((_, name)) = SYNONYMS.iter().find(|(other, _)| *other == wanted) {
         wanted = (*name).to_owned();
     }
-    let slips_max = (wanted.len() / 3).min(2);
-    // In `ttlms` the unit is no word of its own.
-    let slips = |name: &str| {
-        let as_it_is = strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase());
-        strsim::osa_distance(&bare(name), &wanted).min(as_it_is)
+    let distance_max = (wanted.len() / 3).min(2);
+    // Also compare the plain names, because `normalize` cannot separate the unit in `ttlms`.
+    let distance = |name: &str| {
+        let plain = strsim::osa_distance(&name.to_lowercase(), &typed.to_lowercase());
+        strsim::osa_distance(&normalize(name), &wanted).min(plain)
     };
     known
         .iter()
-        .map(|name| (slips(name), name))
-        .min_by_key(|(slips, _)| *slips)
-        .filter(|(slips, _)| *slips <= slips_max)
+        .map(|name| (distance(name), name))
+        .min_by_key(|(distance, _)| *distance)
+        .filter(|(distance, _)| *distance <= distance_max)
         .map(|(_, name)| name)
 }
 
-/// `name` without its unit, and however its words are parted: `ttl` of `ttl_ms`, `ttlMs` and `TTL`.
-fn bare(name: &str) -> String {
+/// Returns `name` in lowercase, without separators and unit: `ttl` for `ttl_ms`, `ttlMs` and `TTL`.
+fn normalize(name: &str) -> String {
     let mut words = vec![String::new()];
     let mut before = ' ';
     for letter in name.chars() {

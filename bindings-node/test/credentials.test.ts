@@ -92,10 +92,10 @@ test('a function without an answer is named by calls, and warned of once, withou
     [gives('hunter2'), 'must be an object, but is of type string'],
     [
       gives({ username: 'app', password: 'hunter2' }),
-      'username: is not an option here; write user',
+      'username: unknown option. Did you mean user?',
     ],
-    [gives({ user: 'app', token: 'hunter2' }), 'token: is not an option here; write password'],
-    [gives({ password: 7 }), 'password: must be a string, is of type number'],
+    [gives({ user: 'app', token: 'hunter2' }), 'token: unknown option. Did you mean password?'],
+    [gives({ password: 7 }), 'password: must be a string, but is of type number'],
     [gives({ password: 'hunter2', validForMs: -1 }), 'validForMs: must not be negative'],
   ] as const) {
     let asked = 0

@@ -210,20 +210,23 @@ test('a misspelt option is not ignored', async () => {
     ['prefix', 'keyPrefix'],
     ['TLS_CA_FILE', 'tlsCaFile'],
   ] as const) {
-    const message = `${typed}: is not an option here; write ${meant}`
+    const message = `${typed}: unknown option. Did you mean ${meant}?`
     assert.throws(() => new Client(memory(), untyped({ [typed]: 5 })), { message, argument: typed })
   }
   // A file with a password is something else than a password.
   for (const typed of ['colour', 'password']) {
     assert.throws(() => new Client(memory(), untyped({ [typed]: 5 })), {
-      message: /^\w+: is not an option here, which are ttlMs, .*credentials, .*onEvent$/,
+      message: /^\w+: unknown option\. The options are ttlMs, .*credentials, .*onEvent$/,
     })
   }
   const ticket = await guard.detach()
-  await assert.rejects(client.adopt(ticket, untyped({ lock: true })), /not an option.* relock/)
+  await assert.rejects(client.adopt(ticket, untyped({ lock: true })), /unknown option.* relock/)
   const pages = client.semaphore('a', 2)
-  await assert.rejects(pages.acquire(untyped({ permit: 2 })), /not an option.* permits$/)
-  await assert.rejects(client.mutex('a').acquire(untyped({ permit: 2 })), /not an option.* signal$/)
+  await assert.rejects(pages.acquire(untyped({ permit: 2 })), /unknown option.* permits$/)
+  await assert.rejects(
+    client.mutex('a').acquire(untyped({ permit: 2 })),
+    /unknown option.* signal$/,
+  )
   await client.close(0)
 })
 
@@ -239,9 +242,9 @@ test('options where nothing takes them are not ignored', async () => {
     () => loose.rwlock?.('a', ttl),
     () => (client.rwlock('a').read as (options: object) => unknown)(ttl),
   ]) {
-    assert.throws(make, /^InvalidArgumentError: ttlMs: does nothing here; give it to acquire,/)
+    assert.throws(make, /^InvalidArgumentError: ttlMs: has no effect here; pass it to acquire,/)
   }
-  assert.throws(() => loose.once?.('a', 60_000, wait), /waitMs: .* give it to begin or run$/)
+  assert.throws(() => loose.once?.('a', 60_000, wait), /waitMs: .* pass it to begin or run$/)
   // What was always taken, and has nothing that could be lost.
   assert.equal(['a', 'b'].map(client.mutex.bind(client)).length, 2)
   loose.mutex?.('a', undefined, {})

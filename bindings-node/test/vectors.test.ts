@@ -76,9 +76,9 @@ test('statuses.json: the types list every word', () => {
     released: ['reports', /interface Released \{[^}]*readonly result: ([^;]+);/],
     warning: ['reports', /interface HealthWarning \{[^}]*readonly name: ([^;]+);/],
     event: ['reports', /interface LockEvent \{[^}]*readonly kind: ([^;]+);/],
-    fencing: ['client', /readonly fencing\?: ([^;]+) \| undefined;/],
+    fencing: ['option-types', /readonly fencing\?: ([^;]+) \| undefined;/],
     mode: ['reports', /type Mode = ([^;]+);/],
-    restart_guard: ['client', /readonly restartGuard\?: ([^;]+) \| undefined;/],
+    restart_guard: ['option-types', /readonly restartGuard\?: ([^;]+) \| undefined;/],
   }
   for (const { name, words } of table<Row & { name: string; words: string[] }>('statuses.json')) {
     const [file, pattern] = declared[name] ?? assert.fail(`${name} is new`)
@@ -172,11 +172,18 @@ test('arguments.json: errors name an argument as it is typed', async () => {
     assert.ok(argument, field)
     await assert.rejects(Promise.resolve().then(call), (error: QuorlockError) => {
       assert.deepEqual([error.field, error.argument], [field, argument])
-      assert.ok(error.message.includes(`${argument}: `), error.message)
+      const named = [`${argument}: `, `${argument} (`].some((text) => error.message.includes(text))
+      assert.ok(named, error.message)
       return true
     })
   }
   await guard.release()
+})
+
+test('a range error has the names and the unit of JavaScript', () => {
+  assert.throws(() => new Client(memory(), { holdMaxMs: 50 }), {
+    message: 'holdMaxMs (50 ms) must be at least ttlMs (10000 ms)',
+  })
 })
 
 test('arguments.json: an option has one name at a time, and errors say the one that was typed', async () => {
@@ -192,7 +199,7 @@ test('arguments.json: an option has one name at a time, and errors say the one t
     new Client(memory(), { [older]: value })
     new Client(memory(), { [older]: value, [name]: undefined })
     assert.throws(() => new Client(memory(), { [older]: value, [name]: value }), {
-      message: `${older}: is the older name of ${name}: give only one of them`,
+      message: `${older}: is a deprecated alias of ${name}; set only one of them`,
       argument: older,
       field,
     })

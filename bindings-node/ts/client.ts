@@ -14,41 +14,26 @@ import { Election, type ElectOptions } from './election.js'
 import { errorOf } from './errors.js'
 import { unpinGuardsOf, guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
-import { ACQUIRE_OPTIONS, callOf, type AcquireOptions, type Call } from './lock.js'
 import { Multi } from './multi.js'
 import { Mutex } from './mutex.js'
 import { nameOf, namesOf } from './names.js'
 import { Once } from './once.js'
+import { DEFAULT_CLOSE_TIMEOUT_MS } from './option-types.js'
+import {
+  acquireCall,
+  ADOPT_OPTIONS,
+  CLIENT_OPTIONS,
+  ELECT_OPTIONS,
+  engineOptions,
+  type AdoptOptions,
+  type ClientOptions,
+} from './options.js'
 import type { Health, Inspection, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
 import { Semaphore } from './semaphore.js'
 import { Ticket } from './ticket.js'
 import { warnOfEmbedded } from './cluster-warning.js'
 import { Warnings } from './warnings.js'
-
-/** What one {@link Client.adopt} may set apart from the client's own options. */
-export interface AdoptOptions extends AcquireOptions {
-  /**
-   * Where the ticket has run out, takes its lock afresh, waiting for it as `acquire` does. The ticket is used up
-   * with that work all the same, so that a job that is delivered once more is not done twice. False by default.
-   */
-  readonly relock?: boolean | undefined
-  /**
-   * How long the job's queue may take to deliver it again, where its worker dies before it says that the job is
-   * done: up to 366 days, 0 by default. The nodes remember for `ticketRetentionMs` after that that the work is done.
-   */
-  readonly redeliveryMs?: number | undefined
-}
-
-const ADOPT_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, 'relock', 'redeliveryMs'])
-
-/** `options` with every type checked. */
-function adoptCallOf(options: AdoptOptions | undefined): Call {
-  const { terms, signal } = callOf(options, ADOPT_OPTIONS)
-  const relock = input.optionalBoolean('relock', options?.relock)
-  const redeliveryMs = input.optionalNumber('redelivery_ms', options?.redeliveryMs)
-  return { terms: { ...terms, relock, redeliveryMs }, signal }
-}
 
 /** Options of {@link Client.changeNodes}. */
 export interface ChangeNodesOptions {
@@ -60,136 +45,8 @@ export interface ChangeNodesOptions {
 
 const CHANGE_NODES_OPTIONS: ReadonlySet<string> = new Set(['waitMs', 'signal'])
 
-/** Options of a {@link Client}; each is checked before any I/O. */
-export interface ClientOptions {
-  /** How long a lease lives without renewal: 10 ms to 24 h, 10 s by default. */
-  readonly ttlMs?: number | undefined
-  /** How long `acquire` waits at most: 30 s by default. */
-  readonly waitMs?: number | undefined
-  /** Whether leases are renewed in the background: yes by default. */
-  readonly renew?: boolean | undefined
-  /** How long a lease may be held in all, renewals included: 1 h by default. */
-  readonly holdMaxMs?: number | undefined
-  /** How often a lease may be renewed: 100,000 times by default. */
-  readonly renewalsMax?: number | undefined
-  /**
-   * Strict limit for the response of one node. By default a call waits for a node that the majority
-   * needs for half of the ttl, and for 5 s at most.
-   */
-  readonly nodeTimeoutMs?: number | undefined
-  /** How long making a connection may take, each phase: 1 s by default. */
-  readonly connectTimeoutMs?: number | undefined
-  /** What every key begins with: nothing by default. At most 256 bytes, no `{` or `}`. */
-  readonly keyPrefix?: string | undefined
-  /** Whether leases carry a fencing token: where the nodes can count, by default. */
-  readonly fencing?: 'auto' | 'required' | 'off' | undefined
-  /** How long the nodes remember that a ticket's work is done: 1 h by default. */
-  readonly ticketRetentionMs?: number | undefined
-  /** The most callers of this client that may wait at once: 10,000 by default and at most. */
-  readonly waitersMax?: number | undefined
-  /** Free text that `inspect` shows beside host, process and language of a holder. */
-  readonly label?: string | undefined
-  /** Certificates to trust for `rediss://`, in PEM, beside the built-in roots. */
-  readonly tlsCaPem?: string | undefined
-  /**
-   * The certificate this client shows to servers that ask for one, as Redis and Valkey do by default, in PEM,
-   * with those between it and its authority behind it. Needs `tlsKeyPem`.
-   */
-  readonly tlsCertPem?: string | undefined
-  /** The private key of `tlsCertPem`, in PEM, not encrypted. Never shown or logged. */
-  readonly tlsKeyPem?: string | undefined
-  /**
-   * `tlsCaPem` in a file. This and the files that follow are read again for each connection, so that what is renewed
-   * is taken while the program runs.
-   */
-  readonly tlsCaFile?: string | undefined
-  /** `tlsCertPem` in a file. */
-  readonly tlsCertFile?: string | undefined
-  /** `tlsKeyPem` in a file. */
-  readonly tlsKeyFile?: string | undefined
-  /** A file with the user to log in as, in place of one in the URLs. */
-  readonly userFile?: string | undefined
-  /** A file with the password, in place of one in the URLs. A line break at its end is no part of it. */
-  readonly passwordFile?: string | undefined
-  /**
-   * Asked for credentials for each connection, in time before they run out, and where a server refused the last. What
-   * it throws is told to `process` as a warning, and it is asked again soon.
-   */
-  readonly credentials?: CredentialsProvider | undefined
-  /** `false` switches the checks of certificates off: for tests only. */
-  readonly tlsVerify?: boolean | undefined
-  /**
-   * Whether a node that came back without its data is kept from voting until it is safe: with three nodes
-   * or more, by default.
-   */
-  readonly restartGuard?: 'auto' | 'on' | 'off' | undefined
-  /**
-   * Whether a cluster of which every node answers and none has ever been used may be used at once: yes by
-   * default; `false` waits for the longest ttl.
-   */
-  readonly assumeFresh?: boolean | undefined
-  /**
-   * Whether a released mutex goes straight to the next caller of this client, without a word to the
-   * servers: yes by default, for 10 ms at a time, and sixteen times at most while other clients wait.
-   */
-  readonly localHandover?: boolean | undefined
-  /**
-   * How long the event loop may be blocked before its locks are given up, because a dead-locked
-   * process would otherwise hold them up to `holdMaxMs`: 60 s by default, 100 ms at least.
-   */
-  readonly hostSilenceMaxMs?: number | undefined
-  /**
-   * Hears of everything that happens to this client's locks, in the AsyncLocalStorage context in which the client
-   * was made. Does not keep the process alive.
-   */
-  readonly onEvent?: ((event: LockEvent) => void) | undefined
-  /** The older name of `holdMaxMs`. */
-  readonly holdMsMax?: number | undefined
-  /** The older name of `hostSilenceMaxMs`. */
-  readonly hostSilenceMsMax?: number | undefined
-  /** The older name of `localHandover`. */
-  readonly cohort?: boolean | undefined
-  /** The older name of `label`. */
-  readonly owner?: string | undefined
-}
-
-const CLIENT_OPTIONS: ReadonlySet<string> = new Set([
-  'ttlMs',
-  'waitMs',
-  'renew',
-  'holdMaxMs',
-  'renewalsMax',
-  'nodeTimeoutMs',
-  'connectTimeoutMs',
-  'keyPrefix',
-  'fencing',
-  'ticketRetentionMs',
-  'waitersMax',
-  'label',
-  'tlsCaPem',
-  'tlsCertPem',
-  'tlsKeyPem',
-  'tlsCaFile',
-  'tlsCertFile',
-  'tlsKeyFile',
-  'userFile',
-  'passwordFile',
-  'credentials',
-  'tlsVerify',
-  'restartGuard',
-  'assumeFresh',
-  'localHandover',
-  'hostSilenceMaxMs',
-  'onEvent',
-])
-
-const ELECT_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'holdMaxMs'])
-
 /** The minimum interval between warnings about the same failure of `credentials`, which is retried frequently. */
 const CREDENTIALS_WARNING_INTERVAL_MS = 60_000
-
-/** How long `close` lets what is under way finish unless the caller says otherwise. */
-const CLOSE_LIMIT_MS = 5_000
 
 /**
  * A client for one or more independent Redis or Valkey servers ("nodes"), or for an in-process node (`memory://name`).
@@ -222,7 +79,7 @@ export class Client {
    */
   constructor(nodes: readonly string[], options?: ClientOptions) {
     const servers = input.strings('nodes', nodes)
-    const given = input.options('options', options, CLIENT_OPTIONS)
+    const given = input.options('options', options, CLIENT_OPTIONS.names)
     if (given.onEvent !== undefined) {
       input.callable('on_event', given.onEvent)
       this.#onEvent = given.onEvent
@@ -231,44 +88,11 @@ export class Client {
     if (given.credentials !== undefined) {
       this.#credentials = input.callable('credentials', given.credentials)
     }
-    const typed = (option: string): string | undefined => input.olderNameOf(given, option)
     const made = connect(
       bridge,
       listen(this),
       servers,
-      {
-        ttlMs: input.optionalNumber('ttl_ms', given.ttlMs),
-        waitMs: input.optionalNumber('wait_ms', given.waitMs),
-        renew: input.optionalBoolean('renew', given.renew),
-        holdMaxMs: input.optionalNumber('hold_ms_max', given.holdMaxMs, typed('holdMaxMs')),
-        holdTyped: typed('holdMaxMs'),
-        renewalsMax: input.optionalNumber('renewals_max', given.renewalsMax),
-        nodeTimeoutMs: input.optionalNumber('node_timeout_ms', given.nodeTimeoutMs),
-        connectTimeoutMs: input.optionalNumber('connect_timeout_ms', given.connectTimeoutMs),
-        keyPrefix: input.optionalString('key_prefix', given.keyPrefix),
-        fencing: input.optionalString('fencing', given.fencing),
-        ticketRetentionMs: input.optionalNumber('ticket_retention_ms', given.ticketRetentionMs),
-        waitersMax: input.optionalNumber('waiters_max', given.waitersMax),
-        label: input.optionalString('owner', given.label, typed('label')),
-        tlsCaPem: input.optionalString('tls_ca_pem', given.tlsCaPem),
-        tlsCertPem: input.optionalString('tls_cert_pem', given.tlsCertPem),
-        tlsKeyPem: input.optionalString('tls_key_pem', given.tlsKeyPem),
-        tlsCaFile: input.optionalString('tls_ca_file', given.tlsCaFile),
-        tlsCertFile: input.optionalString('tls_cert_file', given.tlsCertFile),
-        tlsKeyFile: input.optionalString('tls_key_file', given.tlsKeyFile),
-        userFile: input.optionalString('user_file', given.userFile),
-        passwordFile: input.optionalString('password_file', given.passwordFile),
-        tlsVerify: input.optionalBoolean('tls_verify', given.tlsVerify),
-        restartGuard: input.optionalString('restart_guard', given.restartGuard),
-        assumeFresh: input.optionalBoolean('assume_fresh', given.assumeFresh),
-        localHandover: input.optionalBoolean('cohort', given.localHandover, typed('localHandover')),
-        hostSilenceMaxMs: input.optionalNumber(
-          'silence_ms_max',
-          given.hostSilenceMaxMs,
-          typed('hostSilenceMaxMs'),
-        ),
-        silenceTyped: typed('hostSilenceMaxMs'),
-      },
+      engineOptions(given, CLIENT_OPTIONS),
       this.#onEvent !== undefined,
       this.#credentials !== undefined,
     )
@@ -356,13 +180,8 @@ export class Client {
    */
   elect(name: string, options?: ElectOptions): Election {
     const checked = nameOf('name', name)
-    const given = input.options('elect', options, ELECT_OPTIONS)
-    const holdTyped = input.olderNameOf(given, 'holdMaxMs')
-    const made = this.#native.elect(checked, {
-      ttlMs: input.optionalNumber('acquire.ttl_ms', given.ttlMs),
-      holdMaxMs: input.optionalNumber('acquire.hold_ms_max', given.holdMaxMs, holdTyped),
-      holdTyped,
-    })
+    const given = input.options('elect', options, ELECT_OPTIONS.names)
+    const made = this.#native.elect(checked, engineOptions(given, ELECT_OPTIONS))
     if ('code' in made) throw errorOf(made)
     return new Election(made, this, checked)
   }
@@ -384,7 +203,7 @@ export class Client {
    * @throws {QuorumUnavailableError | LockContendedError | AbortError | ClientClosedError}
    */
   async adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard> {
-    const { terms, signal } = adoptCallOf(options)
+    const { terms, signal } = acquireCall(options, ADOPT_OPTIONS)
     const decoded = ticket instanceof Ticket ? ticket : Ticket.decode(ticket)
     const guard = await call<NativeGuard>(
       (id) => {
@@ -482,8 +301,8 @@ export class Client {
    * @param limitMs how long to wait for pending operations, in milliseconds. Default: 5,000.
    * @returns `true` if all pending operations finished in time
    */
-  async close(limitMs: number = CLOSE_LIMIT_MS): Promise<boolean> {
-    const limit = input.optionalNumber('close.limit_ms', limitMs) ?? CLOSE_LIMIT_MS
+  async close(limitMs: number = DEFAULT_CLOSE_TIMEOUT_MS): Promise<boolean> {
+    const limit = input.optionalNumber('close.limit_ms', limitMs) ?? DEFAULT_CLOSE_TIMEOUT_MS
     unpinGuardsOf(this)
     return call((id) => {
       this.#native.close(id, limit)

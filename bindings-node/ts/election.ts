@@ -101,7 +101,7 @@ export class Election {
    */
   async waitUntilLeader(options?: WonOptions): Promise<Guard> {
     const given = input.options('won', options, WON_OPTIONS)
-    const typed = input.olderNameOf(given, 'waitMs') ?? 'waitMs'
+    const typed = input.aliasOf(given, 'waitMs') ?? 'waitMs'
     const wait = input.optionalNumber('won.limit_ms', given.waitMs, typed)
     const signal = input.optionalSignal('won.signal', given.signal)
     const guard = await call<NativeGuard>(

@@ -3,7 +3,7 @@
  *
  * @packageDocumentation
  */
-export { Client, type AdoptOptions, type ChangeNodesOptions, type ClientOptions } from './client.js'
+export { Client, type ChangeNodesOptions } from './client.js'
 export type { Credentials, CredentialsProvider, CredentialsRequest } from './credentials.js'
 export { Election, type ElectOptions, type WonOptions } from './election.js'
 export {
@@ -22,10 +22,11 @@ export {
   type ErrorCode,
 } from './errors.js'
 export { Guard, type DetachOptions, type ExtendOptions, type UpgradeOptions } from './guard.js'
-export { Lock, type AcquireOptions, type InspectOptions, type Work } from './lock.js'
+export { Lock, type InspectOptions, type Work } from './lock.js'
 export { Multi } from './multi.js'
 export { Mutex } from './mutex.js'
 export { Once } from './once.js'
+export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js'
 export type {
   Fault,
   FaultClass,
@@ -45,5 +46,5 @@ export type {
   Stats,
 } from './reports.js'
 export { ModeLock, RwLock } from './rwlock.js'
-export { Semaphore, type PermitOptions } from './semaphore.js'
+export { Semaphore } from './semaphore.js'
 export { Ticket } from './ticket.js'

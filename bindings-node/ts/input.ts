@@ -1,103 +1,108 @@
-import { unknownOption } from '../native/index.js'
-import { errorOf, invalid } from './errors.js'
-
 /**
- * What the types of TypeScript promise and JavaScript does not keep. Bounds are the engine's
- * business; here is only what a native call could not take or would silently change. `typed` is the name of
- * a value that was given by its older one.
+ * Checks the types of arguments at run time, because JavaScript callers are not bound by the TypeScript types.
+ *
+ * These functions reject only values that a native call could not accept or would silently change. The engine checks
+ * ranges. Each check throws an `InvalidArgumentError` whose `field` is its first argument. If the caller used a
+ * deprecated alias, pass it as `alias`, so that the message shows the name that the caller typed.
  */
 
-export function string(field: string, value: unknown, typed?: string): string {
-  if (typeof value !== 'string') throw invalid(field, `must be a string, is ${kind(value)}`, typed)
-  // Different lone surrogates become the same bytes on the wire: two names, one lock.
+import { unknownOption } from '../native/index.js'
+import { errorOf, invalid } from './errors.js'
+import { CLIENT_SPECS } from './option-types.js'
+
+/** Returns `value` if it is a well-formed string. */
+export function string(field: string, value: unknown, alias?: string): string {
+  if (typeof value !== 'string') throw invalid(field, mustBe('a string', value), alias)
+  // All lone surrogates are encoded as the same bytes, so two different names would be the same lock.
   if (!value.isWellFormed()) {
-    throw invalid(field, 'must be well-formed Unicode, has a lone surrogate', typed)
+    throw invalid(field, 'must be well-formed Unicode, but has a lone surrogate', alias)
   }
   return value
 }
 
-/** An array of strings. One with holes has a value in each place here, which is refused. */
+/** Returns a copy of `value` if it is an array of strings. A hole in a sparse array is rejected like `undefined`. */
 export function strings(field: string, value: readonly unknown[]): string[] {
-  if (!Array.isArray(value)) throw invalid(field, `must be an array of strings, is ${kind(value)}`)
-  return Array.from(value, (one, index) => string(`${field}[${index}]`, one))
+  if (!Array.isArray(value)) throw invalid(field, mustBe('an array of strings', value))
+  return Array.from(value, (element, index) => string(`${field}[${index}]`, element))
 }
 
-export function optionalString(field: string, value: unknown, typed?: string): string | undefined {
-  return value === undefined ? undefined : string(field, value, typed)
+export function optionalString(field: string, value: unknown, alias?: string): string | undefined {
+  return value === undefined ? undefined : string(field, value, alias)
 }
 
-export function number(field: string, value: unknown, typed?: string): number {
+export function number(field: string, value: unknown, alias?: string): number {
   if (typeof value === 'number') return value
-  throw invalid(field, `must be a number, is ${kind(value)}`, typed)
+  throw invalid(field, mustBe('a number', value), alias)
 }
 
-export function optionalNumber(field: string, value: unknown, typed?: string): number | undefined {
-  return value === undefined ? undefined : number(field, value, typed)
+export function optionalNumber(field: string, value: unknown, alias?: string): number | undefined {
+  return value === undefined ? undefined : number(field, value, alias)
 }
 
 export function optionalBoolean(
   field: string,
   value: unknown,
-  typed?: string,
+  alias?: string,
 ): boolean | undefined {
   if (value === undefined || typeof value === 'boolean') return value
-  throw invalid(field, `must be true or false, is ${kind(value)}`, typed)
+  throw invalid(field, mustBe('true or false', value), alias)
 }
 
+/** Checks the shape instead of the class, so that polyfills and signals from another realm work. */
 export function optionalSignal(field: string, value: unknown): AbortSignal | undefined {
   if (value === undefined) return undefined
   if (typeof value === 'object' && value !== null && 'aborted' in value) {
     if ('addEventListener' in value) return value as AbortSignal
   }
-  throw invalid(field, `must be an AbortSignal, is ${kind(value)}`)
+  throw invalid(field, mustBe('an AbortSignal', value))
 }
 
 export function callable<F>(field: string, value: F | undefined): F {
   if (typeof value === 'function') return value
-  throw invalid(field, `must be a function, is ${kind(value)}`)
+  throw invalid(field, mustBe('a function', value))
 }
 
-/** Options that have a better name since: that name, and the path of errors about them. */
-const OLDER_NAMES: ReadonlyMap<string, readonly [name: string, path: string]> = new Map([
-  ['holdMsMax', ['holdMaxMs', 'hold_ms_max']],
-  ['hostSilenceMsMax', ['hostSilenceMaxMs', 'silence_ms_max']],
-  ['cohort', ['localHandover', 'cohort']],
-  ['owner', ['label', 'owner']],
-  ['permits', ['limit', 'permits']],
-  ['limitMs', ['waitMs', 'limit_ms']],
+/** The current name and the error field for each deprecated alias. Acquire options use the client's aliases. */
+const ALIASES = new Map<string, { readonly name: string; readonly field: string }>([
+  ...CLIENT_SPECS.flatMap((spec) =>
+    spec.alias === undefined ? [] : [[spec.alias, spec] as const],
+  ),
+  // These belong to `@Locked` and to `Election.waitUntilLeader`, and are not options of the engine.
+  ['permits', { name: 'limit', field: 'permits' }],
+  ['limitMs', { name: 'waitMs', field: 'limit_ms' }],
 ])
 
-/** Which options of an object from {@link options} were typed by their older names, by their present ones. */
-const typed = new WeakMap<object, ReadonlyMap<string, string>>()
+/** For each result of {@link options}, the aliases that the caller used, by current name. */
+const usedAliases = new WeakMap<object, ReadonlyMap<string, string>>()
 
-/** The older name by which `option` of `given` was typed, if it was. */
-export function olderNameOf(given: object, option: string): string | undefined {
-  return typed.get(given)?.get(option)
+/** Returns the alias under which the caller passed `option`, if any. `given` is a result of {@link options}. */
+export function aliasOf(given: object, option: string): string | undefined {
+  return usedAliases.get(given)?.get(option)
 }
 
-/** `value` by the present names of its options, some of which were typed by their older ones. */
-function renamed(field: string, value: object, known: ReadonlySet<string>): object {
+/** Returns a copy of `value` with current names instead of aliases. Throws if an option has both names. */
+function resolveAliases(field: string, value: object, known: ReadonlySet<string>): object {
   const given = new Map<string, unknown>()
   for (const key in value) given.set(key, (value as Record<string, unknown>)[key])
-  const older = new Map<string, string>()
-  for (const [first, [name, path]] of OLDER_NAMES) {
-    const option = given.get(first)
-    if (known.has(first) || !given.delete(first) || option === undefined) continue
+  const used = new Map<string, string>()
+  for (const [alias, { name, field: path }] of ALIASES) {
+    const option = given.get(alias)
+    if (known.has(alias) || !given.delete(alias) || option === undefined) continue
     if (given.get(name) !== undefined) {
-      const message = `is the older name of ${name}: give only one of them`
-      throw invalid(field === 'options' ? path : `${field}.${path}`, message, first)
+      const message = `is a deprecated alias of ${name}; set only one of them`
+      throw invalid(field === 'options' ? path : `${field}.${path}`, message, alias)
     }
     given.set(name, option)
-    older.set(name, first)
+    used.set(name, alias)
   }
   const options = Object.fromEntries(given)
-  typed.set(options, older)
+  usedAliases.set(options, used)
   return options
 }
 
 /**
- * An options object with no other keys than `known`, by which it has them: a misspelt option must not be ignored, and
- * one may be given by its older name.
+ * Checks that `value` is an options object with only `known` keys, so that a misspelled option is never ignored.
+ * Returns the options with deprecated aliases replaced by their current names. Does not check the values.
  */
 export function options<T extends object>(
   field: string,
@@ -106,36 +111,38 @@ export function options<T extends object>(
 ): Partial<T> {
   if (value === undefined) return {}
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw invalid(field, `must be an object, is ${kind(value)}`)
+    throw invalid(field, mustBe('an object', value))
   }
-  let isRenamed = false
+  let hasAlias = false
   for (const key in value) {
     if (known.has(key)) continue
-    const name = OLDER_NAMES.get(key)?.[0]
+    const name = ALIASES.get(key)?.name
     if (name === undefined || !known.has(name)) {
       throw errorOf(unknownOption(field, key, [...known]))
     }
-    isRenamed = true
+    hasAlias = true
   }
-  return isRenamed ? renamed(field, value, known) : value
+  return hasAlias ? resolveAliases(field, value, known) : value
 }
-
-/** The calls that take most locks. */
-const TAKING = 'acquire, tryAcquire or using'
 
 /**
- * Refuses options that JavaScript lets pass where nothing takes them, and that would do nothing there. Anything else is
- * let pass, as `names.map(client.mutex, client)` gives numbers and an array.
+ * Throws if the surplus arguments `extra` include an options object, which would be silently ignored. `calls` names the
+ * methods that accept the options. Other surplus arguments are allowed, as `names.map(client.mutex, client)` passes an
+ * index and an array.
  */
-export function misplaced(more: readonly unknown[], calls = TAKING): void {
-  for (const options of more) {
+export function misplaced(extra: readonly unknown[], calls = 'acquire, tryAcquire or using'): void {
+  for (const options of extra) {
     if (typeof options !== 'object' || options === null || Array.isArray(options)) continue
     const [option] = Object.keys(options)
-    if (option !== undefined) throw invalid(option, `does nothing here; give it to ${calls}`)
+    if (option !== undefined) throw invalid(option, `has no effect here; pass it to ${calls}`)
   }
 }
 
-/** What `value` is, for a message, and nothing of what is in it. */
+function mustBe(expected: string, value: unknown): string {
+  return `must be ${expected}, but is ${kind(value)}`
+}
+
+/** Describes the type of `value` for a message. It never shows the content, which could be a secret. */
 export function kind(value: unknown): string {
   if (value === null) return 'null'
   return Array.isArray(value) ? 'an array' : `of type ${typeof value}`

@@ -1,60 +1,13 @@
 /** Defines `Lock`, the base class with `acquire`, `tryAcquire` and `using` for every lock type. */
 
-import type { NativeClient, NativeGuard, NativeLock, NativeTerms } from '../native/index.js'
+import type { NativeClient, NativeGuard, NativeLock } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { Result } from './deferred-results.js'
 import { invalid } from './errors.js'
 import { guardOf, type Guard } from './guard.js'
 import * as input from './input.js'
-
-/** What one call may set apart from the client's own options. */
-export interface AcquireOptions {
-  /** How long the lease lives without renewal, in milliseconds: 10 ms to 24 h. */
-  readonly ttlMs?: number | undefined
-  /** How long to wait for the lock at most, in milliseconds; 0 means one try. */
-  readonly waitMs?: number | undefined
-  /** Whether the lease is renewed in the background until it is released. */
-  readonly renew?: boolean | undefined
-  /** How long the lease may be held in all, in milliseconds; there it ends and is lost. */
-  readonly holdMaxMs?: number | undefined
-  /** The older name of `holdMaxMs`. */
-  readonly holdMsMax?: number | undefined
-  /** Gives up waiting when aborted: nothing is left behind. */
-  readonly signal?: AbortSignal | undefined
-}
-
-export const ACQUIRE_OPTIONS: ReadonlySet<string> = new Set([
-  'ttlMs',
-  'waitMs',
-  'renew',
-  'holdMaxMs',
-  'signal',
-])
-
-/** What the engine is told, and the signal that stays on this side. */
-export interface Call {
-  readonly terms: NativeTerms | undefined
-  readonly signal: AbortSignal | undefined
-}
-
-/** `options` with every type checked; `known` are their names, where there are more than the usual ones. */
-export function callOf(
-  options: AcquireOptions | undefined,
-  known: ReadonlySet<string> = ACQUIRE_OPTIONS,
-): Call {
-  if (options === undefined) return { terms: undefined, signal: undefined }
-  const given = input.options('acquire', options, known)
-  const holdTyped = input.olderNameOf(given, 'holdMaxMs')
-  const terms = {
-    ttlMs: input.optionalNumber('acquire.ttl_ms', given.ttlMs),
-    waitMs: input.optionalNumber('acquire.wait_ms', given.waitMs),
-    renew: input.optionalBoolean('acquire.renew', given.renew),
-    holdMaxMs: input.optionalNumber('acquire.hold_ms_max', given.holdMaxMs, holdTyped),
-    holdTyped,
-  }
-  return { terms, signal: input.optionalSignal('acquire.signal', given.signal) }
-}
+import { acquireCall, type AcquireCall, type AcquireOptions } from './options.js'
 
 /** Options of calls that run a function under a lock. */
 export interface InspectOptions {
@@ -186,8 +139,8 @@ export abstract class Lock<Options extends AcquireOptions> {
   }
 
   /** @internal */
-  read(options: Options | undefined): Call {
-    return callOf(options)
+  read(options: Options | undefined): AcquireCall {
+    return acquireCall(options)
   }
 
   #acquire(operation: string, options: Options | undefined): Promise<NativeGuard> {

@@ -2,7 +2,8 @@
 
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
-import { Lock, type AcquireOptions } from './lock.js'
+import { Lock } from './lock.js'
+import type { AcquireOptions } from './options.js'
 
 /**
  * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.

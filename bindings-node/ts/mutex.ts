@@ -2,7 +2,8 @@
 
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
-import { Lock, type AcquireOptions } from './lock.js'
+import { Lock } from './lock.js'
+import type { AcquireOptions } from './options.js'
 
 /**
  * A lock with one holder at a time, across all processes that use the same nodes, key prefix and name.

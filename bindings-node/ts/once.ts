@@ -5,14 +5,8 @@ import { call } from './bridge.js'
 import type { Client } from './client.js'
 import { rejectGeneratorFunction, runToCompletion } from './deferred-results.js'
 import { guardOf, type Guard } from './guard.js'
-import {
-  callOf,
-  splitInspectOption,
-  workOf,
-  type AcquireOptions,
-  type InspectOptions,
-  type Work,
-} from './lock.js'
+import { splitInspectOption, workOf, type InspectOptions, type Work } from './lock.js'
+import { acquireCall, type AcquireOptions } from './options.js'
 
 /**
  * A job that completes once per retention period, across all processes that use the same nodes and name. Create one
@@ -106,7 +100,7 @@ export class Once {
   }
 
   async #begin(options: AcquireOptions | undefined): Promise<Guard | null> {
-    const { terms, signal } = callOf(options)
+    const { terms, signal } = acquireCall(options)
     const guard = await call<NativeGuard | undefined>(
       (id) => {
         this.#native.beginOnce(id, this.name, this.retentionMs, terms)

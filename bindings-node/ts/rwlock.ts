@@ -5,7 +5,8 @@
 import type { NativeClient } from '../native/index.js'
 import type { Client } from './client.js'
 import * as input from './input.js'
-import { Lock, type AcquireOptions } from './lock.js'
+import { Lock } from './lock.js'
+import type { AcquireOptions } from './options.js'
 import type { Mode } from './reports.js'
 
 /**

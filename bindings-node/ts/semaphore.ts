@@ -3,17 +3,9 @@
 import type { NativeClient } from '../native/index.js'
 import { call } from './bridge.js'
 import type { Client } from './client.js'
-import * as input from './input.js'
-import { ACQUIRE_OPTIONS, Lock, callOf, type AcquireOptions, type Call } from './lock.js'
+import { Lock } from './lock.js'
+import { acquireCall, PERMIT_OPTIONS, type AcquireCall, type PermitOptions } from './options.js'
 import type { Inspection } from './reports.js'
-
-/** Options for acquiring a {@link Semaphore}. */
-export interface PermitOptions extends AcquireOptions {
-  /** The number of permits to acquire together, from 1 to the semaphore's limit. Default: 1. */
-  readonly permits?: number | undefined
-}
-
-const PERMIT_OPTIONS: ReadonlySet<string> = new Set([...ACQUIRE_OPTIONS, 'permits'])
 
 /**
  * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
@@ -62,9 +54,7 @@ export class Semaphore extends Lock<PermitOptions> {
   }
 
   /** @internal */
-  override read(options: PermitOptions | undefined): Call {
-    const { terms, signal } = callOf(options, PERMIT_OPTIONS)
-    const permits = input.optionalNumber('permits', options?.permits)
-    return { terms: { ...terms, permits }, signal }
+  override read(options: PermitOptions | undefined): AcquireCall {
+    return acquireCall(options, PERMIT_OPTIONS)
   }
 }

@@ -1,15 +1,19 @@
-//! Python values as the engine's: what Rust's types would not let through is refused here, by its
-//! name.
+//! Converts Python arguments to the engine's types.
+//!
+//! A value of the wrong type is an `InvalidArgument` error that names the argument, not a `TypeError`. Options are
+//! converted by the kind of their row in the engine's option table. The engine decides defaults and ranges.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::errors::Raising;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDelta, PyDict, PyFloat, PyInt, PyString};
-use quorlock::{AcquireOptions, ClientBuilder, Error, Fencing, Result, span_from_seconds};
+use quorlock::option_schema::{OptionKind, OptionSpec, OptionValue};
+use quorlock::{AcquireOptions, ClientBuilder, Error, Result, span_from_seconds};
 
-/// Text; a lone surrogate is no text.
+use crate::errors::Raising;
+
+/// Converts a `str`. Rejects lone surrogates, which have no UTF-8 encoding.
 pub(crate) fn text(field: &str, value: &Bound<'_, PyAny>) -> Result<String> {
     let Ok(text) = value.cast::<PyString>() else {
         return Err(wrong_type(field, "a str", value));
@@ -22,26 +26,26 @@ pub(crate) fn text(field: &str, value: &Bound<'_, PyAny>) -> Result<String> {
     })
 }
 
-/// The name of a resource: text that is the same in each process.
+/// Converts the name of a lock. Rejects a default `repr`, which would name a different lock in each process.
 pub(crate) fn name(field: &str, value: &Bound<'_, PyAny>) -> Result<String> {
     let name = text(field, value)?;
-    if shows_an_address(&name) {
-        let message = "has an object in it that Python shows with its address in memory, which differs from \
-                       process to process: name an attribute of it";
+    if contains_memory_address(&name) {
+        let message = "contains an object's address in memory, so it would name a different lock in each process. \
+                       Use an attribute of the object, such as its id";
         return Err(Error::invalid(field.to_owned(), message));
     }
     Ok(name)
 }
 
-/// True for text such as `<User object at 0x7f1c2a3b4c50>`.
-fn shows_an_address(text: &str) -> bool {
+/// Returns whether `text` contains something like `<User object at 0x7f1c2a3b4c50>`.
+fn contains_memory_address(text: &str) -> bool {
     text.split(" at 0x").skip(1).any(|rest| {
         let rest = rest.trim_start_matches(|digit: char| digit.is_ascii_hexdigit());
         rest.starts_with(['>', ';'])
     })
 }
 
-/// True or false, and no number that could mean it.
+/// Converts a `bool`. Rejects other values that have a truth value, such as 0 and 1.
 pub(crate) fn flag(field: &str, value: &Bound<'_, PyAny>) -> Result<bool> {
     match value.cast::<PyBool>() {
         Ok(flag) => Ok(flag.is_true()),
@@ -49,13 +53,13 @@ pub(crate) fn flag(field: &str, value: &Bound<'_, PyAny>) -> Result<bool> {
     }
 }
 
-/// Seconds as `int`, `float` or `timedelta`. A bool is an int to Python, and a slip here.
+/// Converts a `timedelta`, or seconds as an `int` or `float`. Rejects `bool`, although it is a subclass of `int`.
 pub(crate) fn span(field: &str, value: &Bound<'_, PyAny>) -> Result<Duration> {
     let is_number = value.is_instance_of::<PyFloat>() || value.is_instance_of::<PyInt>();
     let seconds = if value.is_instance_of::<PyBool>() {
         None
     } else if is_number {
-        // An int beyond every double is as infinite as can be.
+        // An `int` that is too large for a float is reported as infinite.
         Some(value.extract::<f64>().unwrap_or(f64::INFINITY))
     } else if value.is_instance_of::<PyDelta>() {
         value
@@ -75,13 +79,13 @@ pub(crate) fn span(field: &str, value: &Bound<'_, PyAny>) -> Result<Duration> {
     }
 }
 
-/// The seconds of a span, checked as the engine checks all of them.
+/// Returns a duration argument in seconds, so that Python code can validate it like the engine does.
 #[pyfunction]
 pub(crate) fn seconds_of(field: &str, value: &Bound<'_, PyAny>) -> Raising<f64> {
     Ok(span(field, value)?.as_secs_f64())
 }
 
-/// A count within the bounds of `T`.
+/// Converts a non-negative `int` that fits in `T`.
 pub(crate) fn count<T: TryFrom<u64>>(field: &str, value: &Bound<'_, PyAny>) -> Result<T> {
     if value.is_instance_of::<PyBool>() || !value.is_instance_of::<PyInt>() {
         return Err(wrong_type(field, "an int", value));
@@ -92,162 +96,81 @@ pub(crate) fn count<T: TryFrom<u64>>(field: &str, value: &Bound<'_, PyAny>) -> R
         .ok_or_else(|| Error::invalid(field.to_owned(), "is negative or too large"))
 }
 
-/// The URLs of the nodes, from any iterable but text, which Python would take letter by letter.
+/// Converts an iterable of node URLs. Rejects a `str` or `dict`, whose iteration is never what the caller meant.
 pub(crate) fn nodes(value: &Bound<'_, PyAny>) -> Result<Vec<String>> {
-    let no_list = || wrong_type("nodes", "a list of URLs", value);
+    let not_iterable = || wrong_type("nodes", "a list of URLs", value);
     if value.is_instance_of::<PyString>() || value.is_instance_of::<PyDict>() {
-        return Err(no_list());
+        return Err(not_iterable());
     }
     let mut urls = Vec::new();
-    for (index, url) in value.try_iter().map_err(|_| no_list())?.enumerate() {
-        let url = url.map_err(|_| no_list())?;
+    for (index, url) in value.try_iter().map_err(|_| not_iterable())?.enumerate() {
+        let url = url.map_err(|_| not_iterable())?;
         urls.push(text(&format!("nodes[{index}]"), &url)?);
     }
     Ok(urls)
 }
 
-/// Names, from any iterable but text.
+/// Converts an iterable of lock names. Rejects a `str` or `dict`.
 pub(crate) fn names(value: &Bound<'_, PyAny>) -> Result<Vec<String>> {
-    let no_list = || wrong_type("names", "a list of str", value);
+    let not_iterable = || wrong_type("names", "a list of str", value);
     if value.is_instance_of::<PyString>() || value.is_instance_of::<PyDict>() {
-        return Err(no_list());
+        return Err(not_iterable());
     }
-    let names = value.try_iter().map_err(|_| no_list())?;
+    let names = value.try_iter().map_err(|_| not_iterable())?;
     names
-        .map(|one| name("names", &one.map_err(|_| no_list())?))
+        .map(|one| name("names", &one.map_err(|_| not_iterable())?))
         .collect()
 }
 
-/// Options that have a better name since, with that name and the path of errors about them.
-const OLDER_NAMES: [(&str, &str, &str); 3] = [
-    ("timeout", "wait", "wait_ms"),
-    ("owner", "label", "owner"),
-    ("cohort", "local_handover", "cohort"),
-];
-
-/// The older name of each option that has one, with its present name.
-pub(crate) fn older_names(py: Python<'_>) -> PyResult<Bound<'_, PyDict>> {
-    let names = PyDict::new(py);
-    for (older, name, _) in OLDER_NAMES {
-        names.set_item(older, name)?;
-    }
-    Ok(names)
-}
-
-/// Sets each option of `given` that is not `None`, by the name that it has now. Errors name it as it was typed;
-/// their paths begin with `scope`.
-fn set_all<T>(
-    scope: &str,
-    given: &Bound<'_, PyDict>,
-    mut all: T,
-    set: impl Fn(T, &str, &Bound<'_, PyAny>) -> Result<T>,
-) -> Result<T> {
-    for (name, value) in given {
-        if value.is_none() {
-            continue;
-        }
-        let name = text("options", &name)?;
-        let older = OLDER_NAMES.iter().find(|(older, ..)| *older == name);
-        all = match older {
-            Some(&(older, name, field)) if is_given(given, name) => {
-                return Err(Error::named_twice(format!("{scope}{field}"), older, name));
-            }
-            Some(&(older, name, _)) => {
-                set(all, name, &value).map_err(|error| error.typed_as(older))?
-            }
-            None => set(all, &name, &value)?,
-        };
-    }
-    Ok(all)
-}
-
-fn is_given(given: &Bound<'_, PyDict>, name: &str) -> bool {
-    let value = given.get_item(name).ok().flatten();
-    value.is_some_and(|value| !value.is_none())
-}
-
-/// What a call sets apart from the client's options, by its Python names; what is `None` stays the client's.
+/// Converts the keyword arguments of a call that acquires a lock.
 pub(crate) fn acquire_options(given: Option<&Bound<'_, PyDict>>) -> Result<AcquireOptions> {
-    let options = AcquireOptions::new();
-    let Some(given) = given else {
-        return Ok(options);
-    };
-    let options = set_all("acquire.", given, options, |options, name, value| {
-        Ok(match name {
-            "ttl" => options.ttl(span("acquire.ttl_ms", value)?),
-            "wait" => options.wait(span("acquire.wait_ms", value)?),
-            "renew" => options.renew(flag("acquire.renew", value)?),
-            "hold_max" => options.hold_max(span("acquire.hold_ms_max", value)?),
-            "permits" => options.permits(count("permits", value)?),
-            "relock" => options.relock(flag("relock", value)?),
-            "redelivery" => options.redelivery(span("redelivery_ms", value)?),
-            _ => return Err(Error::invalid(name, "is no option of a lock")),
-        })
+    let mut options = AcquireOptions::new();
+    if let Some(given) = given {
+        for_each_option(given, |name, value| {
+            options.set(name, |option| convert(option, value))
+        })?;
+    }
+    Ok(options)
+}
+
+/// Returns a builder with the keyword arguments of a client. `options.check_names` has rejected unknown names.
+pub(crate) fn client_options(given: &Bound<'_, PyDict>) -> Result<ClientBuilder> {
+    let mut builder = ClientBuilder::default();
+    for_each_option(given, |name, value| {
+        builder.set(name, |option| convert(option, value))
     })?;
-    Ok(if is_given(given, "timeout") {
-        options.typed_as("acquire.wait_ms", "timeout")
-    } else {
-        options
+    Ok(builder)
+}
+
+/// Calls `set` for each keyword argument that is not `None`. Python's names for options are the engine's names.
+fn for_each_option(
+    given: &Bound<'_, PyDict>,
+    mut set: impl FnMut(&str, &Bound<'_, PyAny>) -> Result<()>,
+) -> Result<()> {
+    for (name, value) in given {
+        if !value.is_none() {
+            set(&text("options", &name)?, &value)?;
+        }
+    }
+    Ok(())
+}
+
+fn convert(option: &OptionSpec, value: &Bound<'_, PyAny>) -> Result<OptionValue> {
+    let field = option.field;
+    Ok(match option.kind {
+        OptionKind::Duration => span(field, value)?.into(),
+        OptionKind::Count => OptionValue::Count(count(field, value)?),
+        OptionKind::Flag => flag(field, value)?.into(),
+        OptionKind::Text | OptionKind::Pem | OptionKind::Choice(_) => text(field, value)?.into(),
+        OptionKind::Path => path(field, value)?.into(),
     })
 }
 
-/// A client's options by their Python names; those that are `None` keep the engine's defaults.
-pub(crate) fn client_options(given: &Bound<'_, PyDict>) -> Result<ClientBuilder> {
-    set_all(
-        "",
-        given,
-        ClientBuilder::default(),
-        |builder, name, value| {
-            Ok(match name {
-                "ttl" => builder.ttl(span("ttl_ms", value)?),
-                "wait" => builder.wait(span("wait_ms", value)?),
-                "renew" => builder.renew(flag("renew", value)?),
-                "hold_max" => builder.hold_max(span("hold_ms_max", value)?),
-                "renewals_max" => builder.renewals_max(count("renewals_max", value)?),
-                "node_timeout" => builder.node_timeout(span("node_timeout_ms", value)?),
-                "connect_timeout" => builder.connect_timeout(span("connect_timeout_ms", value)?),
-                "key_prefix" => builder.key_prefix(text("key_prefix", value)?),
-                "fencing" => builder.fencing(fencing(value)?),
-                "ticket_retention" => builder.ticket_retention(span("ticket_retention_ms", value)?),
-                "waiters_max" => builder.waiters_max(count("waiters_max", value)?),
-                "label" => builder.label(text("owner", value)?),
-                "tls_ca_pem" => builder.tls_ca_pem(text("tls_ca_pem", value)?),
-                "tls_cert_pem" => builder.tls_cert_pem(text("tls_cert_pem", value)?),
-                "tls_key_pem" => builder.tls_key_pem(text("tls_key_pem", value)?),
-                "tls_ca_file" => builder.tls_ca_file(path("tls_ca_file", value)?),
-                "tls_cert_file" => builder.tls_cert_file(path("tls_cert_file", value)?),
-                "tls_key_file" => builder.tls_key_file(path("tls_key_file", value)?),
-                "user_file" => builder.user_file(path("user_file", value)?),
-                "password_file" => builder.password_file(path("password_file", value)?),
-                "tls_verify" => builder.tls_verify(flag("tls_verify", value)?),
-                "restart_guard" => builder.restart_guard(text("restart_guard", value)?.parse()?),
-                "local_handover" => builder.local_handover(flag("cohort", value)?),
-                "assume_fresh" => builder.assume_fresh(flag("assume_fresh", value)?),
-                _ => return Err(Error::invalid(name, "is no option of a client")),
-            })
-        },
-    )
-}
-
-/// The error of a client that was made with `given`: where it is about an option, as that was typed.
-pub(crate) fn as_typed(error: Error, given: &Bound<'_, PyDict>) -> Error {
-    let about = |field: &str| error.field() == Some(field);
-    let mut older = OLDER_NAMES.iter();
-    match older.find(|(older, _, field)| about(field) && is_given(given, older)) {
-        Some(&(older, ..)) => error.typed_as(older),
-        None => error,
-    }
-}
-
-/// The name of a file: text, or anything that stands for a path.
+/// Converts a `str` or an `os.PathLike`.
 fn path(field: &str, value: &Bound<'_, PyAny>) -> Result<PathBuf> {
     value
         .extract()
         .map_err(|_| wrong_type(field, "a str or a path", value))
-}
-
-fn fencing(value: &Bound<'_, PyAny>) -> Result<Fencing> {
-    text("fencing", value)?.parse()
 }
 
 fn wrong_type(field: &str, wanted: &str, value: &Bound<'_, PyAny>) -> Error {
@@ -255,6 +178,6 @@ fn wrong_type(field: &str, wanted: &str, value: &Bound<'_, PyAny>) -> Error {
         .get_type()
         .name()
         .and_then(|name| name.extract::<String>())
-        .unwrap_or_else(|_| "something else".to_owned());
-    Error::invalid(field.to_owned(), format!("must be {wanted}, is {found}"))
+        .unwrap_or_else(|_| "another type".to_owned());
+    Error::invalid(field.to_owned(), format!("must be {wanted}, not {found}"))
 }

@@ -65,8 +65,7 @@ fn connect(
             host.ask_for(Asked::new(request, reply));
         });
     }
-    let connected = builder.connect(urls);
-    connected.map_err(|error| arguments::as_typed(error, options))
+    builder.connect(urls)
 }
 
 #[pymethods]

@@ -3,6 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyTuple;
+use quorlock::option_schema::{DurationUnit, Language};
 use quorlock::{Error, ErrorKind, Fault, NodeOutcome, NodeStatus, TicketState};
 
 /// The function `quorlock.errors.from_native`, which chooses the exception class by the error code.
@@ -49,8 +50,7 @@ fn python_name(option: &str) -> String {
     match option {
         // Of what ends within a limit, as `close`.
         "limit_ms" => "timeout".to_owned(),
-        "silence_max_ms" => "host_silence_max".to_owned(),
-        _ => option.replace("_ms", ""),
+        _ => Language::Python.spell(option),
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'
         .iter()
         .map(|outcome| self::outcome(py, outcome))
         .collect::<PyResult<Vec<_>>>()?;
-    let renamed = error.renamed(python_name);
+    let renamed = error.renamed(python_name).with_unit(DurationUnit::Seconds);
     from_native(py)?.call1((
         error.code(),
         renamed.text(),

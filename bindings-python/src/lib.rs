@@ -32,7 +32,6 @@ use pyo3::prelude::*;
 fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add("ERROR_TABLE", errors::table(module.py())?)?;
-    module.add("OLDER_NAMES", arguments::older_names(module.py())?)?;
     module.add_class::<bridge::NativeBridge>()?;
     module.add_class::<call::NativeCall>()?;
     module.add_class::<client::NativeClient>()?;

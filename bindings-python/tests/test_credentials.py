@@ -136,7 +136,7 @@ def raises(_: CredentialsRequest) -> Credentials:
         (gives_another_argument, "unexpected keyword argument 'username'"),
         (
             gives_another_type,
-            "the function returned invalid Credentials: password: must be a str, is bytes",
+            "the function returned invalid Credentials: password: must be a str, not bytes",
         ),
         (gives_no_password, "neither a password nor a certificate"),
     ],

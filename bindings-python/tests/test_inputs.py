@@ -108,7 +108,7 @@ def refused(case: Any, field: str) -> None:
         case()
     assert isinstance(error.value, ValueError)
     assert error.value.field == field
-    assert str(error.value).startswith(field) or ": " in str(error.value)
+    assert re.search(rf"(^|: ){re.escape(str(error.value.argument))}(:| \()", str(error.value))
     assert "object at 0x" not in str(error.value)
 
 
@@ -276,7 +276,9 @@ def test_edges_that_are_no_errors(memory: list[str]) -> None:
 def test_what_a_call_takes_has_one_name_at_a_time(client: Client) -> None:
     mutex, options = client.mutex("a"), {"wait": 1, "timeout": 1}
     for call in (mutex.acquire, client.once("a", 60).begin, client.rwlock("a").write().acquire):
-        with pytest.raises(InvalidArgumentError, match=r"timeout: is the older name of wait") as error:
+        with pytest.raises(
+            InvalidArgumentError, match=r"timeout: is a deprecated alias of wait"
+        ) as error:
             call(**cast("Any", options))
         assert (error.value.field, error.value.argument) == ("acquire.wait_ms", "timeout")
     refused(lambda: client.locked("a", wait=1, timeout=1), "timeout")
@@ -284,7 +286,9 @@ def test_what_a_call_takes_has_one_name_at_a_time(client: Client) -> None:
     assert client.semaphore("a", limit=3).limit == client.semaphore("a", permits=3).permits == 3
     # The engine finds out about this one, later.
     for typed in ("wait", "timeout"):
-        with pytest.raises(InvalidArgumentError, match=f"{typed}: must be from 0 ms") as error:
+        with pytest.raises(
+            InvalidArgumentError, match=rf"{typed} \(604801 s\) must be at most 604800 s"
+        ) as error:
             mutex.acquire(**cast("Any", {typed: 604_801}))
         assert (error.value.field, error.value.argument) == ("acquire.wait_ms", typed)
     election = client.elect("a")
@@ -293,6 +297,12 @@ def test_what_a_call_takes_has_one_name_at_a_time(client: Client) -> None:
     for name, wait in (("wait", election.wait_until_leader), ("timeout", election.won)):
         with pytest.raises(InvalidArgumentError, match=f"^{name}: "):
             wait(-1)
+
+
+def test_a_range_error_has_the_names_and_the_unit_of_python(memory: list[str]) -> None:
+    with pytest.raises(InvalidArgumentError) as error:
+        Client(memory, hold_max=0.05)
+    assert str(error.value) == "hold_max (0.05 s) must be at least ttl (10 s)"
 
 
 def test_no_secret_is_repeated() -> None:
@@ -336,7 +346,7 @@ def test_an_option_that_there_is_not_is_called_as_it_was_typed(
     for kind in (Client, AsyncClient):
         with pytest.raises(InvalidArgumentError) as error:
             kind(memory, **options)
-        assert str(error.value) == f"{typed}: is not an option here; write {meant}"
+        assert str(error.value) == f"{typed}: unknown option. Did you mean {meant}?"
         assert error.value.argument == typed
 
 
@@ -345,11 +355,12 @@ def test_an_option_that_nobody_has(memory: list[str]) -> None:
     for typed in ("colour", "password"):
         options: Any = {typed: "hunter2"}
         with pytest.raises(
-            InvalidArgumentError, match=rf"^{typed}: .*, which are ttl, .*, credentials$"
+            InvalidArgumentError,
+            match=rf"^{typed}: unknown .* options are ttl, .*, credentials$",
         ):
             Client(memory, **options)
     silence: Any = {"hostSilenceMsMax": 1}
-    with pytest.raises(InvalidArgumentError, match=r"write host_silence_max$"):
+    with pytest.raises(InvalidArgumentError, match=r"mean host_silence_max.$"):
         AsyncClient(memory, **silence)
     with pytest.raises(InvalidArgumentError, match="which are"):
         Client(memory, **silence)

@@ -20,20 +20,17 @@ from quorlock._quorlock import seconds_of
 from quorlock.reports import LossReason, Mode
 
 VECTORS = Path(__file__).parents[2] / "tests" / "vectors"
-NAMES = {
-    "ttl_ms": "ttl",
-    "wait_ms": "wait",
-    "hold_ms_max": "hold_max",
-    "hold_max_ms": "hold_max",
-    "node_timeout_ms": "node_timeout",
-    "connect_timeout_ms": "connect_timeout",
-    "ticket_retention_ms": "ticket_retention",
-}
 
 
 def rows(file: str) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = json.loads((VECTORS / file).read_text())["rows"]
     return found
+
+
+# Python's name for each duration.
+NAMES = {
+    row["name"]: row["name"].removesuffix("_ms") for row in rows("options.json") if row["unit"] == "ms"
+} | {"hold_ms_max": "hold_max"}
 
 
 def older_names() -> list[dict[str, Any]]:
@@ -157,7 +154,7 @@ def test_an_option_has_one_name_at_a_time(row: dict[str, Any]) -> None:
         Client(["memory://older"], **given)
     with pytest.raises(InvalidArgumentError) as error:
         Client(["memory://older"], **{older: value, name: value})
-    assert str(error.value) == f"{older}: is the older name of {name}: give only one of them"
+    assert str(error.value) == f"{older}: is a deprecated alias of {name}; set only one of them"
     assert error.value.field == row["field"]
     # A wrong value is told by the name that was typed.
     for typed in (older, name):

@@ -55,11 +55,12 @@ mod runtime;
 pub mod testing;
 mod types;
 
-pub use crate::client::{Client, ClientBuilder, span_from_ms, span_from_seconds};
+pub use crate::client::{Client, ClientBuilder};
 #[doc(hidden)]
 pub use crate::config::CredentialsReply;
 pub use crate::config::{
-    AcquireOptions, Credentials, CredentialsRequest, RestartGuard, split_nodes,
+    AcquireOptions, Credentials, CredentialsRequest, Renamed, RestartGuard, span_from_ms,
+    span_from_seconds, split_nodes,
 };
 pub use crate::guard::Guard;
 pub use crate::locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore, kind};
@@ -72,9 +73,20 @@ pub use crate::runtime::{Canceller, Pending, Process, Pulse};
 pub use crate::runtime::{enable_fd_guard, lose_engine};
 pub use crate::types::{Fencing, FencingToken, Mode, Ticket};
 pub use error::{
-    Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Renamed, Result, TicketState,
+    Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result, TicketState,
 };
 pub use quorum::{Loss, Released};
+
+/// The option table, for the bindings and their generator. Not part of the stable API.
+#[doc(hidden)]
+pub mod option_schema {
+    pub use crate::config::{
+        ACQUIRE_OPTIONS, CLIENT_OPTIONS, Calls, Constant, DEFAULT_CLOSE_TIMEOUT,
+        DEFAULT_NODE_TIMEOUT_MAX, DEFAULT_SILENCE_MAX, Language, NODES_MAX, OptionKind, OptionSpec,
+        OptionValue,
+    };
+    pub use crate::error::DurationUnit;
+}
 
 /// Access to the fields of reports by name, for the bindings and their generator. Not part of the stable API.
 #[doc(hidden)]

@@ -26,10 +26,17 @@ fn main() -> ExitCode {
 fn generate(binding: &Path) -> String {
     let mut config = cbindgen::Config::from_file(binding.join("cbindgen.toml"))
         .expect("cbindgen.toml is well formed");
-    let macros = config.after_includes.take().unwrap_or_default();
-    let report_macros = std::fs::read_to_string(binding.join("header/report_macros.h"))
-        .expect("`make api` has generated report_macros.h");
-    let macros = macros.replace("@REPORT_MACROS@", &report_macros);
+    let mut macros = config.after_includes.take().unwrap_or_default();
+    for (placeholder, file) in [
+        ("@OPTION_MACROS@", "option_macros.h"),
+        ("@REPORT_MACROS@", "report_macros.h"),
+    ] {
+        let generated = std::fs::read_to_string(binding.join("header").join(file));
+        macros = macros.replace(
+            placeholder,
+            &generated.expect("`make api` has generated the macros"),
+        );
+    }
     config.after_includes = Some(macros.replace("@VERSION@", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
     cbindgen::Builder::new()

@@ -12,12 +12,12 @@ use super::submission::submit;
 use crate::call_error::CallError;
 use crate::canceller::{Canceller, CancellerHandle};
 use crate::client::{ClientHandle, client_of};
-use crate::client_options::optional_span;
 use crate::convert::{read_str, read_str_array};
 use crate::election::{ElectionHandle, election_of};
 use crate::health::health_handle;
 use crate::inspection::inspection_handle;
 use crate::once::once;
+use crate::options::optional_span;
 use crate::semaphore::semaphore;
 use crate::status::Status;
 

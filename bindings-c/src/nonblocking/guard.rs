@@ -8,11 +8,11 @@ use engine::{AcquireOptions, Client, ErrorKind, Ticket};
 use super::completion::Output;
 use super::queue_handle::QueueHandle;
 use super::submission::{Reply, submit};
-use crate::acquire_options::AcquireOptionsGiven;
 use crate::call_error::CallError;
-use crate::client_options::optional_span;
 use crate::guard::{GuardHandle, guard_of};
 use crate::loss::Loss;
+use crate::options::AcquireOptionsGiven;
+use crate::options::optional_span;
 use crate::status::Status;
 use crate::ticket::{TicketHandle, start_detach, ticket_handle};
 

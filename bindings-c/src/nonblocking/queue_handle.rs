@@ -12,8 +12,8 @@ use super::queue::{Call, Queue};
 use crate::boundary::boundary;
 use crate::call_error::CallError;
 use crate::callback::ensure_may_block;
-use crate::client_options::optional_span;
 use crate::handle::{Live, Table};
+use crate::options::optional_span;
 use crate::out_params::{Out, OutStruct};
 use crate::status::Status;
 

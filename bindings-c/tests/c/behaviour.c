@@ -671,22 +671,22 @@ static void an_option_has_one_name_at_a_time(void) {
     options.hold_ms_max = 1;
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_connect(nodes, node_count, &options, &client));
     CHECK(same(last_error().field, "hold_ms_max"));
-    CHECK(strstr(quorlock_last_error_message(), "hold_ms_max: must be from") != NULL);
+    CHECK(strstr(quorlock_last_error_message(), "hold_ms_max (1 ms) must be at least ttl_ms (") != NULL);
     options.hold_ms_max = 60000;
     client = connect_with(&options);
     once.hold_ms_max = 1;
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_mutex_acquire(client, "c:names", &once, &guard));
-    CHECK(strstr(quorlock_last_error_message(), "hold_ms_max: must be from") != NULL);
+    CHECK(strstr(quorlock_last_error_message(), "hold_ms_max (1 ms) must be at least ttl_ms (") != NULL);
     once.hold_max_ms = 60000;
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_mutex_acquire(client, "c:names", &once, &guard));
-    CHECK(same(last_error().message, "is the older name of hold_max_ms: give only one of them"));
+    CHECK(same(last_error().message, "is a deprecated alias of hold_max_ms; set only one of them"));
     once.hold_ms_max = QUORLOCK_UNSET;
     OK(quorlock_mutex_acquire(client, "c:names", &once, &guard));
     OK(quorlock_guard_free(guard));
     OK(quorlock_client_free(client));
     options.label = "by the present one as well";
     EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_connect(nodes, node_count, &options, &client));
-    CHECK(same(last_error().message, "is the older name of label: give only one of them"));
+    CHECK(same(last_error().message, "is a deprecated alias of label; set only one of them"));
 }
 
 static void an_event_loop_that_stops_loses_its_locks(void) {

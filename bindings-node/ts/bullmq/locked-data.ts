@@ -7,14 +7,12 @@
 import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
-import type { AcquireOptions, Lock } from '../lock.js'
+import type { Lock } from '../lock.js'
+import type { AcquireOptions } from '../options.js'
 import type { Mode } from '../reports.js'
 
 /** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
 export const DEFAULT_QUEUE_WAIT_MS = 10_000
-
-/** The maximum TTL of a ticket: 24 h. */
-export const TICKET_MS_MAX = 86_400_000
 
 /** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {

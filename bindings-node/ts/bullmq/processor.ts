@@ -27,14 +27,15 @@ import {
 } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
-import { hold, type AcquireOptions, type Lock } from '../lock.js'
+import { hold, type Lock } from '../lock.js'
+import { TTL_MAX_MS } from '../option-types.js'
+import type { AcquireOptions } from '../options.js'
 import { computedNameOf } from '../names.js'
 import { Ticket } from '../ticket.js'
 import {
   lockFromData,
   isLocked,
   DEFAULT_QUEUE_WAIT_MS,
-  TICKET_MS_MAX,
   withTicket,
   type JobLock,
   type Locked,
@@ -555,7 +556,7 @@ async function keepForRetry<T, R>(
   backoffMs: number,
 ): Promise<void> {
   const wait = Math.max(job.data.quorlock.ttlMs ?? 0, DEFAULT_QUEUE_WAIT_MS)
-  const ttlMs = Math.min(Math.ceil(backoffMs) + wait, TICKET_MS_MAX)
+  const ttlMs = Math.min(Math.ceil(backoffMs) + wait, TTL_MAX_MS)
   const ticket = (await guard.detach({ ttlMs })).encode()
   await saveData(job, withTicket(job.data, ticket, true))
 }

@@ -12,12 +12,13 @@ import type { Job, JobsOptions } from 'bullmq'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
-import type { AcquireOptions } from '../lock.js'
+import { TTL_MAX_MS } from '../option-types.js'
+import type { AcquireOptions } from '../options.js'
 import type { Mutex } from '../mutex.js'
 import type { Ticket } from '../ticket.js'
 import { checkMethods } from './arguments.js'
 import { releaseTicket, trackPublished } from './removed-jobs.js'
-import { kindOf, DEFAULT_QUEUE_WAIT_MS, TICKET_MS_MAX, type Locked } from './locked-data.js'
+import { kindOf, DEFAULT_QUEUE_WAIT_MS, type Locked } from './locked-data.js'
 import { recordOwner, markedOptions } from './ownership.js'
 
 /** Options of {@link addLocked} and {@link addWithGuard}. */
@@ -175,7 +176,7 @@ function ticketTtlMs(delay: number, ttlMs: number | undefined): number | undefin
   if (!(delay > 0)) return ttlMs
   const wait = ttlMs ?? DEFAULT_QUEUE_WAIT_MS
   // Do not clamp a `ttlMs` that is too large without the delay: the engine must reject it.
-  return Math.max(wait, Math.min(Math.ceil(delay) + wait, TICKET_MS_MAX))
+  return Math.max(wait, Math.min(Math.ceil(delay) + wait, TTL_MAX_MS))
 }
 
 /**

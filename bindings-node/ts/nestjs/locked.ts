@@ -16,7 +16,8 @@ import type { Client } from '../client.js'
 import { invalid } from '../errors.js'
 import type { Guard } from '../guard.js'
 import * as input from '../input.js'
-import { ACQUIRE_OPTIONS, callOf, hold, type AcquireOptions, type Lock } from '../lock.js'
+import { hold, type Lock } from '../lock.js'
+import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
 import { computedNameOf } from '../names.js'
 import type { Mode } from '../reports.js'
 import { Holder, holdersOf } from './current-guard.js'
@@ -197,7 +198,7 @@ const LOCKED_OPTIONS: ReadonlySet<string> = new Set([
   'client',
   'whenHeld',
   'inspectResult',
-  ...ACQUIRE_OPTIONS,
+  ...ACQUIRE_OPTIONS.names,
 ])
 
 /** Validates `options` and resolves aliases. It runs when the class is defined, so that mistakes fail at startup. */
@@ -209,7 +210,7 @@ function validateOptions<Args extends readonly unknown[]>(
   input.optionalBoolean('locked.inspect_result', inspectResult)
   if (typeof key !== 'function') for (const one of [key].flat()) checkTemplate(one)
   input.optionalString('locked.client', client)
-  input.optionalNumber(`locked.${input.olderNameOf(given, 'limit') ?? 'limit'}`, limit)
+  input.optionalNumber(`locked.${input.aliasOf(given, 'limit') ?? 'limit'}`, limit)
   if (limit !== undefined && mode !== undefined) {
     throw invalid(
       'locked.mode',
@@ -222,7 +223,7 @@ function validateOptions<Args extends readonly unknown[]>(
   if (!['wait', 'skip', undefined].includes(whenHeld)) {
     throw invalid('locked.when_held', "must be 'wait' or 'skip'")
   }
-  callOf(acquire)
+  acquireCall(acquire)
   return given
 }
 

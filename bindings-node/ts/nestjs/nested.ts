@@ -7,7 +7,8 @@
 
 import { invalid, LockContendedError, LockTimeoutError } from '../errors.js'
 import type { Guard } from '../guard.js'
-import type { AcquireOptions, Lock } from '../lock.js'
+import type { Lock } from '../lock.js'
+import type { AcquireOptions } from '../options.js'
 import { isAwaitedBy, type Holder } from './current-guard.js'
 
 /** The interval between checks for whether the holder has started to await this call. */

@@ -2,7 +2,7 @@
 
 import type { ModuleMetadata, Type } from '@nestjs/common'
 
-import type { ClientOptions } from '../client.js'
+import type { ClientOptions } from '../options.js'
 
 /** Options of `QuorlockModule.forRoot`: the nodes, the shutdown timeout, and any client option. */
 export interface QuorlockOptions extends ClientOptions {

@@ -2,7 +2,7 @@
 
 import { Module, type DynamicModule } from '@nestjs/common'
 
-import type { ClientOptions } from '../client.js'
+import type { ClientOptions } from '../options.js'
 import { ClientRegistry, testToken } from './application.js'
 import { QuorlockModule } from './module.js'
 import type { QuorlockNaming } from './options.js'

@@ -1,6 +1,7 @@
 /** Validates the arguments of redlock's methods, and converts the forms that redlock accepts. */
 import { invalid } from '../errors.js'
 import * as input from '../input.js'
+import { WAIT_MAX_MS } from '../option-types.js'
 import * as names from '../names.js'
 
 /** Settings of a `Redlock`, or of one call. */
@@ -27,7 +28,6 @@ export const DEFAULTS: Settings = Object.freeze({
 })
 
 const KNOWN: ReadonlySet<string> = new Set(Object.keys(DEFAULTS))
-const WAIT_MAX_MS = 7 * 24 * 60 * 60 * 1000
 
 /** @internal Returns `defaults`, overridden by the `settings` that are set. */
 export function mergeSettings(defaults: Settings, settings?: Partial<Settings> | null): Settings {

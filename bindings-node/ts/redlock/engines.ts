@@ -5,7 +5,8 @@
  * Applications often create a `Redlock` per request and never call `quit()`, so idle engines are held weakly and
  * limited in number.
  */
-import { Client, type ClientOptions } from '../client.js'
+import { Client } from '../client.js'
+import type { ClientOptions } from '../options.js'
 import type { Lease } from './lease.js'
 import type { Nodes } from './nodes.js'
 

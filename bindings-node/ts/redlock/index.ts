@@ -5,7 +5,7 @@
  */
 import { EventEmitter } from 'node:events'
 
-import type { ClientOptions } from '../client.js'
+import type { ClientOptions } from '../options.js'
 import { invalid, LeaseLostError } from '../errors.js'
 import * as input from '../input.js'
 import { hold } from '../lock.js'

@@ -1,5 +1,6 @@
 /** Combines the settings of the application's Redis clients into the configuration of one engine. */
-import type { ClientOptions } from '../client.js'
+import { CONNECT_TIMEOUT_MAX_MS, DEFAULT_NODE_TIMEOUT_MAX_MS } from '../option-types.js'
+import type { ClientOptions } from '../options.js'
 import { invalid } from '../errors.js'
 import { optionsOf, type Connection } from './address.js'
 import { libraryOf, type RedisClient } from './clients.js'
@@ -19,9 +20,6 @@ export interface Nodes {
 
 /** redlock has no limit on how long a lock is held, so these are the engine's maximum values. */
 const UNLIMITED = { holdMaxMs: 366 * 24 * 60 * 60 * 1000, renewalsMax: 2 ** 32 - 1 }
-const CONNECT_TIMEOUT_MAX_MS = 60_000
-/** By default the engine waits at most this long for a node, which satisfies any longer command timeout. */
-const NODE_TIMEOUT_DEFAULT_MAX_MS = 5_000
 
 /** Returns the nodes that `clients` use at this moment. `overrides` take precedence over their settings. */
 export function nodesOf(clients: readonly RedisClient[], overrides: ClientOptions = {}): Nodes {
@@ -29,7 +27,8 @@ export function nodesOf(clients: readonly RedisClient[], overrides: ClientOption
   const longest = (name: 'connectTimeoutMs' | 'commandTimeoutMs'): number =>
     Math.max(...connections.map((connection) => connection[name] ?? 0))
   const [connectMs, commandMs] = [longest('connectTimeoutMs'), longest('commandTimeoutMs')]
-  const isStrict = commandMs > 0 && commandMs < NODE_TIMEOUT_DEFAULT_MAX_MS
+  // The default node timeout already satisfies any longer command timeout.
+  const isStrict = commandMs > 0 && commandMs < DEFAULT_NODE_TIMEOUT_MAX_MS
   const options: ClientOptions = {
     ...UNLIMITED,
     ...tlsOptionsOf(connections.flatMap(({ trust }) => trust ?? [])),

@@ -7,7 +7,7 @@
 
 import { setMaxListeners, type EventEmitter } from 'node:events'
 
-import type { ClientOptions } from '../client.js'
+import type { ClientOptions } from '../options.js'
 import { ClientClosedError, invalid, QuorlockError } from '../errors.js'
 import { optionsOf } from './address.js'
 import { waitOf, type Settings } from './arguments.js'

@@ -2,7 +2,7 @@
 import { createPrivateKey } from 'node:crypto'
 import { checkServerIdentity } from 'node:tls'
 
-import type { ClientOptions } from '../client.js'
+import type { ClientOptions } from '../options.js'
 import { invalid } from '../errors.js'
 import { optionsOf, rejectSettings, textOf, unsupported, type Options } from './address.js'
 

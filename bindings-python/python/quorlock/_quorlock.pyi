@@ -8,11 +8,10 @@ from typing import Any, Literal, TypeAlias, final
 
 from typing_extensions import Unpack
 
-from quorlock.options import LockOptions
+from quorlock._option_types import LockOptions
 
 __all__ = [
     "ERROR_TABLE",
-    "OLDER_NAMES",
     "NativeAsked",
     "NativeBridge",
     "NativeCall",
@@ -32,7 +31,6 @@ __all__ = [
 
 __version__: str
 ERROR_TABLE: tuple[tuple[str, int, str, bool], ...]
-OLDER_NAMES: dict[str, str]
 
 _Span: TypeAlias = float | timedelta
 _EventParts: TypeAlias = tuple[str, str, str, float, int, str, int]

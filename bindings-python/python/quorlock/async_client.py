@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 from quorlock._events import Reporter
 from quorlock._loop import LoopBridge, running_bridge, running_loop
 from quorlock._names import warn_of_none
+from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
 from quorlock._process import _Closable
 from quorlock.async_election import AsyncElection
 from quorlock.async_guard import AsyncGuard
@@ -69,7 +70,7 @@ class AsyncClient(_Closable):
         *,
         on_event: Callable[[Event], object] | None = None,
         credentials: AsyncCredentialsProvider | None = None,
-        host_silence_max: Span | None = 60.0,
+        host_silence_max: Span | None = DEFAULT_SILENCE_MAX_SECONDS,
         **options: Unpack[ClientOptions],
     ) -> None:
         """Validates the options and starts to connect in the background. Does not block.
@@ -262,7 +263,7 @@ class AsyncClient(_Closable):
         """
         await self._ready().run(self._native.change_nodes(nodes, wait))
 
-    async def close(self, timeout: Span = 5.0) -> bool:
+    async def close(self, timeout: Span = DEFAULT_CLOSE_TIMEOUT_SECONDS) -> bool:
         """Releases every lock of this client and closes it. Later calls raise `ClientClosedError`.
 
         Args:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 from quorlock._events import Reporter
 from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._names import warn_of_none
+from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
 from quorlock._process import _Closable, inbox
 from quorlock.credentials import provider_of
 from quorlock.election import Election
@@ -303,7 +304,7 @@ class Client(_Closable):
         """
         self._run(self._native.change_nodes, nodes, wait)
 
-    def close(self, timeout: Span = 5.0) -> bool:
+    def close(self, timeout: Span = DEFAULT_CLOSE_TIMEOUT_SECONDS) -> bool:
         """Releases every lock of this client and closes it. Later calls raise `ClientClosedError`.
 
         Args:

@@ -6,6 +6,7 @@
 use std::io;
 
 use clap::error::{ContextKind, ContextValue};
+use quorlock::option_schema::DurationUnit;
 use quorlock::{Error, ErrorKind, TicketState};
 
 use crate::exit;
@@ -57,7 +58,9 @@ impl Failure {
         let message = self
             .message
             .map(|message| match message.strip_prefix(flag) {
-                Some(rest) if rest.starts_with([':', ',']) => format!("{other}{rest}"),
+                Some(rest) if rest.starts_with([':', ',']) || rest.starts_with(" (") => {
+                    format!("{other}{rest}")
+                }
                 _ => message,
             });
         Failure { message, ..self }
@@ -93,10 +96,14 @@ impl From<Error> for Failure {
             ErrorKind::LeaseLost => exit::LOST,
             _ => exit::INTERNAL,
         };
-        let renamed = error.renamed(flag);
-        match error.field() {
-            Some(field) => Failure::new(code, format!("{}: {}", flag(field), renamed.message())),
-            None => Failure::new(code, renamed.text()),
+        match error.field().map(flag) {
+            // The flag depends on the whole field: `detach.ttl_ms` is not `--ttl`.
+            Some(typed) => {
+                let error = error.typed_as(typed);
+                let renamed = error.renamed(flag).with_unit(DurationUnit::Compact);
+                Failure::new(code, renamed.summary())
+            }
+            None => Failure::new(code, error.renamed(flag).text()),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Without arguments, it fails if a generated file is stale (`make check`). With `--write`, it updates the files
 //! (`make api`). The generated files are committed, so that building a package does not need this program.
 
+mod options;
 mod reports;
 mod text;
 
@@ -28,7 +29,9 @@ fn main() -> ExitCode {
 
 /// Returns all generated files.
 fn declarations(root: &Path) -> Result<Vec<Generated>, String> {
-    reports::files(root)
+    let mut files = options::files();
+    files.extend(reports::files(root)?);
+    Ok(files)
 }
 
 fn run(should_write: bool) -> Result<(), String> {

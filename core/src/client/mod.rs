@@ -5,10 +5,8 @@
 //! engine. The methods that create locks are in the `locks` module.
 
 mod builder;
-mod spans;
 
 pub use builder::ClientBuilder;
-pub use spans::{span_from_ms, span_from_seconds};
 
 use std::fmt;
 use std::sync::Arc;

@@ -10,6 +10,16 @@ use rustls_pki_types::CertificateDer;
 
 use crate::config::node_list::is_padding;
 
+/// The value of an option in PEM format. The `Debug` output omits it, because it can be a private key.
+#[derive(Clone)]
+pub struct Pem(pub String);
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Pem(..)")
+    }
+}
+
 /// The options for `rediss://` connections. The `Debug` output omits the private key.
 #[derive(Clone)]
 pub struct TlsSettings {

@@ -68,7 +68,7 @@ impl Connector {
         let redis = RedisSettings {
             connect_timeout: settings.connect_timeout,
             stall_after: settings.stall_timeout(settings.ttl),
-            tls: settings.tls.clone(),
+            tls: settings.tls(),
             sources: settings.sources.clone(),
             wake_channel: wake_channel(&settings.key_prefix, &self.id.0),
             key_prefix: settings.key_prefix.clone(),

@@ -138,7 +138,7 @@ impl Engine {
     /// Emits warnings about unsafe settings of the node at `index`. Checks of the server run once it is connected.
     fn report_node_warnings(&self, nodes: &Arc<NodeSet>, index: usize) {
         let address = &nodes.addresses[index];
-        if address.target.is_tls() && !nodes.env.settings.tls.verify {
+        if address.target.is_tls() && !nodes.env.settings.tls_verify {
             self.events.unverified(address.to_string());
         }
         if is_server(address) {

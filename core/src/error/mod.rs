@@ -4,7 +4,7 @@
 //! outcome of each node. Messages never contain a secret, or text from a server, which can echo a secret.
 
 mod kind;
-mod names;
+mod message;
 mod outcome;
 mod words;
 
@@ -12,12 +12,12 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
-pub use kind::ErrorKind;
-pub use kind::TicketState;
-pub use names::Renamed;
+pub use kind::{ErrorKind, TicketState};
+pub use message::DurationUnit;
+use message::OutOfRange;
+pub(crate) use message::{Bound, Quantity, Spelling, check_duration, check_range};
 pub(crate) use outcome::describe_faults;
-pub use outcome::{Fault, FaultClass};
-pub use outcome::{NodeOutcome, NodeStatus};
+pub use outcome::{Fault, FaultClass, NodeOutcome, NodeStatus};
 pub(crate) use words::words;
 
 /// A result with Quorlock's [`Error`].
@@ -41,6 +41,8 @@ struct Inner {
     field: Option<String>,
     /// The argument's name as the caller typed it, if the argument has several names.
     typed: Option<Cow<'static, str>>,
+    /// The numbers behind `message`, if a value is out of range.
+    range: Option<OutOfRange>,
     resource: Option<String>,
     operation: Option<&'static str>,
     ticket: Option<TicketState>,
@@ -57,6 +59,7 @@ impl Error {
             message: message.into(),
             field: None,
             typed: None,
+            range: None,
             resource: None,
             operation: None,
             ticket: None,
@@ -80,6 +83,19 @@ impl Error {
         let mut error = Error::new(ErrorKind::Config, message);
         error.0.field = Some(field.into());
         error
+    }
+
+    /// Creates the `InvalidArgument` error for an option that was passed as both `alias` and `name`.
+    pub(crate) fn named_twice(field: &str, alias: &'static str, name: &str) -> Self {
+        let message = format!("is a deprecated alias of {name}; set only one of them");
+        Error::invalid(field, message).typed_as(alias)
+    }
+
+    /// Sets the name under which the error shows its argument, for an argument that has several names. For bindings.
+    #[doc(hidden)]
+    pub fn typed_as(mut self, name: impl Into<Cow<'static, str>>) -> Self {
+        self.0.typed = Some(name.into());
+        self
     }
 
     pub(crate) fn with_resource(mut self, resource: &str) -> Self {
@@ -164,13 +180,6 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rust = self.renamed(names::in_rust);
-        write!(f, "{}", rust.text())
-    }
-}
-
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Error({}: {self})", self.0.kind.name())
@@ -209,7 +218,7 @@ mod tests {
         }]);
         assert_eq!(
             error.to_string(),
-            "acquire \"invoice:42\": 2 of 3 nodes are needed, 1 answered (after 1 round, 50.0 ms); \
+            "acquire \"invoice:42\": 2 of 3 nodes are needed, 1 answered (after 1 attempt, 50.0 ms); \
              redis://a:1 unreachable: refused (1.0 ms)"
         );
     }

@@ -9,7 +9,7 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-use crate::error::{Error, Result};
+use crate::error::{Result, check_duration};
 
 /// A reading of a monotonic [`Clock`], in nanoseconds. Readings are comparable only within one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -97,15 +97,9 @@ impl Ttl {
     }
 
     fn checked(field: &str, ms: u64) -> Result<Self> {
-        if (Self::MIN.0..=Self::MAX.0).contains(&ms) {
-            return Ok(Ttl(ms));
-        }
-        let message = format!(
-            "must be from {} ms to {} ms (24 h), is {ms} ms",
-            Self::MIN.0,
-            Self::MAX.0
-        );
-        Err(Error::invalid(field, message))
+        let (min, max) = (Self::MIN.as_duration(), Self::MAX.as_duration());
+        check_duration(field, Duration::from_millis(ms), min, max)?;
+        Ok(Ttl(ms))
     }
 
     /// Returns the TTL in milliseconds.

@@ -393,7 +393,7 @@ async fn bad_input_is_named_before_any_io() {
     assert!(
         error
             .to_string()
-            .starts_with("acquire \"a\": ttl: must be from 10 ms"),
+            .starts_with("acquire \"a\": ttl (0s) must be at least 10ms"),
         "{error}"
     );
 }

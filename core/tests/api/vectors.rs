@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorlock::blocking::Client;
+use quorlock::option_schema::{OptionSpec, OptionValue};
 use quorlock::testing::config::Settings;
 use quorlock::testing::types::{BootTime, Keys, Ttl, deadline, quorum};
 use quorlock::{
-    AcquireOptions, ClientBuilder, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode,
-    NodeStatus, Released, RestartGuard, Ticket, Warning,
+    AcquireOptions, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode, NodeStatus,
+    Released, RestartGuard, Ticket, Warning,
 };
 use serde_json::{Map, Value, json};
 
@@ -110,198 +111,75 @@ fn statuses() {
     );
 }
 
-/// Tries values for an option and gives its row.
-struct Bounds<'a> {
-    scope: &'a str,
-    name: &'a str,
-    unit: &'a str,
-    default: Value,
-}
-
-impl Bounds<'_> {
-    /// `refused` tells the field that is named where a value is refused.
-    fn row(&self, least: u64, most: Option<u64>, refused: impl Fn(u64) -> Option<String>) -> Value {
-        let field = if self.scope == "client" {
-            self.name.to_owned()
-        } else {
-            format!("{}.{}", self.scope, self.name)
-        };
-        let outside = [least.checked_sub(1), most.map(|most| most + 1)];
-        for value in outside.into_iter().flatten() {
-            assert_eq!(refused(value), Some(field.clone()), "{field} {value}");
-        }
-        for value in [Some(least), most].into_iter().flatten() {
-            assert_eq!(refused(value), None, "{field} {value}");
-        }
-        self.unbounded(json!(least), json!(most))
-    }
-
-    fn unbounded(&self, least: Value, most: Value) -> Value {
-        let field = if self.scope == "client" {
-            self.name.to_owned()
-        } else {
-            format!("{}.{}", self.scope, self.name)
-        };
-        let error = Error::invalid(field.clone(), "is wrong");
-        let name = error.renamed(str::to_owned).argument();
-        json!({
-            "scope": self.scope, "name": name, "field": field, "unit": self.unit,
-            "default": self.default, "least": least, "most": most,
-        })
-    }
-}
-
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
+/// Returns the error field if the option of `row` rejects `value`.
+fn rejected_field(row: &Row, value: u64) -> Option<String> {
+    let name = text(row, "name").trim_end_matches("_ms");
+    let convert = |_: &OptionSpec| {
+        Ok(match text(row, "unit") {
+            "ms" => OptionValue::Duration(ms(value)),
+            "bytes" => OptionValue::Text("p".repeat(value as usize)),
+            _ => OptionValue::Count(value),
+        })
+    };
+    let nodes = |count| (0..count).map(|node| format!("memory://vectors-options-{node}"));
+    let attempt = || match (text(row, "scope"), name) {
+        ("client", "nodes") => Client::connect(nodes(value)).map(drop),
+        ("client", _) => {
+            let mut builder = Client::builder();
+            builder.set(name, convert)?;
+            builder.connect(nodes(1)).map(drop)
+        }
+        ("acquire", _) => {
+            let mut options = AcquireOptions::new();
+            options.set(name, convert)?;
+            let client = Client::connect(nodes(1))?;
+            client.mutex("a").try_acquire(options).map(drop)
+        }
+        _ => {
+            let client = Client::connect(nodes(1))?;
+            let guard = client.mutex(format!("detach-{value}")).acquire(())?;
+            guard.detach_for(ms(value)).map(drop)
+        }
+    };
+    let error = attempt().err()?;
+    Some(error.field().unwrap_or_default().to_owned())
+}
+
+/// `make api` generates `options.json` from the option table. This test checks that the engine enforces it.
 #[test]
 fn options() {
     let defaults = Settings::default();
-    let of = |span: Duration| json!(u64::try_from(span.as_millis()).expect("small"));
-    let client = |name, unit, default| Bounds {
-        scope: "client",
-        name,
-        unit,
-        default,
-    };
-    let built = |set: &dyn Fn(ClientBuilder) -> ClientBuilder| {
-        let built = set(Client::builder()).connect(["memory://vectors-options"]);
-        built
-            .err()
-            .map(|error| error.field().unwrap_or_default().to_owned())
-    };
-    let mut rows = vec![
-        client("ttl_ms", "ms", json!(defaults.ttl.as_millis()))
-            .row(10, Some(86_400_000), |v| built(&|b| b.ttl(ms(v)))),
-        client("wait_ms", "ms", of(defaults.wait))
-            .row(0, Some(604_800_000), |v| built(&|b| b.wait(ms(v)))),
-        client("renew", "bool", json!(defaults.renew)).unbounded(Value::Null, Value::Null),
-    ];
-    // Not below the ttl, whatever that is.
-    let hold = client("hold_ms_max", "ms", of(defaults.hold_max));
-    hold.row(10_000, None, |v| built(&|b| b.hold_max(ms(v))));
-    rows.push(hold.unbounded(json!("ttl_ms"), Value::Null));
-    let renewals = client("renewals_max", "count", json!(defaults.renewals_max));
-    renewals.row(1, None, |v| {
-        built(&|b| b.renewals_max(u32::try_from(v).expect("small")))
-    });
-    assert_eq!(built(&|b| b.renewals_max(u32::MAX)), None);
-    rows.push(renewals.unbounded(json!(1), json!(u32::MAX)));
+    for row in rows("options.json", "rows") {
+        // A bound that names another option is the TTL.
+        let bound = |key: &str| match &row[key] {
+            Value::String(_) => Some(defaults.ttl.as_millis()),
+            bound => bound.as_u64(),
+        };
+        let (least, most, field) = (bound("least"), bound("most"), text(&row, "field"));
+        let outside = [
+            least.and_then(|least| least.checked_sub(1)),
+            most.map(|most| most + 1),
+        ];
+        for value in outside.into_iter().flatten() {
+            assert_eq!(
+                rejected_field(&row, value).as_deref(),
+                Some(field),
+                "{field} {value}"
+            );
+        }
+        for value in [least, most].into_iter().flatten() {
+            assert_eq!(rejected_field(&row, value), None, "{field} {value}");
+        }
+    }
     assert!(defaults.node_timeout.is_none());
     for (ttl_ms, timeout_ms) in [(10, 5), (500, 250), (10_000, 5000), (60_000, 5000)] {
         let ttl = Ttl::from_millis(ttl_ms).expect("in bounds");
         assert_eq!(defaults.node_timeout(ttl), ms(timeout_ms));
     }
-    let timeout = client("node_timeout_ms", "ms", json!("min(5000, ttl_ms / 2)"));
-    timeout.row(1, Some(10_000), |v| built(&|b| b.node_timeout(ms(v))));
-    rows.push(timeout.unbounded(json!(1), json!("ttl_ms")));
-    rows.extend([
-        client("connect_timeout_ms", "ms", of(defaults.connect_timeout)).row(
-            1,
-            Some(60_000),
-            |v| built(&|b| b.connect_timeout(ms(v))),
-        ),
-        client("key_prefix", "bytes", json!(defaults.key_prefix)).row(0, Some(256), |v| {
-            built(&|b| b.key_prefix("p".repeat(v as usize)))
-        }),
-        client("fencing", "word", json!("auto")).unbounded(Value::Null, Value::Null),
-        client("ticket_retention_ms", "ms", of(defaults.ticket_retention)).row(
-            1000,
-            Some(604_800_000),
-            |v| built(&|b| b.ticket_retention(ms(v))),
-        ),
-        client("waiters_max", "count", json!(defaults.waiters_max))
-            .row(1, Some(10_000), |v| built(&|b| b.waiters_max(v as usize))),
-        client("owner", "text", json!(defaults.label)).unbounded(Value::Null, Value::Null),
-        client("tls_ca_pem", "pem", json!(defaults.tls.ca_pem)).unbounded(Value::Null, Value::Null),
-        client("tls_cert_pem", "pem", json!(defaults.tls.cert_pem))
-            .unbounded(Value::Null, Value::Null),
-        client("tls_key_pem", "pem", json!(defaults.tls.key_pem))
-            .unbounded(Value::Null, Value::Null),
-        client("tls_ca_file", "path", Value::Null).unbounded(Value::Null, Value::Null),
-        client("tls_cert_file", "path", Value::Null).unbounded(Value::Null, Value::Null),
-        client("tls_key_file", "path", Value::Null).unbounded(Value::Null, Value::Null),
-        client("user_file", "path", Value::Null).unbounded(Value::Null, Value::Null),
-        client("password_file", "path", Value::Null).unbounded(Value::Null, Value::Null),
-        client("credentials", "function", Value::Null).unbounded(Value::Null, Value::Null),
-        client("tls_verify", "bool", json!(defaults.tls.verify))
-            .unbounded(Value::Null, Value::Null),
-        client(
-            "restart_guard",
-            "word",
-            json!(defaults.restart_guard.name()),
-        )
-        .unbounded(Value::Null, Value::Null),
-        client("assume_fresh", "bool", json!(defaults.assume_fresh))
-            .unbounded(Value::Null, Value::Null),
-        client("cohort", "bool", json!(defaults.local_handover))
-            .unbounded(Value::Null, Value::Null),
-    ]);
-    assert_eq!(defaults.fencing, Fencing::Auto);
-    let pulse = quorlock::Pulse::new(|| {});
-    rows.push(
-        client("silence_ms_max", "ms", Value::Null)
-            .row(100, None, |v| built(&|b| b.pulse(&pulse, ms(v)))),
-    );
-    let nodes = |count: u64| {
-        (0..count)
-            .map(|node| format!("memory://vectors-{node}"))
-            .collect::<Vec<_>>()
-    };
-    let refused = |count| {
-        let built = Client::connect(nodes(count));
-        built
-            .err()
-            .map(|error| error.field().unwrap_or_default().to_owned())
-    };
-    rows.push(client("nodes", "count", Value::Null).row(1, Some(31), refused));
-
-    let open = Client::connect(["memory://vectors-options"]).expect("valid");
-    let call = |name, unit| Bounds {
-        scope: "acquire",
-        name,
-        unit,
-        default: json!("client"),
-    };
-    let tried = |options: AcquireOptions| {
-        let error = open.mutex("a").try_acquire(options).err();
-        error.map(|error| error.field().unwrap_or_default().to_owned())
-    };
-    rows.extend([
-        call("ttl_ms", "ms").row(10, Some(86_400_000), |v| {
-            tried(AcquireOptions::new().ttl(ms(v)))
-        }),
-        call("wait_ms", "ms").row(0, Some(604_800_000), |v| {
-            tried(AcquireOptions::new().wait(ms(v)))
-        }),
-        call("renew", "bool").unbounded(Value::Null, Value::Null),
-    ]);
-    call("hold_ms_max", "ms").row(10_000, None, |v| {
-        tried(AcquireOptions::new().hold_max(ms(v)))
-    });
-    rows.push(call("hold_ms_max", "ms").unbounded(json!("acquire.ttl_ms"), Value::Null));
-    let detach = Bounds {
-        scope: "detach",
-        name: "ttl_ms",
-        unit: "ms",
-        default: json!("acquire.ttl_ms"),
-    };
-    rows.push(detach.row(10, Some(86_400_000), |v| {
-        let guard = open.mutex("detach").acquire(()).expect("free");
-        let handed = guard.detach_for(ms(v));
-        let kept = handed
-            .as_ref()
-            .ok()
-            .map(|ticket| open.adopt(ticket).expect("fresh"));
-        drop(kept);
-        handed
-            .err()
-            .map(|error| error.field().unwrap_or_default().to_owned())
-    }));
-    let about = "Every option of a client, of acquire, try_acquire and adopt, and of detach. `least` and `most` may name \
-                 another option; null is no bound.";
-    hold_rows("options.json", about, rows);
 }
 
 fn hold_rows(file: &str, about: &str, rows: Vec<Value>) {
@@ -331,7 +209,7 @@ fn arguments() {
         assert_eq!(error.field(), Some(text(&row, "field")));
         assert_eq!(
             error.to_string(),
-            format!("{older}: is the older name of {name}: give only one of them")
+            format!("{older}: is a deprecated alias of {name}; set only one of them")
         );
     }
 }

@@ -15,6 +15,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from quorlock._greenlets import until_readable, wait_cooperatively
+from quorlock._option_types import TTL_MAX_SECONDS, WAIT_MAX_SECONDS
 from quorlock.compat._arguments import unsupported
 from quorlock.compat._engines import RENEWED_TTL, engine_for
 from quorlock.compat._settings import is_fake, library_of, settings_of
@@ -33,8 +34,8 @@ RECONNECT_WITHIN = 5.0
 _RETRY_PAUSE = 0.02
 
 # Seconds. The engine accepts a TTL of 10 ms, but rejects a lock that expires during the round trip.
-_TIMEOUT_MIN, _TIMEOUT_MAX = 0.1, 86_400.0
-_WAIT_MAX, _HOLD_MAX = 7 * 86_400.0, 1e10
+_TIMEOUT_MIN, _TIMEOUT_MAX = 0.1, TTL_MAX_SECONDS
+_HOLD_MAX = 1e10
 _NAME_BYTES_MAX = 1024
 
 # A free lock is reserved for the first waiter, who may have given up or died. Its position expires
@@ -110,7 +111,7 @@ class _Acquisition:
             self._fail_if_overdue(error)
             return _RETRY_PAUSE
         has_waited, self._failing_since = self.wait > 0, None
-        self.wait = min(self._deadline - time.monotonic(), _WAIT_MAX)
+        self.wait = min(self._deadline - time.monotonic(), WAIT_MAX_SECONDS)
         if self.wait >= 0.001:
             return _RETRY_PAUSE if has_waited else 0.0
         self.wait = 0.0

@@ -18,6 +18,12 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias, TypeVar
 from quorlock import _scopes
 from quorlock._deferred_results import hold_for
 from quorlock._events import logger
+from quorlock._option_types import (
+    DEFAULT_TTL_SECONDS,
+    REDELIVERY_MAX_SECONDS,
+    TTL_MAX_SECONDS,
+    TTL_MIN_SECONDS,
+)
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
@@ -61,17 +67,12 @@ TRIED = f"{FIELD}_tried"
 REQUEUES = f"{FIELD}_requeues"
 """The job field that counts how many times in a row the job was requeued."""
 
-_TICKET_SECONDS_MAX = 86_400.0
-_TICKET_SECONDS_MIN = 0.01
-_REDELIVERY_SECONDS_MAX = 366 * 86_400.0
-
 # A job with a longer time limit could outlast the default `hold_max` of one hour.
 _LONG_SECONDS = 3500.0
 _SHUTDOWN_SECONDS = 60.0
 
 # A lease that outlives both this and the client's TTL belongs to a queued job, not to a dead worker.
 _DEAD_SECONDS_MAX = 60.0
-_DEFAULT_TTL_SECONDS = 10.0
 _MARGIN_SECONDS = 0.05
 _POLL_SECONDS = 0.25
 
@@ -228,8 +229,8 @@ def _ticket_ttl(
         return ttl
     # The lock was just acquired, so its remaining time is close to the client's TTL.
     seconds = guard.remaining if ttl is None else seconds_of("ticket_ttl", ttl)
-    seconds = max(seconds, min(seconds + max(delay, 0.0), _TICKET_SECONDS_MAX))
-    return seconds if expires is None else max(min(seconds, expires), _TICKET_SECONDS_MIN)
+    seconds = max(seconds, min(seconds + max(delay, 0.0), TTL_MAX_SECONDS))
+    return seconds if expires is None else max(min(seconds, expires), TTL_MIN_SECONDS)
 
 
 def abandon(client: Client, text: str) -> bool:
@@ -266,10 +267,10 @@ class Delivery:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""
         options: dict[str, Any] = {}
         if ticket is not None:
-            options["redelivery"] = min(self.redelivery + ticket.ttl, _REDELIVERY_SECONDS_MAX)
+            options["redelivery"] = min(self.redelivery + ticket.ttl, REDELIVERY_MAX_SECONDS)
         if self.limit is not None and self.limit > _LONG_SECONDS:
             # Otherwise a long job loses its lock after an hour. `hold_max` must cover any TTL: one day.
-            options["hold_max"] = max(self.limit + _SHUTDOWN_SECONDS, _TICKET_SECONDS_MAX)
+            options["hold_max"] = max(self.limit + _SHUTDOWN_SECONDS, TTL_MAX_SECONDS)
         return options
 
 
@@ -459,7 +460,7 @@ def detach_for_retry(guard: Guard, seconds: float) -> str | None:
     Never raises `QuorlockError`, which would replace the job's own error and prevent its retry.
     """
     try:
-        return guard.detach(min(seconds, _TICKET_SECONDS_MAX)).encode()
+        return guard.detach(min(seconds, TTL_MAX_SECONDS)).encode()
     except QuorlockError:
         guard.abandon()
         return None
@@ -468,7 +469,7 @@ def detach_for_retry(guard: Guard, seconds: float) -> str | None:
 async def detach_for_retry_async(guard: AsyncGuard, seconds: float) -> str | None:
     """The asyncio version of `detach_for_retry`."""
     try:
-        return (await guard.detach(min(seconds, _TICKET_SECONDS_MAX))).encode()
+        return (await guard.detach(min(seconds, TTL_MAX_SECONDS))).encode()
     except QuorlockError:
         guard.abandon()
         return None
@@ -561,7 +562,7 @@ async def _outlast_dead_worker_async(
 def _expiry(lock: Lock | AsyncLock, inspection: Inspection) -> float:
     """Returns the monotonic time by which a dead worker's lease on `lock` has expired."""
     option = lock._client._reporter.ttl
-    ttl = _DEFAULT_TTL_SECONDS if option is None else seconds_of("ttl", option)
+    ttl = DEFAULT_TTL_SECONDS if option is None else seconds_of("ttl", option)
     if isinstance(lock, (Semaphore, AsyncSemaphore)):
         # An inspection does not show when permits expire. Workers acquire them with the client's TTL.
         leases = [ttl]

@@ -16,11 +16,11 @@ const WRONG: &[(&[&str], &str)] = &[
     (&["run", "k", "--ttl", "10", "--", "true"], "--ttl"),
     (
         &["run", "k", "--ttl", "9ms", "--", "true"],
-        "--ttl: must be from 10 ms",
+        "--ttl (9ms) must be at least 10ms",
     ),
     (
         &["run", "k", "--ttl", "25h", "--", "true"],
-        "--ttl: must be from",
+        "--ttl (25h) must be at most 24h",
     ),
     (
         &["run", "k", "--ttl", "-1s", "--", "true"],
@@ -35,7 +35,7 @@ const WRONG: &[(&[&str], &str)] = &[
     (&["run", "k", "--wait", "soon", "--", "true"], "--wait"),
     (
         &["run", "k", "--wait", "9999h", "--", "true"],
-        "--wait: must be from",
+        "--wait (9999h) must be at most 168h",
     ),
     (
         &["run", "k", "--kill-after", "x", "--", "true"],
@@ -47,7 +47,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--hold-max", "1s", "--", "true"],
-        "--hold-max: must be from",
+        "--hold-max (1s) must be at least --ttl (10s)",
     ),
     (&["run", "k", "--hold-max", "", "--", "true"], "--hold-max"),
     (
@@ -56,7 +56,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--node-timeout", "20s", "--", "true"],
-        "--node-timeout: must be from",
+        "--node-timeout (20s) must be at most --ttl (10s)",
     ),
     (
         &["run", "k", "--node-timeout", "fast", "--", "true"],

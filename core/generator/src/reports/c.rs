@@ -162,7 +162,9 @@ pub(super) fn macros() -> String {
 
 fn abi_version() -> usize {
     let appended = |report: &Struct| report.members().len() - report.released().count();
-    ABI_VERSION_BASE + STRUCTS.iter().map(appended).sum::<usize>()
+    ABI_VERSION_BASE
+        + STRUCTS.iter().map(appended).sum::<usize>()
+        + crate::options::appended_c_fields()
 }
 
 impl Struct {

@@ -1,0 +1,294 @@
+//! Generates the option structs of the C binding and their `_INIT` macros. cbindgen copies both into `quorlock.h`.
+//!
+//! Compiled programs depend on the position of each field, so a struct can only grow at its end. The layouts below
+//! record the fields of version 1.0 and never change. Any other option is appended in the order of the table.
+//! `tests/release/compare.py` fails if a released field moves.
+
+use std::time::Duration;
+
+use quorlock::option_schema::Language::C;
+use quorlock::option_schema::{ACQUIRE_OPTIONS, CLIENT_OPTIONS, Constant, OptionKind, OptionSpec};
+
+use super::{alias_doc, doc, rows};
+use crate::text::{NOTICE, wrap};
+
+/// An options struct as it was in version 1.0.
+struct Layout {
+    rust_name: &'static str,
+    c_name: &'static str,
+    about: &'static str,
+    table: &'static [OptionSpec],
+    /// The fields after `size`. Each is an option, an alias, or an entry of [`OTHER_FIELDS`].
+    fields: &'static str,
+}
+
+static LAYOUTS: [Layout; 2] = [
+    Layout {
+        rust_name: "ClientOptions",
+        c_name: "client_options",
+        about: "The options of a client. The library copies all strings.",
+        table: CLIENT_OPTIONS,
+        fields: "ttl_ms wait_ms hold_ms_max renewals_max node_timeout_ms connect_timeout_ms ticket_retention_ms \
+                 waiters_max renew fencing tls_verify restart_guard key_prefix owner tls_ca_pem on_event event_data \
+                 assume_fresh cohort silence_ms_max on_pulse pulse_data tls_cert_pem tls_key_pem user_file \
+                 password_file tls_ca_file tls_cert_file tls_key_file credentials credentials_data hold_max_ms \
+                 silence_max_ms label local_handover reserved",
+    },
+    Layout {
+        rust_name: "AcquireOptionsGiven",
+        c_name: "acquire_options",
+        about: "The options of one call that acquires a lock.",
+        table: ACQUIRE_OPTIONS,
+        fields: "ttl_ms wait_ms hold_ms_max renew relock canceller permits hold_max_ms",
+    },
+];
+
+/// The Rust type of a field, and its unset value in Rust and in C.
+#[derive(Clone, Copy, PartialEq)]
+struct FieldType(&'static str, &'static str, &'static str);
+
+const NUMBER: FieldType = FieldType("u64", "UNSET", "QUORLOCK_UNSET");
+const INT: FieldType = FieldType("i32", "UNSET_FLAG", "QUORLOCK_UNSET_FLAG");
+const STRING: FieldType = FieldType("*const c_char", "ptr::null()", "NULL");
+const USER_DATA: FieldType = FieldType("*mut c_void", "ptr::null_mut()", "NULL");
+/// Version 1.0 initializes `restart_guard` to its default instead of `QUORLOCK_UNSET_FLAG`.
+const RESTART_GUARD: FieldType = FieldType("i32", "0", "QUORLOCK_RESTART_GUARD_AUTO");
+
+const RESERVED_DOC: &str = "Reserved. Keep the value that the `_INIT` macro sets.";
+
+/// The fields that are not in the option table.
+const OTHER_FIELDS: [(&str, FieldType, &str); 8] = [
+    (
+        "on_event",
+        FieldType("EventCallback", "None", "NULL"),
+        "Called for every event of this client. Can be NULL.",
+    ),
+    ("event_data", USER_DATA, "Passed to `on_event`."),
+    (
+        "on_pulse",
+        FieldType("PulseCallback", "None", "NULL"),
+        "Called to ask the event loop to call `quorlock_client_beat`, if `silence_max_ms` is set. Can be NULL if the \
+         loop calls that function regularly.",
+    ),
+    ("pulse_data", USER_DATA, "Passed to `on_pulse`."),
+    (
+        "credentials",
+        FieldType("CredentialsCallback", "None", "NULL"),
+        "Called to get the credentials for each connection. NULL if they are in the URLs or in files.",
+    ),
+    ("credentials_data", USER_DATA, "Passed to `credentials`."),
+    ("reserved", INT, RESERVED_DOC),
+    (
+        "canceller",
+        FieldType("*const CancellerHandle", "ptr::null()", "NULL"),
+        "Lets another thread cancel the call. Can be NULL. It must stay valid until the call returns.",
+    ),
+];
+
+struct Field {
+    name: String,
+    field_type: FieldType,
+    doc: String,
+    /// The option, and the name or alias under which the engine accepts this field.
+    option: Option<(&'static OptionSpec, &'static str)>,
+}
+
+impl Field {
+    fn for_option(row: &'static OptionSpec, alias: Option<&'static str>) -> Self {
+        let field_type = match row.kind {
+            _ if row.name == "restart_guard" => RESTART_GUARD,
+            OptionKind::Duration | OptionKind::Count => NUMBER,
+            OptionKind::Flag | OptionKind::Choice(_) => INT,
+            OptionKind::Text | OptionKind::Pem | OptionKind::Path => STRING,
+        };
+        Field {
+            name: alias.map_or_else(|| row.name_in(C), str::to_owned),
+            field_type,
+            doc: alias.map_or_else(|| doc(row, C), |_| alias_doc(row, C)),
+            option: Some((row, alias.unwrap_or(row.name))),
+        }
+    }
+
+    fn other(name: &str, field_type: FieldType, doc: &str) -> Self {
+        Field {
+            name: name.to_owned(),
+            field_type,
+            doc: doc.to_owned(),
+            option: None,
+        }
+    }
+}
+
+impl Layout {
+    /// Returns the fields after `size`, in order.
+    fn all_fields(&self) -> Vec<Field> {
+        let mut options = Vec::new();
+        for row in rows(self.table, C) {
+            options.push(Field::for_option(row, None));
+            options.extend(
+                row.alias_in(C)
+                    .map(|alias| Field::for_option(row, Some(alias))),
+            );
+        }
+        let mut fields = Vec::new();
+        for name in self.fields.split_whitespace() {
+            let other = OTHER_FIELDS.iter().find(|(other, ..)| *other == name);
+            match (options.iter().position(|field| field.name == name), other) {
+                (Some(index), _) => fields.push(options.remove(index)),
+                (None, Some(&(_, field_type, doc))) => {
+                    fields.push(Field::other(name, field_type, doc))
+                }
+                (None, None) => {
+                    panic!("{name} is part of C's ABI, but is missing from the option table")
+                }
+            }
+        }
+        for field in options {
+            // Padding at the end would count in `sizeof`, and a later version would read it as a field.
+            let padding = format!("{}_reserved", field.name);
+            let padding =
+                (field.field_type == INT).then(|| Field::other(&padding, INT, RESERVED_DOC));
+            fields.push(field);
+            fields.extend(padding);
+        }
+        fields
+    }
+
+    fn rust_struct(&self) -> String {
+        let Layout {
+            rust_name,
+            c_name,
+            about,
+            ..
+        } = self;
+        let init = format!("QUORLOCK_{}_INIT", c_name.to_uppercase());
+        let about = format!(
+            "{about} Initialize the struct with `{init}`, which leaves every option at its default. Passing NULL \
+             instead of a struct also selects the defaults."
+        );
+        let about = wrap(&about, "/// ", 100);
+        let (mut members, mut unset) = (String::new(), String::new());
+        let (mut values, mut positive, mut aliases) = (Vec::new(), Vec::new(), Vec::new());
+        for Field {
+            name,
+            field_type,
+            doc,
+            option,
+        } in self.all_fields()
+        {
+            let FieldType(rust_type, unset_value, _) = field_type;
+            members += &format!(
+                "{}    pub {name}: {rust_type},\n",
+                wrap(&doc, "    /// ", 100)
+            );
+            unset += &format!("            {name}: {unset_value},\n");
+            let Some((row, engine_name)) = option else {
+                continue;
+            };
+            let variant = match field_type {
+                NUMBER => "Number",
+                STRING => "String",
+                _ => "Int",
+            };
+            values.push(format!(
+                "(\"{engine_name}\", (self.{name} != unset.{name}).then_some(CValue::{variant}(self.{name})))"
+            ));
+            let accepts_zero = matches!(
+                row.min,
+                None | Some(Constant::Count(0) | Constant::Duration(Duration::ZERO))
+            );
+            if field_type == NUMBER && !accepts_zero {
+                positive.push(format!("(offset_of!(Self, {name}), self.{name})"));
+            }
+            if field_type == NUMBER && engine_name != row.name {
+                aliases.push(format!("(self.{name}, self.{})", row.name_in(C)));
+            }
+        }
+        let count = values.len();
+        let [values, positive, aliases] = [values, positive, aliases].map(|items| {
+            let lines = items.iter().map(|item| format!("            {item},\n"));
+            lines.collect::<String>()
+        });
+        format!(
+            "
+{about}#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct {rust_name} {{
+    /// `sizeof(quorlock_{c_name})`. The `_INIT` macro sets it.
+    pub size: usize,
+{members}}}
+
+impl {rust_name} {{
+    /// Returns the same value as `{init}`.
+    pub(crate) const fn unset() -> Self {{
+        Self {{
+            size: size_of::<Self>(),
+{unset}        }}
+    }}
+
+    /// Returns the value of each option that is set, with the name under which the engine accepts it.
+    pub(crate) fn values(&self) -> [(&'static str, Option<CValue>); {count}] {{
+        let unset = Self::unset();
+        [
+{values}        ]
+    }}
+
+    /// Returns an error if the struct appears to be zero-initialized.
+    pub(crate) fn check_initialized(&self) -> Result<(), Error> {{
+        let positive = [
+{positive}        ];
+        let aliases = [
+{aliases}        ];
+        reject_zeroed(\"{c_name}\", self.size, &positive, &aliases)
+    }}
+}}
+"
+        )
+    }
+}
+
+const IMPORTS: &str = "use std::ffi::{c_char, c_void};
+use std::mem::offset_of;
+use std::ptr;
+
+use engine::Error;
+
+use crate::canceller::CancellerHandle;
+use crate::client::EventCallback;
+use crate::credentials::CredentialsCallback;
+use crate::options::{CValue, UNSET, UNSET_FLAG, reject_zeroed};
+use crate::pulse::PulseCallback;
+";
+
+/// Returns the content of the binding's `option_structs.rs`.
+pub(super) fn structs() -> String {
+    let structs: String = LAYOUTS.iter().map(Layout::rust_struct).collect();
+    format!("//! The option structs of `quorlock.h`. {NOTICE}\n\n{IMPORTS}{structs}")
+}
+
+/// Returns the content of `option_macros.h`.
+pub(super) fn init_macros() -> String {
+    let mut text = format!("/* Initializers for the option structs. {NOTICE} */\n");
+    for layout in &LAYOUTS {
+        let fields = layout.all_fields();
+        let values: Vec<&str> = fields.iter().map(|field| field.field_type.2).collect();
+        let list = format!(
+            "{{ sizeof(quorlock_{}), {} }}",
+            layout.c_name,
+            values.join(", ")
+        );
+        let body = wrap(&list, "    ", 98).trim_end().replace('\n', " \\\n");
+        text += &format!(
+            "#define QUORLOCK_{}_INIT \\\n{body}\n",
+            layout.c_name.to_uppercase()
+        );
+    }
+    text
+}
+
+/// Returns the number of fields that were added after version 1.0. Each one raises C's ABI version.
+pub(crate) fn appended_c_fields() -> usize {
+    let appended =
+        |layout: &Layout| layout.all_fields().len() - layout.fields.split_whitespace().count();
+    LAYOUTS.iter().map(appended).sum()
+}

@@ -1,0 +1,484 @@
+//! Sets and validates options, and derives the values that the engine uses.
+//!
+//! `options.rs` declares `Settings` and `AcquireOptions`. This file has everything that does not fit in a row of that
+//! table: rules that involve several options or a particular call, and timeouts that depend on the TTL. All of it
+//! runs before any I/O.
+
+use std::time::Duration;
+
+use crate::config::naming::{UsedAliases, alias_named};
+use crate::config::options::{ACQUIRE_OPTIONS, AcquireOptions, CLIENT_OPTIONS, Settings};
+use crate::config::schema::{OptionSpec, OptionValue};
+use crate::config::{Pem, TlsSettings};
+use crate::error::{Error, Quantity, Result, check_duration};
+use crate::types::Ttl;
+
+/// Upper limit of the default node timeout, so that a long TTL does not block callers for minutes.
+pub const DEFAULT_NODE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// The default for `silence_max` if a binding watches an event loop. It tolerates a short stop in a debugger, and
+/// still frees the locks of a deadlocked process.
+pub const DEFAULT_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long closing a client waits for calls in progress, in languages in which that argument is optional.
+pub const DEFAULT_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Longer than a fork, a slow command or a round trip between continents.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
+const MINORITY_TIMEOUT_MAX: Duration = Duration::from_millis(50);
+
+/// Bounds for how long an election candidate waits in one attempt to acquire the lock.
+const CAMPAIGN_MIN: Duration = Duration::from_millis(100);
+const CAMPAIGN_MAX: Duration = Duration::from_secs(10);
+
+/// The longest time for which nodes remember that a job has completed.
+pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+/// The options of a client while they are being collected.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SettingsBuilder {
+    pub(crate) settings: Settings,
+    /// The Rust names of the options that the caller has set.
+    explicit: Vec<&'static str>,
+    aliases: UsedAliases,
+}
+
+impl SettingsBuilder {
+    /// Sets the option that has `name` as its Rust name or alias to the value that `convert` returns.
+    pub(crate) fn set(
+        &mut self,
+        name: &str,
+        convert: impl FnOnce(&OptionSpec) -> Result<OptionValue>,
+    ) -> Result<()> {
+        let (spec, value) = convert_option(CLIENT_OPTIONS, name, convert)?;
+        let was_set = self.explicit.contains(&spec.name);
+        self.explicit.push(spec.name);
+        self.aliases.record(spec, name, was_set)?;
+        let assigned = self.settings.assign(spec, value);
+        assigned.map_err(|error| self.aliases.apply(error))
+    }
+
+    /// Validates the options. The error is about the first invalid option in the table.
+    pub(crate) fn build(self) -> Result<Settings> {
+        let mut settings = self.settings;
+        if !self.explicit.contains(&"hold_max") {
+            settings.hold_max = settings.hold_max.max(settings.ttl.as_duration());
+        }
+        let validated = settings.validate();
+        validated.map_err(|error| self.aliases.apply(error))?;
+        for (spec, path) in CLIENT_OPTIONS.iter().zip(settings.paths()) {
+            if let Some(path) = path {
+                settings.sources.set(spec.name, path);
+            }
+        }
+        Ok(settings)
+    }
+}
+
+/// Looks up `name` in `table` and calls `convert` for its row. Errors show `name` if it is an alias.
+fn convert_option(
+    table: &'static [OptionSpec],
+    name: &str,
+    convert: impl FnOnce(&OptionSpec) -> Result<OptionValue>,
+) -> Result<(&'static OptionSpec, OptionValue)> {
+    let spec = OptionSpec::find(table, name);
+    let spec = spec.ok_or_else(|| Error::invalid(name, "unknown option"))?;
+    match (convert(spec), alias_named(spec, name)) {
+        (Ok(value), _) => Ok((spec, value)),
+        (Err(error), Some(alias)) => Err(error.typed_as(alias)),
+        (Err(error), None) => Err(error),
+    }
+}
+
+impl Settings {
+    fn validate(&self) -> Result<()> {
+        for (spec, quantity) in CLIENT_OPTIONS.iter().zip(self.quantities()) {
+            if let Some(quantity) = quantity {
+                spec.check(quantity, self.ttl)?;
+            }
+        }
+        if self.key_prefix.contains(['{', '}']) {
+            let message =
+                "must not contain { or }, because they would change the hash slot of the keys";
+            return Err(Error::invalid("key_prefix", message));
+        }
+        Ok(())
+    }
+
+    /// Returns the TLS options that are not files.
+    pub fn tls(&self) -> TlsSettings {
+        let text = |pem: &Option<Pem>| pem.as_ref().map(|pem| pem.0.clone());
+        TlsSettings {
+            ca_pem: text(&self.tls_ca_pem),
+            cert_pem: text(&self.tls_cert_pem),
+            key_pem: text(&self.tls_key_pem),
+            verify: self.tls_verify,
+        }
+    }
+
+    /// Returns `ticket_retention` in milliseconds.
+    pub fn ticket_retention_ms(&self) -> u64 {
+        millis(self.ticket_retention)
+    }
+
+    /// Returns how long a call for a lease with this `ttl` waits for a node that it needs for a majority. The default
+    /// is half of the TTL, and at most 5 s.
+    pub fn node_timeout(&self, ttl: Ttl) -> Duration {
+        let default = (ttl.as_duration() / 2).min(DEFAULT_NODE_TIMEOUT_MAX);
+        self.node_timeout.unwrap_or(default).min(ttl.as_duration())
+    }
+
+    /// Returns how long a node can be unresponsive before calls that can do without it stop relying on it.
+    ///
+    /// After this time, waiters queue on another node, an attempt with a split vote is abandoned, and the node's
+    /// connection accepts no new acquire.
+    pub fn stall_timeout(&self, ttl: Ttl) -> Duration {
+        self.default_at_most(ttl, STALL_TIMEOUT)
+    }
+
+    /// Returns how long a call that wants a reply from every node keeps waiting after a majority has replied.
+    pub fn minority_timeout(&self, ttl: Ttl) -> Duration {
+        let limit = (ttl.as_duration() / 10).clamp(Duration::from_millis(2), MINORITY_TIMEOUT_MAX);
+        self.default_at_most(ttl, limit)
+    }
+
+    /// Returns the node timeout, capped at `limit` unless the user set it. An explicit `node_timeout` thus replaces all
+    /// three timeouts.
+    fn default_at_most(&self, ttl: Ttl, limit: Duration) -> Duration {
+        match self.node_timeout {
+            Some(_) => self.node_timeout(ttl),
+            None => self.node_timeout(ttl).min(limit),
+        }
+    }
+}
+
+impl AcquireOptions {
+    /// Returns options in which nothing is set, so that the client's options apply.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the option that has `name` as its Rust name or alias. For bindings.
+    ///
+    /// `convert` receives the option's row and returns a value of the row's kind.
+    #[doc(hidden)]
+    pub fn set(
+        &mut self,
+        name: &str,
+        convert: impl FnOnce(&OptionSpec) -> Result<OptionValue>,
+    ) -> Result<()> {
+        let (spec, value) = convert_option(ACQUIRE_OPTIONS, name, convert)?;
+        let was_set = self.assign(spec, value)?;
+        self.aliases.record(spec, name, was_set)
+    }
+
+    /// Removes `permits` from the options and returns it separately.
+    pub(crate) fn split_permits(mut self) -> (Self, u32) {
+        let permits = self.permits.take().unwrap_or(1);
+        (self, permits)
+    }
+
+    /// Validates the options and fills in the client's values for those that are not set.
+    pub(crate) fn resolve(&self, settings: &Settings) -> Result<LeaseOptions> {
+        self.resolve_with_default_ttl(settings, settings.ttl)
+    }
+
+    /// Resolves the options like [`Self::resolve`], but uses `ttl` instead of the client's TTL.
+    pub(crate) fn resolve_with_default_ttl(
+        &self,
+        settings: &Settings,
+        ttl: Ttl,
+    ) -> Result<LeaseOptions> {
+        self.reject_permits()?;
+        let adopt_only = |field| Error::invalid(field, "applies only when adopting a ticket");
+        if self.relock == Some(true) {
+            return Err(adopt_only("relock"));
+        }
+        if self.redelivery.is_some() {
+            return Err(adopt_only("redelivery_ms"));
+        }
+        self.merge(settings, ttl)
+    }
+
+    /// Resolves the options for adopting a ticket. Also returns `relock`.
+    pub(crate) fn resolve_for_adopt(self, settings: &Settings) -> Result<(LeaseOptions, bool)> {
+        self.reject_permits()?;
+        let mut lease = self.merge(settings, settings.ttl)?;
+        let redelivery_ms = millis(self.redelivery.unwrap_or_default());
+        lease.ticket_retention_ms = lease.ticket_retention_ms.saturating_add(redelivery_ms);
+        Ok((lease, self.relock.unwrap_or_default()))
+    }
+
+    /// Resolves the options for an election. A leader's lease is renewed without limit, unless `hold_max` is set.
+    pub(crate) fn resolve_for_leader(&self, settings: &Settings) -> Result<LeaseOptions> {
+        if self.wait.is_some() {
+            let message = "does not apply to an election, because a candidate keeps trying. Set a time limit when you \
+                           wait for leadership instead";
+            return Err(Error::invalid("acquire.wait_ms", message));
+        }
+        if self.renew == Some(false) {
+            let message =
+                "cannot be turned off for an election, because a leader's lock is always renewed";
+            return Err(Error::invalid("acquire.renew", message));
+        }
+        Ok(LeaseOptions {
+            // A candidate waits in a series of bounded attempts, so that it can report problems between them.
+            wait: settings.wait.clamp(CAMPAIGN_MIN, CAMPAIGN_MAX),
+            renew: true,
+            hold_max: self.hold_max.unwrap_or(Duration::MAX),
+            renewals_max: u32::MAX,
+            local_handover: false,
+            ..self.resolve(settings)?
+        })
+    }
+
+    fn reject_permits(&self) -> Result<()> {
+        match self.permits {
+            Some(_) => Err(Error::invalid("permits", "applies only to a semaphore")),
+            None => Ok(()),
+        }
+    }
+
+    fn merge(&self, settings: &Settings, default_ttl: Ttl) -> Result<LeaseOptions> {
+        let ttl = self.validate(default_ttl);
+        let ttl = ttl.map_err(|error| self.aliases.apply(error))?;
+        let default_hold_max = settings.hold_max.max(ttl.as_duration());
+        Ok(LeaseOptions {
+            ttl,
+            wait: self.wait.unwrap_or(settings.wait),
+            renew: self.renew.unwrap_or(settings.renew),
+            hold_max: self.hold_max.unwrap_or(default_hold_max),
+            renewals_max: settings.renewals_max,
+            once_retention_ms: None,
+            ticket_retention_ms: settings.ticket_retention_ms(),
+            local_handover: settings.local_handover,
+        })
+    }
+
+    /// Checks the range of each option that is set, and returns the TTL in effect.
+    fn validate(&self, default_ttl: Ttl) -> Result<Ttl> {
+        let ttl = match self.ttl {
+            Some(ttl) => Ttl::from_duration("acquire.ttl_ms", ttl)?,
+            None => default_ttl,
+        };
+        for (spec, quantity) in ACQUIRE_OPTIONS.iter().zip(self.quantities()) {
+            // `Ttl` has checked its own range, after rounding down to milliseconds.
+            if let Some(quantity) = quantity.filter(|_| spec.name != "ttl") {
+                spec.check(quantity, ttl)?;
+            }
+        }
+        Ok(ttl)
+    }
+}
+
+impl From<()> for AcquireOptions {
+    fn from((): ()) -> Self {
+        Self::default()
+    }
+}
+
+/// The validated options of one lease (a held lock), with all defaults filled in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaseOptions {
+    /// The time after which the lease expires unless it is renewed.
+    pub ttl: Ttl,
+    /// The maximum time to wait for the lock.
+    pub wait: Duration,
+    /// Whether the lease is renewed in the background.
+    pub renew: bool,
+    /// The maximum total time to hold the lock.
+    pub hold_max: Duration,
+    /// The maximum number of renewals.
+    pub renewals_max: u32,
+    /// For a run-once job, how long the nodes remember that it has completed.
+    pub once_retention_ms: Option<u64>,
+    /// For an adopted ticket, how long the nodes remember that its job has completed.
+    pub ticket_retention_ms: u64,
+    /// Whether the lock can pass to another call of this client without contacting the servers.
+    pub local_handover: bool,
+}
+
+impl LeaseOptions {
+    /// Returns whether a lease with these options also suits a caller that asked for `other`.
+    pub(crate) fn equals_ignoring_wait(&self, other: &LeaseOptions) -> bool {
+        let wait = other.wait;
+        LeaseOptions { wait, ..*self } == *other
+    }
+}
+
+/// Validates the retention of a run-once job and returns it in milliseconds.
+pub fn retention_ms(retention: Duration) -> Result<u64> {
+    let min = Duration::from_secs(1);
+    check_duration("once.retention_ms", retention, min, RETENTION_MAX)?;
+    Ok(millis(retention))
+}
+
+/// Returns how long a change of the node list can take: `wait` if it is given and valid, or the client's `wait`.
+pub fn node_change_wait(settings: &Settings, wait: Option<Duration>) -> Result<Duration> {
+    let wait = wait.unwrap_or(settings.wait);
+    let spec = OptionSpec::find(CLIENT_OPTIONS, "wait").expect("`wait` is a client option");
+    spec.check(Quantity::Duration(wait), settings.ttl)?;
+    Ok(wait)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The largest number of milliseconds that an `f64` represents exactly: 2^53.
+const MS_MAX: f64 = 9_007_199_254_740_992.0;
+
+/// Converts a whole number of milliseconds, as JavaScript passes it, to a duration.
+///
+/// # Errors
+/// Returns `InvalidArgument` for `field` if `ms` is NaN, negative, fractional or greater than 2^53.
+pub fn span_from_ms(field: &str, ms: f64) -> Result<Duration> {
+    check_ms(field, ms)?;
+    if ms.fract() != 0.0 {
+        return Err(Error::invalid(
+            field,
+            "must be a whole number of milliseconds",
+        ));
+    }
+    Ok(Duration::from_millis(ms as u64))
+}
+
+/// Converts seconds, as Python passes them, to a duration. Rounds to the nearest millisecond.
+///
+/// # Errors
+/// Returns `InvalidArgument` for `field` if `seconds` is NaN, negative or greater than 2^53 ms.
+pub fn span_from_seconds(field: &str, seconds: f64) -> Result<Duration> {
+    let ms = seconds * 1000.0;
+    check_ms(field, ms)?;
+    Ok(Duration::from_millis(ms.round() as u64))
+}
+
+fn check_ms(field: &str, ms: f64) -> Result<()> {
+    if ms.is_nan() {
+        return Err(Error::invalid(field, "must be a number, not NaN"));
+    }
+    if ms < 0.0 {
+        return Err(Error::invalid(field, "must not be negative"));
+    }
+    if ms > MS_MAX {
+        return Err(Error::invalid(field, "must be finite and at most 2^53 ms"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Calls, Constant};
+
+    #[test]
+    fn defaults_are_valid() {
+        Settings::default().validate().expect("valid");
+    }
+
+    #[test]
+    fn options_name_their_field() {
+        let settings = Settings::default();
+        let resolve = |options: AcquireOptions| options.resolve(&settings).map(|_| ());
+        for ttl in [
+            Duration::ZERO,
+            Duration::from_millis(9),
+            Duration::from_millis(24 * 3_600_000 + 1),
+        ] {
+            let error = resolve(AcquireOptions::new().ttl(ttl)).expect_err("out of bounds");
+            assert_eq!(error.field(), Some("acquire.ttl_ms"));
+        }
+        assert!(resolve(AcquireOptions::new().ttl(Duration::from_millis(10))).is_ok());
+        assert!(resolve(AcquireOptions::new().ttl(Duration::from_secs(86_400))).is_ok());
+        let longer_than_cap = AcquireOptions::new()
+            .ttl(Duration::from_secs(60))
+            .hold_max(Duration::from_secs(59));
+        assert_eq!(
+            resolve(longer_than_cap).expect_err("cap").field(),
+            Some("acquire.hold_ms_max")
+        );
+        let error = resolve(AcquireOptions::new().wait(Duration::from_secs(7 * 86_400 + 1)));
+        assert_eq!(
+            error.expect_err("too long").field(),
+            Some("acquire.wait_ms")
+        );
+    }
+
+    #[test]
+    fn a_ticket_is_remembered_for_longer_than_its_job_may_come_again() {
+        let settings = Settings::default();
+        let remembered = |hours: u64| {
+            let options = AcquireOptions::new().redelivery(Duration::from_secs(hours * 3600));
+            let resolved = options.resolve_for_adopt(&settings);
+            resolved.map(|(terms, _)| terms.ticket_retention_ms / 3_600_000)
+        };
+        for hours in [0, 12, 365 * 24] {
+            assert_eq!(remembered(hours).expect("valid"), hours + 1);
+        }
+        let error = remembered(367 * 24).expect_err("out of bounds");
+        assert_eq!(error.field(), Some("redelivery_ms"));
+        let options = AcquireOptions::new().redelivery(Duration::ZERO);
+        let error = options.resolve(&settings).expect_err("no ticket");
+        assert_eq!(error.field(), Some("redelivery_ms"));
+    }
+
+    #[test]
+    fn acquire_defaults_in_the_table_are_the_ones_in_effect() {
+        let settings = Settings::default();
+        let (options, permits) = AcquireOptions::new().split_permits();
+        let (lease, relock) = options.resolve_for_adopt(&settings).expect("valid");
+        let redelivery_ms = lease.ticket_retention_ms - settings.ticket_retention_ms();
+        let rows = ACQUIRE_OPTIONS.iter().filter(|row| row.calls != Calls::All);
+        let defaults: Vec<_> = rows.filter_map(|row| row.default).take(3).collect();
+        let in_effect = [
+            Constant::Count(permits.into()),
+            Constant::Flag(relock),
+            Constant::Duration(Duration::from_millis(redelivery_ms)),
+        ];
+        assert_eq!(defaults, in_effect);
+    }
+
+    #[test]
+    fn an_alias_conflicts_with_the_current_name_in_either_order() {
+        let second = |_: &OptionSpec| Ok(Duration::from_secs(1).into());
+        for (first_name, second_name) in [("wait", "timeout"), ("timeout", "wait")] {
+            let (mut client, mut call) = (SettingsBuilder::default(), AcquireOptions::new());
+            for _ in 0..2 {
+                client.set(first_name, second).expect("one name");
+                call.set(first_name, second).expect("one name");
+            }
+            for result in [
+                client.set(second_name, second),
+                call.set(second_name, second),
+            ] {
+                assert_eq!(
+                    result.expect_err("both names").to_string(),
+                    "timeout: is a deprecated alias of wait; set only one of them"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn debug_output_omits_the_private_key() {
+        let mut builder = SettingsBuilder::default();
+        let key = |_: &OptionSpec| Ok("hunter2".to_owned().into());
+        builder.set("tls_key_pem", key).expect("valid");
+        assert!(!format!("{builder:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn only_numbers_that_are_spans_pass() {
+        for bad in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -1.0, 0.5, 1e300] {
+            let error = span_from_ms("ttl_ms", bad).expect_err("no span");
+            assert_eq!(error.field(), Some("ttl_ms"));
+        }
+        assert_eq!(span_from_ms("x", -0.0).expect("zero"), Duration::ZERO);
+        assert_eq!(
+            span_from_ms("x", 1500.0).expect("whole"),
+            Duration::from_millis(1500)
+        );
+        let sum = span_from_seconds("x", 0.1 + 0.2).expect("a fraction");
+        assert_eq!(sum, Duration::from_millis(300));
+        assert!(span_from_seconds("x", f64::INFINITY).is_err());
+        assert!(span_from_seconds("x", -0.001).is_err());
+    }
+}
