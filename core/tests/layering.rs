@@ -11,10 +11,11 @@ const ROOMS: [&str; 16] = [
 ];
 
 /// What may be named in one place only: the word, and the path it may stand in.
-const ONE_PLACE: [(&str, &str); 9] = [
+const ONE_PLACE: [(&str, &str); 10] = [
     ("redis::", "node/redis/connection.rs"),
     ("tokio::spawn", "runtime/thread.rs"),
     ("handle.spawn(", "runtime/thread.rs"),
+    ("handle.spawn(", "runtime/system.rs"),
     ("thread::Builder", "runtime/thread.rs"),
     // What may block has a thread of its own.
     ("thread::Builder", "node/blocking_thread.rs"),

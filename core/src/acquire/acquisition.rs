@@ -1,4 +1,4 @@
-//! The life of one `acquire` or `try_acquire` call.
+//! The life of one `acquire`, `try_acquire` or `upgrade` call.
 //!
 //! 1. The caller joins its client's local queue. Only the first caller there contacts the nodes.
 //! 2. Unless the lock is known to be contended, it sends one attempt to all nodes.
@@ -10,20 +10,18 @@
 //! Dropping the future at any point leaves the queues and rolls back the current attempt.
 
 use std::convert::Infallible;
-use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::acquire::upgrade::try_upgrade;
+use crate::acquire::upgrade::{prepare_upgrade, try_upgrade};
 use crate::acquire::waiter::{Waiter, WriteIntents};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::lease::{HandedLock, Lease, LocalWaiter, Share, local_holders};
+use crate::lease::{HandedLock, Lease, LocalWaiter, Share, local_holders, race_with_handover};
 use crate::protocol::SpentTicket;
 use crate::quorum::{
     Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
@@ -79,18 +77,32 @@ impl LockRequest {
 }
 
 /// The state of one call that acquires or upgrades a lock.
-pub(crate) struct Acquisition {
-    pub(super) engine: Arc<Engine>,
+struct Acquisition {
+    engine: Arc<Engine>,
     /// The node list for the current attempt.
     nodes: Arc<NodeSet>,
-    pub(super) request: LockRequest,
+    request: LockRequest,
     /// The lease to upgrade, if this call is an upgrade.
     upgraded_lease: Option<Arc<Lease>>,
-    pub(super) options: LeaseOptions,
+    options: LeaseOptions,
     operation: &'static str,
-    pub(super) started: BootTime,
-    pub(super) deadline: Instant,
-    pub(super) attempts: u32,
+    started: BootTime,
+    deadline: Instant,
+    attempts: u32,
+}
+
+/// Upgrades `lease` to write mode, waiting up to `options.wait` for readers. A plain reader gets only one attempt.
+pub(crate) async fn upgrade(
+    engine: Arc<Engine>,
+    lease: Arc<Lease>,
+    mut options: LeaseOptions,
+) -> Result<()> {
+    if !prepare_upgrade(&lease, &mut options)? {
+        return Ok(());
+    }
+    Acquisition::upgrading(engine, lease, options)
+        .upgrade()
+        .await
 }
 
 /// Acquires the lock without waiting. Returns `None` if it is contended.
@@ -216,7 +228,7 @@ impl Acquisition {
     }
 
     /// Creates the acquisition that upgrades `lease` to write mode.
-    pub(super) fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, options: LeaseOptions) -> Self {
+    fn upgrading(engine: Arc<Engine>, lease: Arc<Lease>, options: LeaseOptions) -> Self {
         let request = LockRequest {
             keys: lease.held.keys.clone(),
             // An operation number above 1 marks the waiter as an upgrade.
@@ -234,8 +246,23 @@ impl Acquisition {
         }
     }
 
+    /// Upgrades immediately if there are no other readers. Otherwise waits ahead of all other writers.
+    async fn upgrade(mut self) -> Result<()> {
+        let local_waiter = self
+            .join_queue()
+            .map_err(|full| self.report_failure(full, Vec::new()))?;
+        let failure = match self.attempt(Strategy::Newcomer).await {
+            Ok(_) => return Ok(()),
+            Err(failure) => self.check_retryable(failure)?,
+        };
+        if self.deadline <= Instant::now() {
+            return Err(self.final_error(&failure));
+        }
+        self.wait(&local_waiter, Some(failure)).await.map(|_| ())
+    }
+
     /// Returns true if this call can receive the lock by local handover.
-    pub(super) fn accepts_handover(&self) -> bool {
+    fn accepts_handover(&self) -> bool {
         let request = &self.request;
         let is_plain = request.rw_state.is_none() && request.consumes_ticket.is_none();
         self.options.local_handover && is_plain && !request.keys.is_multi()
@@ -246,7 +273,7 @@ impl Acquisition {
         None
     }
 
-    pub(super) fn join_queue(&self) -> Result<LocalWaiter> {
+    fn join_queue(&self) -> Result<LocalWaiter> {
         let limit = self.engine.env.settings.waiters_max;
         // A semaphore has one local queue for each request size. Only the queue node decides whether a small request
         // may overtake a large one.
@@ -308,7 +335,7 @@ impl Acquisition {
     }
 
     /// Runs one attempt, and repeats it within the node timeout while only slow nodes prevent a majority.
-    pub(super) async fn attempt(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
+    async fn attempt(&mut self, strategy: Strategy) -> Result<Acquired, ClaimFailure> {
         let retry = SlowNodeRetry::start(&self.nodes.env.settings, self.options.ttl);
         match self.attempt_once(strategy.clone()).await {
             Err(failure) if self.lacked_responses(&strategy, &failure) => {
@@ -490,7 +517,7 @@ impl Acquisition {
 
     /// Retries until the lock is acquired or the deadline passes. Waits on the queue node, or with jittered backoff if
     /// no node can keep a queue. `last` is the failure of the previous attempt, if there was one.
-    pub(super) async fn wait(
+    async fn wait(
         &mut self,
         local_waiter: &LocalWaiter,
         mut last: Option<ClaimFailure>,
@@ -601,7 +628,7 @@ impl Acquisition {
     }
 
     /// Converts a permanent failure into the call's error, and returns any other failure unchanged.
-    pub(super) fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
+    fn check_retryable(&self, failure: ClaimFailure) -> Result<ClaimFailure> {
         match failure.reason {
             FailReason::Misconfigured(error) => Err(self.report_failure(error, failure.outcomes)),
             FailReason::Vote(VoteFailure::Permanent) => {
@@ -612,7 +639,7 @@ impl Acquisition {
     }
 
     /// Returns the error for a call whose last attempt ended with `failure`.
-    pub(super) fn final_error(&self, failure: &ClaimFailure) -> Error {
+    fn final_error(&self, failure: &ClaimFailure) -> Error {
         let outcomes = failure.outcomes.clone();
         match &failure.reason {
             FailReason::Vote(VoteFailure::Contended) => self.contention_error(
@@ -654,7 +681,7 @@ impl Acquisition {
     }
 
     /// Adds the call's context to `error`, and emits the failure event.
-    pub(super) fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
+    fn report_failure(&self, error: Error, outcomes: Vec<NodeOutcome>) -> Error {
         let elapsed = self.engine.env.clock.now().since(self.started);
         let error = error
             .with_operation(self.operation)
@@ -673,75 +700,16 @@ impl Acquisition {
 const LOCAL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The source of an acquired lock.
-pub(super) enum LockSource {
+enum LockSource {
     /// A majority of nodes granted it.
     Nodes(Acquired),
     /// Another caller of the same client handed it over.
     LocalHolder(HandedLock),
 }
 
-/// Waits for a local handover while `other` runs. Returns `Ok` with the lock if the handover comes first, or else `Err`
-/// with the result of `other`.
-async fn race_with_handover<T, E>(
-    local_waiter: &LocalWaiter,
-    options: LeaseOptions,
-    other: impl Future<Output = Result<T, E>>,
-) -> Result<HandedLock, Result<T, E>> {
-    let mut other = pin!(other);
-    let mut failed = None;
-    loop {
-        let mut receiver = local_waiter.register_as_next(options);
-        let received = tokio::select! {
-            biased;
-            received = &mut receiver => match received {
-                Ok(handed) => Some(handed),
-                // Another caller has replaced this one as the next receiver.
-                Err(_) => return Err(other.await),
-            },
-            result = &mut other => {
-                let Err(error) = result else {
-                    return Err(result);
-                };
-                failed = Some(error);
-                // Accept a handover that arrived at the last moment, instead of dropping it. Its sender has already
-                // reported the lock as released.
-                receiver.close();
-                receiver.try_recv().ok()
-            }
-        };
-        if let Some(handed) = received
-            && let Some(handed) = accept_handover(handed).await
-        {
-            return Ok(handed);
-        }
-        if let Some(error) = failed {
-            return Err(Err(error));
-        }
-    }
-}
-
-/// Gives a handed-over lock a new fencing token. If that fails or the lease is lost, drops the lock and returns `None`,
-/// so that the caller acquires it from the nodes.
-async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
-    let HandedLock {
-        mut share,
-        held_for,
-    } = handed;
-    if let (Ok(fence), true) = (share.lease.next_token().await, share.lease.is_held()) {
-        share.fence = fence;
-        return Some(HandedLock { share, held_for });
-    }
-    // Otherwise dropping the share would hand the lock straight back to this caller, in a loop.
-    share.lease.disable_handover();
-    None
-}
-
 impl Acquisition {
     /// Waits up to [`LOCAL_WAIT_MAX`] for a handover, if another caller of this client holds the lock.
-    pub(super) async fn wait_briefly_for_handover(
-        &self,
-        local_waiter: &LocalWaiter,
-    ) -> Option<HandedLock> {
+    async fn wait_briefly_for_handover(&self, local_waiter: &LocalWaiter) -> Option<HandedLock> {
         let seen = local_waiter.releases();
         let until = self.deadline.min(Instant::now() + LOCAL_WAIT_MAX);
         if !local_waiter.is_held_locally() || until == self.deadline {
@@ -761,7 +729,7 @@ impl Acquisition {
     }
 
     /// Waits like [`Acquisition::wait`], and also accepts a local handover.
-    pub(super) async fn wait_with_handover(
+    async fn wait_with_handover(
         &mut self,
         local_waiter: &LocalWaiter,
         last: Option<ClaimFailure>,
@@ -777,7 +745,7 @@ impl Acquisition {
     }
 
     /// Takes the share of a handed-over lock, and reports the release and the acquisition as events.
-    pub(super) fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Share {
+    fn take_over(&self, handed: HandedLock, local_waiter: LocalWaiter) -> Share {
         let HandedLock { share, held_for } = handed;
         share.lease.set_local_waiter(local_waiter);
         share.lease.check_remote_waiters();

@@ -10,6 +10,6 @@ mod recheck;
 mod upgrade;
 mod waiter;
 
-pub(crate) use acquisition::{LockRequest, acquire, try_acquire};
+pub(crate) use acquisition::{LockRequest, acquire, try_acquire, upgrade};
 pub(crate) use adopt::adopt;
-pub(crate) use upgrade::{downgrade, upgrade};
+pub(crate) use upgrade::downgrade;

@@ -1,7 +1,8 @@
 //! Upgrades and downgrades a held read/write lock.
 //!
-//! An upgrade is an acquisition in write mode with the lease's existing owner token. If it fails, the lease keeps its
-//! mode. A downgrade needs no vote: it takes effect locally, and the nodes are informed in the background.
+//! An upgrade is an acquisition in write mode with the lease's existing owner token. This file makes single attempts,
+//! and `acquisition.rs` waits between them. If the upgrade fails, the lease keeps its mode. A downgrade needs no vote:
+//! it takes effect locally, and the nodes are informed in the background.
 //!
 //! Renewals carry the mode too. Mode changes are therefore ordered with renewals, so that no node receives an older
 //! mode after a newer one.
@@ -9,11 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use crate::acquire::acquisition::Acquisition;
 use crate::config::LeaseOptions;
-use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeStatus, Result};
 use crate::lease::{Due, Lease, extend};
 use crate::protocol::RenewStatus;
@@ -27,27 +24,21 @@ use crate::types::Mode;
 /// The action that [`Lease::check_not_reentered`] names in its error.
 const MODE_CHANGE_ACTION: &str = "upgrading or downgrading it";
 
-/// Upgrades `lease` to write mode, waiting up to `options.wait` for readers. A plain reader gets only one attempt,
-/// because two waiting readers would deadlock.
-pub(crate) async fn upgrade(
-    engine: Arc<Engine>,
-    lease: Arc<Lease>,
-    mut options: LeaseOptions,
-) -> Result<()> {
+/// Checks that `lease` can be upgraded. Returns false if it is already in write mode. Sets the wait of a plain reader
+/// to zero, because two waiting readers would deadlock.
+pub(super) fn prepare_upgrade(lease: &Lease, options: &mut LeaseOptions) -> Result<bool> {
     let annotate = |error| lease.annotate("upgrade", error);
     lease.check().map_err(annotate)?;
     match lease.mode() {
         None => return Err(annotate(not_rwlock_error())),
-        Some(Mode::Write) => return Ok(()),
+        Some(Mode::Write) => return Ok(false),
         Some(Mode::Read) => options.wait = Duration::ZERO,
         Some(Mode::Upgradeable) => {}
     }
     lease
         .check_not_reentered(MODE_CHANGE_ACTION)
         .map_err(annotate)?;
-    Acquisition::upgrading(engine, lease, options)
-        .upgrade()
-        .await
+    Ok(true)
 }
 
 /// Downgrades `lease` to read mode. Waits only for an upgrade attempt that is in progress.
@@ -162,22 +153,5 @@ fn early_failure(reason: FailReason) -> ClaimFailure {
         reason,
         refusals: Refusals::default(),
         outcomes: Vec::new(),
-    }
-}
-
-impl Acquisition {
-    /// Upgrades immediately if there are no other readers. Otherwise waits ahead of all other writers.
-    async fn upgrade(mut self) -> Result<()> {
-        let local_waiter = self
-            .join_queue()
-            .map_err(|full| self.report_failure(full, Vec::new()))?;
-        let failure = match self.attempt(Strategy::Newcomer).await {
-            Ok(_) => return Ok(()),
-            Err(failure) => self.check_retryable(failure)?,
-        };
-        if self.deadline <= Instant::now() {
-            return Err(self.final_error(&failure));
-        }
-        self.wait(&local_waiter, Some(failure)).await.map(|_| ())
     }
 }

@@ -1,21 +1,19 @@
-//! The client state that leases need, and the table of a client's held leases.
+//! The client state that leases need.
 //!
 //! Leases refer to a [`LeaseContext`] instead of the engine, which keeps this module below `engine` in the layering.
-//! The renewal task finds leases by ID in [`Leases`], which holds only weak references.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use crate::lease::Lease;
+use crate::lease::renewal::{self, Leases};
 use crate::lease::slot_hints::SlotHints;
-use crate::lease::{Lease, renewal};
 use crate::protocol::ClientId;
 use crate::quorum::Membership;
 use crate::report::EventEmitter;
-use crate::runtime::{Calls, OnRuntimeLost, Pulse, locked};
+use crate::runtime::{Calls, OnRuntimeLost, Pulse};
 use crate::types::BootTime;
 
 /// The state that all leases of one client share.
@@ -98,73 +96,5 @@ impl OnRuntimeLost for LeaseContext {
             // Leak the lease. Dropping the last reference would use the lost runtime.
             std::mem::forget(lease);
         }
-    }
-}
-
-/// The held leases of one client, by ID. A lease is removed as soon as it is released or detached.
-#[derive(Default)]
-pub(crate) struct Leases {
-    last_id: AtomicU64,
-    table: Mutex<LeaseTable>,
-}
-
-#[derive(Default)]
-struct LeaseTable {
-    held: HashMap<u64, Weak<Lease>>,
-    /// New leases that the renewal task will schedule at its next wake-up. Most are released before then, so this
-    /// avoids waking the task for every lock.
-    unscheduled: Vec<u64>,
-    /// When the renewal task next reads `unscheduled`. `None` if it has no timer set.
-    next_wakeup: Option<BootTime>,
-}
-
-impl Leases {
-    /// Returns an unused lease ID.
-    pub(crate) fn next_id(&self) -> u64 {
-        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    /// Adds `lease`. Returns true if the caller must wake the renewal task, which would otherwise sleep past `due`.
-    pub(crate) fn add(&self, id: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
-        let mut table = locked(&self.table);
-        table.held.insert(id, Arc::downgrade(lease));
-        let wakes_in_time = table.next_wakeup.is_some_and(|wakeup| wakeup <= due);
-        if wakes_in_time {
-            table.unscheduled.push(id);
-        }
-        !wakes_in_time
-    }
-
-    /// Returns the held leases that are not scheduled yet, and records when the renewal task will call this again.
-    pub(crate) fn take_unscheduled(&self, next_wakeup: Option<BootTime>) -> Vec<u64> {
-        let mut table = locked(&self.table);
-        table.next_wakeup = next_wakeup;
-        let mut unscheduled = std::mem::take(&mut table.unscheduled);
-        unscheduled.retain(|id| table.held.contains_key(id));
-        unscheduled
-    }
-
-    /// Returns the lease with this ID, unless it has ended.
-    pub(crate) fn get(&self, id: u64) -> Option<Arc<Lease>> {
-        locked(&self.table).held.get(&id)?.upgrade()
-    }
-
-    /// Returns true if the table contains this ID.
-    pub(crate) fn contains(&self, id: u64) -> bool {
-        locked(&self.table).held.contains_key(&id)
-    }
-
-    /// Removes a lease that has ended.
-    pub(crate) fn remove(&self, id: u64) {
-        locked(&self.table).held.remove(&id);
-    }
-
-    /// Returns all leases in the table.
-    pub(crate) fn all(&self) -> Vec<Arc<Lease>> {
-        locked(&self.table)
-            .held
-            .values()
-            .filter_map(Weak::upgrade)
-            .collect()
     }
 }

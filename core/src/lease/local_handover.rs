@@ -4,12 +4,16 @@
 //! Each holder still gets a larger fencing token, from a block that the client reserves on a majority of nodes while it
 //! holds the lock.
 //!
-//! Handovers are limited in time and number, so that other clients do not starve. This file is the releasing side; the
-//! receiving side is in the `acquire` module.
+//! Handovers are limited in time and number, so that other clients do not starve. The next caller receives the lock
+//! through [`race_with_handover`].
 
+use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::LeaseOptions;
+use crate::lease::local_queue::LocalWaiter;
 use crate::lease::release::{LeaveOutcome, Share};
 use crate::lease::{Lease, State};
 use crate::quorum::{LeaseStatus, has_waiters, reserve_tokens};
@@ -228,4 +232,60 @@ impl Lease {
             }
         });
     }
+}
+
+/// Waits for a local handover while `other` runs. Returns `Ok` with the lock if the handover comes first, or else `Err`
+/// with the result of `other`.
+pub(crate) async fn race_with_handover<T, E>(
+    local_waiter: &LocalWaiter,
+    options: LeaseOptions,
+    other: impl Future<Output = Result<T, E>>,
+) -> Result<HandedLock, Result<T, E>> {
+    let mut other = pin!(other);
+    let mut failed = None;
+    loop {
+        let mut receiver = local_waiter.register_as_next(options);
+        let received = tokio::select! {
+            biased;
+            received = &mut receiver => match received {
+                Ok(handed) => Some(handed),
+                // Another caller has replaced this one as the next receiver.
+                Err(_) => return Err(other.await),
+            },
+            result = &mut other => {
+                let Err(error) = result else {
+                    return Err(result);
+                };
+                failed = Some(error);
+                // Accept a handover that arrived at the last moment, instead of dropping it. Its sender has already
+                // reported the lock as released.
+                receiver.close();
+                receiver.try_recv().ok()
+            }
+        };
+        if let Some(handed) = received
+            && let Some(handed) = accept_handover(handed).await
+        {
+            return Ok(handed);
+        }
+        if let Some(error) = failed {
+            return Err(Err(error));
+        }
+    }
+}
+
+/// Gives a handed-over lock a new fencing token. If that fails or the lease is lost, drops the lock and returns `None`,
+/// so that the caller acquires it from the nodes.
+async fn accept_handover(handed: HandedLock) -> Option<HandedLock> {
+    let HandedLock {
+        mut share,
+        held_for,
+    } = handed;
+    if let (Ok(fence), true) = (share.lease.next_token().await, share.lease.is_held()) {
+        share.fence = fence;
+        return Some(HandedLock { share, held_for });
+    }
+    // Otherwise dropping the share would hand the lock straight back to this caller, in a loop.
+    share.lease.disable_handover();
+    None
 }

@@ -24,7 +24,7 @@ mod slot_hints;
 
 pub(crate) use context::LeaseContext;
 pub(crate) use extend::{detach, extend};
-pub(crate) use local_handover::HandedLock;
+pub(crate) use local_handover::{HandedLock, race_with_handover};
 pub(crate) use local_queue::{LocalQueues, LocalWaiter};
 pub(crate) use release::{LeaveOutcome, Share};
 pub(crate) use renewal::Due;

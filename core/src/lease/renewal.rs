@@ -4,6 +4,8 @@
 //! of leases. It runs on the engine thread, so it continues while the application's thread, event loop or interpreter
 //! is blocked.
 //!
+//! The task finds leases by ID in [`Leases`], which holds only weak references.
+//!
 //! A lease is renewed after a third of its TTL, and sooner after a failure. It has at most one renewal in progress,
 //! represented by a [`RenewalTurn`]. Manual renewals and upgrades take the same turn, so that their requests reach each
 //! node in order.
@@ -11,7 +13,8 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::mem;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -20,10 +23,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::error::NodeOutcome;
-use crate::lease::HeldMode;
-use crate::lease::context::Leases;
 use crate::lease::migration::migration_votes;
-use crate::lease::{Lease, State};
+use crate::lease::{HeldMode, Lease, State};
 use crate::protocol::{RenewStatus, Renewal};
 use crate::quorum::{
     Acquired, Backing, HeldLock, LastRenewal, LeaseStatus, LeaseVotes, Loss, Membership, NodeSet,
@@ -642,6 +643,74 @@ impl Drop for RenewalTurn {
 /// Returns the minimum time between two renewals of a lease with this `ttl`.
 pub(super) fn min_renewal_interval(ttl: Ttl) -> Duration {
     (ttl.as_duration() / 12).max(Duration::from_millis(2))
+}
+
+/// The held leases of one client, by ID. A lease is removed as soon as it is released or detached.
+#[derive(Default)]
+pub(crate) struct Leases {
+    last_id: AtomicU64,
+    table: Mutex<LeaseTable>,
+}
+
+#[derive(Default)]
+struct LeaseTable {
+    held: HashMap<u64, Weak<Lease>>,
+    /// New leases that the renewal task will schedule at its next wake-up. Most are released before then, so this
+    /// avoids waking the task for every lock.
+    unscheduled: Vec<u64>,
+    /// When the renewal task next reads `unscheduled`. `None` if it has no timer set.
+    next_wakeup: Option<BootTime>,
+}
+
+impl Leases {
+    /// Returns an unused lease ID.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Adds `lease`. Returns true if the caller must wake the renewal task, which would otherwise sleep past `due`.
+    pub(crate) fn add(&self, id: u64, lease: &Arc<Lease>, due: BootTime) -> bool {
+        let mut table = locked(&self.table);
+        table.held.insert(id, Arc::downgrade(lease));
+        let wakes_in_time = table.next_wakeup.is_some_and(|wakeup| wakeup <= due);
+        if wakes_in_time {
+            table.unscheduled.push(id);
+        }
+        !wakes_in_time
+    }
+
+    /// Returns the held leases that are not scheduled yet, and records when the renewal task will call this again.
+    pub(crate) fn take_unscheduled(&self, next_wakeup: Option<BootTime>) -> Vec<u64> {
+        let mut table = locked(&self.table);
+        table.next_wakeup = next_wakeup;
+        let mut unscheduled = std::mem::take(&mut table.unscheduled);
+        unscheduled.retain(|id| table.held.contains_key(id));
+        unscheduled
+    }
+
+    /// Returns the lease with this ID, unless it has ended.
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Lease>> {
+        locked(&self.table).held.get(&id)?.upgrade()
+    }
+
+    /// Returns true if the table contains this ID.
+    pub(crate) fn contains(&self, id: u64) -> bool {
+        locked(&self.table).held.contains_key(&id)
+    }
+
+    /// Removes a lease that has ended.
+    pub(crate) fn remove(&self, id: u64) {
+        locked(&self.table).held.remove(&id);
+    }
+
+    /// Returns all leases in the table.
+    pub(crate) fn all(&self) -> Vec<Arc<Lease>> {
+        locked(&self.table)
+            .held
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect()
+    }
 }
 
 #[cfg(test)]

@@ -56,6 +56,21 @@ pub(super) fn record_engine_submission() {
     ENGINE_SUBMISSIONS.fetch_add(1, Ordering::SeqCst);
 }
 
+/// An engine thread, and the tasks that callers poll on its behalf.
+pub(crate) struct SharedRuntime {
+    pub(super) runtime: Arc<EngineRuntime>,
+    pub(super) caller_polled: CallerPolledTasks,
+}
+
+impl SharedRuntime {
+    pub(super) fn new(runtime: EngineRuntime) -> Arc<Self> {
+        Arc::new(SharedRuntime {
+            runtime: Arc::new(runtime),
+            caller_polled: CallerPolledTasks::default(),
+        })
+    }
+}
+
 /// One runtime's record of its caller-polled tasks.
 #[derive(Default)]
 pub(super) struct CallerPolledTasks {
@@ -85,22 +100,22 @@ struct CallerPolledTask {
 /// Returns a handle with which the caller polls `task`. If the engine thread may have earlier work queued, queues
 /// `task` behind that work instead and returns `None`.
 pub(super) fn caller_poll_in_order(
-    runtime: &Arc<EngineRuntime>,
+    shared: &Arc<SharedRuntime>,
     mut task: Task,
 ) -> Option<Arc<dyn CallerPolled>> {
     let (tasks, submissions) = (
-        &runtime.caller_polled,
+        &shared.caller_polled,
         ENGINE_SUBMISSIONS.load(Ordering::SeqCst),
     );
     if tasks.ordered_up_to.load(Ordering::SeqCst) == submissions
         && tasks.queued_on_engine.load(Ordering::SeqCst) == 0
     {
-        return Some(register(runtime, task));
+        return Some(register(shared, task));
     }
     tasks.queued_on_engine.fetch_add(1, Ordering::SeqCst);
     tasks.ordered_up_to.store(submissions, Ordering::SeqCst);
-    let mut queued = Some(QueuedOnEngine(Arc::clone(runtime)));
-    runtime.spawn(Box::pin(poll_fn(move |context| {
+    let mut queued = Some(QueuedOnEngine(Arc::clone(shared)));
+    shared.runtime.spawn(Box::pin(poll_fn(move |context| {
         let _until_polled = queued.take();
         task.as_mut().poll(context)
     })));
@@ -108,7 +123,7 @@ pub(super) fn caller_poll_in_order(
 }
 
 /// Decrements `CallerPolledTasks::queued_on_engine` when dropped.
-struct QueuedOnEngine(Arc<EngineRuntime>);
+struct QueuedOnEngine(Arc<SharedRuntime>);
 
 impl Drop for QueuedOnEngine {
     fn drop(&mut self) {
@@ -120,37 +135,39 @@ impl Drop for QueuedOnEngine {
 }
 
 /// Registers `task` for [`reclaim_overdue`], and returns the handle with which the caller polls it.
-fn register(runtime: &Arc<EngineRuntime>, task: Task) -> Arc<dyn CallerPolled> {
+fn register(shared: &Arc<SharedRuntime>, task: Task) -> Arc<dyn CallerPolled> {
     let entry = Arc::new(CallerPolledTask {
-        runtime: Arc::clone(runtime),
+        runtime: Arc::clone(&shared.runtime),
         remaining: Mutex::new(Some((task, Batch::default()))),
     });
-    let mut recent = locked(&runtime.caller_polled.recent);
+    let mut recent = locked(&shared.caller_polled.recent);
     // Free a finished entry here, because the thread that allocated memory frees it faster.
     let is_finished = |oldest: &Arc<CallerPolledTask>| Arc::strong_count(oldest) == 1;
     if recent.front().is_some_and(is_finished) {
         recent.pop_front();
     }
     recent.push_back(Arc::clone(&entry));
-    let was_watched = runtime
+    let was_watched = shared
         .caller_polled
         .is_watched
         .swap(true, Ordering::Relaxed);
     drop(recent);
     if !was_watched {
-        runtime.spawn(Box::pin(reclaim_overdue(Arc::clone(runtime))));
+        shared
+            .runtime
+            .spawn(Box::pin(reclaim_overdue(Arc::clone(shared))));
     }
     entry
 }
 
 /// Moves overdue tasks to the engine thread. Exits when no caller-polled task is left.
-async fn reclaim_overdue(runtime: Arc<EngineRuntime>) {
+async fn reclaim_overdue(shared: Arc<SharedRuntime>) {
     let mut seen = VecDeque::new();
     loop {
         sleep(RECLAIM_INTERVAL).await;
-        let mut recent = locked(&runtime.caller_polled.recent);
+        let mut recent = locked(&shared.caller_polled.recent);
         if recent.is_empty() && seen.is_empty() {
-            runtime
+            shared
                 .caller_polled
                 .is_watched
                 .store(false, Ordering::Relaxed);
@@ -230,7 +247,7 @@ mod tests {
     /// Registers a task that runs `step` at each poll and reports whether the engine thread polled it. The task
     /// completes on the engine thread.
     fn spawn_probe(
-        runtime: &Arc<EngineRuntime>,
+        shared: &Arc<SharedRuntime>,
         step: fn(),
     ) -> (Arc<dyn CallerPolled>, mpsc::Receiver<bool>) {
         let (sender, receiver) = mpsc::channel();
@@ -242,17 +259,17 @@ mod tests {
                 false => Poll::Pending,
             }
         });
-        (register(runtime, Box::pin(task)), receiver)
+        (register(shared, Box::pin(task)), receiver)
     }
 
     /// Returns a runtime that never reclaims overdue tasks.
-    fn unwatched() -> Arc<EngineRuntime> {
-        let runtime = Arc::new(EngineRuntime::start().expect("a thread"));
-        runtime
+    fn unwatched() -> Arc<SharedRuntime> {
+        let shared = SharedRuntime::new(EngineRuntime::start().expect("a thread"));
+        shared
             .caller_polled
             .is_watched
             .store(true, Ordering::Relaxed);
-        runtime
+        shared
     }
 
     #[test]
@@ -273,13 +290,13 @@ mod tests {
 
     #[test]
     fn engine_reclaims_an_unpolled_task_and_then_goes_idle() {
-        let runtime = Arc::new(EngineRuntime::start().expect("a thread"));
+        let shared = SharedRuntime::new(EngineRuntime::start().expect("a thread"));
         for _ in 0..2 {
-            let (_task, receiver) = spawn_probe(&runtime, || {});
+            let (_task, receiver) = spawn_probe(&shared, || {});
             assert_eq!(receiver.recv_timeout(LONG), Ok(true));
             let went_idle = (0..5_000).any(|_| {
                 std::thread::sleep(RECLAIM_INTERVAL);
-                !runtime.caller_polled.is_watched()
+                !shared.caller_polled.is_watched()
             });
             assert!(went_idle);
         }

@@ -1,4 +1,4 @@
-//! Runs the engine's work: its thread, the calls in progress, fork handling and the system clock.
+//! Runs the engine's work: its thread, the calls in progress, fork handling and the system's services.
 //!
 //! All clients of a process share one engine thread (`thread.rs`). Each public call becomes a task (`calls.rs`) whose
 //! result the caller receives through a [`Pending`]. After a fork, inherited state is leaked and recreated
@@ -16,14 +16,14 @@ mod watchdog;
 
 pub(crate) use caller_poll::return_to_engine;
 pub(crate) use calls::{CallStyle, Calls, check_open};
-pub(crate) use fd_guard::{OnRuntimeLost, check_descriptors, notify_on_runtime_lost};
+pub(crate) use fd_guard::{check_descriptors, notify_on_runtime_lost};
 pub use fd_guard::{enable_fd_guard, lose_engine};
 pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
 pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
-pub(crate) use system::{SystemClock, SystemEntropy};
-pub(crate) use thread::{Executor, check_may_block};
+pub(crate) use system::{Executor, SystemClock, SystemEntropy};
+pub(crate) use thread::{OnRuntimeLost, check_may_block};
 pub use watchdog::Pulse;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

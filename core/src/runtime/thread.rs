@@ -3,38 +3,41 @@
 //! It renews leases even while the application's threads are blocked. A single thread is deliberate: all commands
 //! queued while it is busy go out in one write per connection, which makes concurrent callers cheap.
 //!
-//! `fd_guard.rs` replaces the runtime if its thread panics or its file descriptors are closed.
+//! If the thread panics or the program closes its file descriptors (see `fd_guard.rs`), [`RuntimeMonitor`] marks the
+//! runtime as *lost*. The runtime is then treated like state inherited through a fork: it is leaked, its leases are
+//! reported lost, and the next call starts a new runtime.
 
 use std::cell::Cell;
 use std::future::Future;
-use std::io;
 use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
-use std::thread;
+use std::{io, thread};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::platform::{HAS_THREADS, off_standard_streams, runtime_of_host, spawn_without_signals};
-use crate::quorum::{CallerPolled, Spawn, Task};
-use crate::runtime::caller_poll::{CallerPolledTasks, caller_poll_in_order};
-use crate::runtime::eager_start::start_eagerly;
-use crate::runtime::fd_guard::{RuntimeMonitor, open_sentinel};
-use crate::runtime::process::ProcessLocal;
+use crate::platform::{
+    HAS_THREADS, off_standard_streams, spawn_without_signals, watch_descriptors,
+    were_descriptors_closed,
+};
+use crate::quorum::Task;
+use crate::runtime::locked;
+use crate::runtime::process::advance_epoch;
 
 /// The stack size of the engine thread. Engine code does not recurse deeply.
 const STACK_BYTES: usize = 512 * 1024;
 
+/// Whether new runtimes detect closed file descriptors. See `fd_guard.rs`.
+pub(super) static FD_GUARD_ENABLED: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
 }
-
-/// The runtime that all clients of this process share.
-pub(super) static SHARED: ProcessLocal<Arc<EngineRuntime>> = ProcessLocal::empty();
 
 /// Returns true on the engine thread.
 pub(crate) fn is_engine_thread() -> bool {
@@ -68,70 +71,11 @@ fn is_inside_task() -> bool {
     (0..=u8::MAX).any(|_| spend().is_pending())
 }
 
-/// The runtime on which a client's tasks run.
-pub(crate) enum Executor {
-    /// The engine thread, shared by all clients of the process.
-    Own(Arc<EngineRuntime>),
-    /// A runtime supplied by the application or by the WebAssembly host.
-    External(Handle),
-}
-
-impl Executor {
-    /// Returns the shared runtime, and starts it if necessary. In WebAssembly, returns the host's runtime.
-    pub(crate) fn own() -> Result<Self> {
-        if let Some(handle) = runtime_of_host() {
-            return Ok(Executor::External(handle));
-        }
-        SHARED
-            .get_or_try_init(|| EngineRuntime::start().map(Arc::new))
-            .map(Executor::Own)
-    }
-}
-
-impl Spawn for Executor {
-    fn spawn(&self, task: Task) {
-        match self {
-            Executor::Own(runtime) => runtime.spawn(task),
-            Executor::External(handle) => drop(handle.spawn(task)),
-        }
-    }
-
-    fn spawn_eager(&self, task: Task) {
-        match self {
-            Executor::Own(runtime)
-                if !is_engine_thread() && can_enter() && !runtime.monitor.is_lost() =>
-            {
-                start_eagerly(runtime, task);
-            }
-            _ => self.spawn(task),
-        }
-    }
-
-    fn spawn_caller_polled(&self, task: Task) -> Option<Arc<dyn CallerPolled>> {
-        match self {
-            Executor::Own(runtime) if !is_engine_thread() && Handle::try_current().is_ok() => {
-                caller_poll_in_order(runtime, task)
-            }
-            _ => {
-                self.spawn(task);
-                None
-            }
-        }
-    }
-}
-
-/// Returns false while this thread is exiting. Thread-local destructors may call the engine, but cannot enter a Tokio
-/// runtime.
-fn can_enter() -> bool {
-    !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed())
-}
-
 /// A handle to an engine thread. The thread exits when the handle is dropped and its queue is empty.
 pub(crate) struct EngineRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
     pub(super) monitor: Arc<RuntimeMonitor>,
-    pub(super) caller_polled: CallerPolledTasks,
 }
 
 impl EngineRuntime {
@@ -181,7 +125,6 @@ impl EngineRuntime {
             tasks,
             handle,
             monitor,
-            caller_polled: CallerPolledTasks::default(),
         })
     }
 
@@ -205,10 +148,7 @@ impl EngineRuntime {
 }
 
 /// Starts a thread with the engine's stack size and with all signals blocked. Blocking calls are rejected on it.
-pub(super) fn spawn_engine_thread(
-    name: &str,
-    body: impl FnOnce() + Send + 'static,
-) -> io::Result<()> {
+fn spawn_engine_thread(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new()
         .name(name.into())
         .stack_size(STACK_BYTES);
@@ -217,4 +157,86 @@ pub(super) fn spawn_engine_thread(
         body();
     };
     spawn_without_signals(thread, body).map(drop)
+}
+
+/// Opens the sentinel descriptor for a new runtime, if the descriptor guard is enabled. Without a sentinel, every check passes and
+/// makes no system call.
+fn open_sentinel() -> io::Result<()> {
+    match FD_GUARD_ENABLED.load(Ordering::Acquire) {
+        true => watch_descriptors(),
+        false => Ok(()),
+    }
+}
+
+/// A listener for the loss of the shared runtime.
+pub(crate) trait OnRuntimeLost: Send + Sync {
+    /// Reports the loss to users. Must not wake a task, because that would write to a closed descriptor.
+    fn on_runtime_lost(&self);
+}
+
+/// Tracks whether a runtime is responsive, and handles its loss.
+#[derive(Default)]
+pub(super) struct RuntimeMonitor {
+    is_lost: AtomicBool,
+    /// Whether the engine thread is parked.
+    pub(super) is_asleep: AtomicBool,
+    pub(super) wakes: AtomicU64,
+    /// The listeners to notify when the runtime is lost.
+    pub(super) listeners: Mutex<Vec<Weak<dyn OnRuntimeLost>>>,
+}
+
+impl RuntimeMonitor {
+    /// Returns true if the runtime is lost. The engine thread skips the descriptor check, because its park hook runs
+    /// that check.
+    pub(super) fn is_lost(self: &Arc<Self>) -> bool {
+        if !is_engine_thread() && were_descriptors_closed() {
+            self.mark_lost();
+        }
+        self.is_lost.load(Ordering::Acquire)
+    }
+
+    /// Returns the hook that runs when the engine thread parks (`is_parking`) or unparks. If the runtime is lost, the
+    /// hook stops the thread permanently, because its descriptor numbers may now refer to the program's files.
+    fn park_hook(self: &Arc<Self>, is_parking: bool) -> impl Fn() + Send + Sync + 'static {
+        let monitor = Arc::clone(self);
+        move || {
+            monitor.is_asleep.store(is_parking, Ordering::Release);
+            if !is_parking {
+                monitor.wakes.fetch_add(1, Ordering::Release);
+            }
+            // Check the flag first: a replacement runtime may have opened a new sentinel descriptor.
+            if !monitor.is_lost.load(Ordering::Acquire) {
+                if !were_descriptors_closed() {
+                    return;
+                }
+                monitor.mark_lost();
+            }
+            loop {
+                thread::park();
+            }
+        }
+    }
+
+    /// Marks the runtime as lost, starts a new epoch and notifies the listeners. Does nothing the second time.
+    pub(super) fn mark_lost(self: &Arc<Self>) {
+        if self.is_lost.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        advance_epoch();
+        let monitor = Arc::clone(self);
+        // Use a new thread, because this one may hold a lease's mutex. If it cannot start, no listener is notified.
+        drop(spawn_engine_thread("quorlock-lost", move || {
+            monitor.notify_listeners();
+        }));
+    }
+
+    /// Notifies every listener. Their callbacks must not block, as on the engine thread.
+    fn notify_listeners(&self) {
+        let listeners = std::mem::take(&mut *locked(&self.listeners));
+        for listener in listeners.iter().filter_map(Weak::upgrade) {
+            listener.on_runtime_lost();
+            // Leak the listener. Dropping the last reference would send releases on the closed descriptors.
+            std::mem::forget(listener);
+        }
+    }
 }
