@@ -338,18 +338,15 @@ const REDIS_FILES: &[&str] = &[
     "server_id",
     "client_kill",
     "handshake",
-    "subscriber",
     "session",
     "confirmations",
     "pipeline",
     "send_queue",
-    "latency",
     "driver",
     "cluster::slot_map",
     "cluster::merge",
     "cluster::shards",
     "cluster",
-    "discovery",
 ];
 
 /// Returns the imports within `node/redis` that violate [`REDIS_FILES`], and the files that it does not list.

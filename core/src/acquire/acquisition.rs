@@ -21,7 +21,9 @@ use crate::acquire::waiter::{Waiter, WriteIntents};
 use crate::config::LeaseOptions;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, NodeOutcome, Result};
-use crate::lease::{HandedLock, Lease, LocalWaiter, Share, local_holders, race_with_handover};
+use crate::lease::{
+    HandedLock, Lease, LocalWaiter, Share, describe_local_holder, race_with_handover,
+};
 use crate::protocol::SpentTicket;
 use crate::quorum::{
     Acquired, ClaimFailure, ClaimTarget, FailReason, GRANTED_TOO_LATE, NodeSet, Refusals, Released,
@@ -668,8 +670,7 @@ impl Acquisition {
     fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
         let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
         let reason =
-            local_holders::describe_local_holder(&self.engine.context, &self.request.keys, own)
-                .unwrap_or(reason);
+            describe_local_holder(&self.engine.context, &self.request.keys, own).unwrap_or(reason);
         if self.options.wait.is_zero() {
             return self.report_failure(Error::new(ErrorKind::Contended, reason), outcomes);
         }

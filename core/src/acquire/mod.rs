@@ -6,7 +6,6 @@
 
 mod acquisition;
 mod adopt;
-mod recheck;
 mod upgrade;
 mod waiter;
 

@@ -22,18 +22,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-#[cfg(feature = "testing")]
-use crate::config::parse_nodes;
 use crate::config::{NodeAddress, Settings};
-#[cfg(feature = "testing")]
-use crate::engine::connector::MakeNode;
 use crate::engine::connector::{Connector, is_server, is_unshared};
 use crate::engine::wakeups::WakeUps;
 use crate::error::Result;
-use crate::lease::{LeaseContext, LocalQueues, local_holders};
+use crate::lease::{LeaseContext, LocalQueues, register_client};
 use crate::node::MarkerConfig;
-#[cfg(feature = "testing")]
-use crate::node::Node;
 use crate::platform::{machine_name, process_number};
 use crate::protocol::ClientId;
 use crate::quorum::{
@@ -43,6 +37,13 @@ use crate::quorum::{
 use crate::report::{EventEmitter, InfoCache, Observer, warn_on_first_connect, watch_nodes};
 use crate::runtime::{Calls, Executor, Pulse, SystemClock, SystemEntropy, notify_on_runtime_lost};
 use crate::types::{Entropy, InjectedBugs, OwnerLabel, marker_key, random_hex};
+
+#[cfg(feature = "testing")]
+use crate::config::parse_nodes;
+#[cfg(feature = "testing")]
+use crate::engine::connector::MakeNode;
+#[cfg(feature = "testing")]
+use crate::node::Node;
 
 /// The running state of one client in one process.
 pub(crate) struct Engine {
@@ -267,7 +268,7 @@ pub(crate) fn start_engine(
         closed,
     );
     engine.env.spawner.spawn(Box::pin(monitor));
-    local_holders::register_client(&engine.context);
+    register_client(&engine.context);
     if let Some(node) = unshared {
         engine.events.unshared(node);
     }

@@ -15,14 +15,12 @@
 mod context;
 mod extend;
 mod local_handover;
-pub(crate) mod local_holders;
 mod local_queue;
 mod migration;
 mod release;
 mod renewal;
-mod slot_hints;
 
-pub(crate) use context::LeaseContext;
+pub(crate) use context::{LeaseContext, describe_local_holder, register_client};
 pub(crate) use extend::{detach, extend};
 pub(crate) use local_handover::{HandedLock, race_with_handover};
 pub(crate) use local_queue::{LocalQueues, LocalWaiter};

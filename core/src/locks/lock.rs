@@ -2,6 +2,8 @@
 //!
 //! A `Lock` only describes what to lock. Its methods validate the name and options, and start an acquisition on the
 //! engine. All state of a held lock is in its [`Guard`].
+//!
+//! [`Semaphore`] adds a few methods to `Lock`. [`RwLock`] only selects a mode, and each mode is a `Lock`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,6 +18,7 @@ use crate::client::Client;
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::error::Result;
 use crate::guard::Guard;
+use crate::report::Inspection;
 use crate::runtime::{CallStyle, Pending};
 use crate::types::{Keys, Mode, RwState};
 
@@ -302,5 +305,148 @@ pub(super) async fn while_held<T>(
             let error = guard.lost_error(loss).with_operation(operation);
             Err(error.with_resource(guard.resource()))
         }
+    }
+}
+
+/// A lock with a limited number of permits, shared by all processes that use the same nodes and name. Create it with
+/// [`Client::semaphore`](crate::Client::semaphore).
+///
+/// Each permit is a numbered slot that is locked on a majority of nodes, so there are never more holders than slots.
+/// [`AcquireOptions::permits`] acquires several permits, all or none, and [`Guard::slots`] returns their numbers.
+/// Waiters are served in order, but smaller requests may overtake a request that does not fit, up to 16 times.
+///
+/// Clients may use different limits, for example during a deployment. Each client uses only the slots below its own
+/// limit, so the total never exceeds the largest limit. A larger limit takes effect immediately, unless a client with a
+/// smaller limit is first in the queue. A smaller limit takes effect as the higher slots are released.
+///
+/// A semaphore is independent of a mutex with the same name.
+///
+/// The limit must be from 1 to 1,000, and a request must not exceed it. Otherwise the first use returns
+/// `InvalidArgument` for the field `permits`.
+///
+/// ```
+/// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+/// # runtime.block_on(async {
+/// let client = quorlock::Client::connect(["memory://semaphore-using-doc"])?;
+/// let slot = client.semaphore("downloads", 4).using((), async |guard| guard.slots()[0]).await?;
+/// assert!(slot < 4);
+/// # Ok::<(), quorlock::Error>(())
+/// # }).unwrap();
+/// ```
+///
+/// [`AcquireOptions::permits`]: crate::AcquireOptions::permits
+/// [`Guard::slots`]: crate::Guard::slots
+pub type Semaphore = Lock<kind::Semaphore>;
+
+impl Semaphore {
+    /// Returns the total number of permits.
+    pub fn limit(&self) -> u32 {
+        match self.target {
+            Target::Permits(limit) => limit,
+            // Unreachable for this kind. The other lock types have one holder.
+            _ => 1,
+        }
+    }
+
+    /// Deprecated alias of [`Semaphore::limit`].
+    pub fn permits(&self) -> u32 {
+        self.limit()
+    }
+
+    /// Returns the holder of each slot, and the number of waiters on each node. Writes nothing.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the name or limit is invalid, or `Closed`. An unreachable node is reported in the result.
+    pub async fn inspect(&self) -> Result<Inspection> {
+        self.start_inspect().await
+    }
+
+    /// Starts [`Semaphore::inspect`] and returns its [`Pending`] result.
+    pub fn start_inspect(&self) -> Pending<Inspection> {
+        let prefix = &self.client.settings().key_prefix;
+        let keys = Keys::semaphore(prefix, self.name(), self.limit(), 1);
+        self.client.start_inspect_keys(self.name(), keys)
+    }
+}
+
+/// A lock for many readers or one writer, shared by all processes that use the same nodes and key prefix. Create it
+/// with [`Client::rwlock`].
+///
+/// It is phase-fair: a waiting writer blocks new readers, and those readers go before the next writer. A read/write
+/// lock is independent of a mutex with the same name.
+///
+/// ```
+/// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+/// # runtime.block_on(async {
+/// let client = quorlock::Client::connect(["memory://rwlock-doc"])?;
+/// let page = client.rwlock("page:7");
+/// let (one, other) = (page.read().acquire(()).await?, page.read().acquire(()).await?);
+/// assert!(page.write().try_acquire(()).await?.is_none());
+/// one.release().await?;
+/// other.release().await?;
+/// let writer = page.write().acquire(()).await?;
+/// writer.downgrade().await?;
+/// assert!(page.read().try_acquire(()).await?.is_some());
+/// # Ok::<(), quorlock::Error>(())
+/// # }).unwrap();
+/// ```
+#[derive(Clone)]
+pub struct RwLock {
+    client: Client,
+    name: String,
+}
+
+/// An [`RwLock`] with a chosen mode, ready to be acquired.
+pub type ModeLock = Lock<kind::ReadWrite>;
+
+impl RwLock {
+    pub(crate) fn new(client: Client, name: String) -> Self {
+        RwLock { client, name }
+    }
+
+    /// Returns the lock's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Selects read mode, which is shared with other readers. Does no I/O.
+    pub fn read(&self) -> ModeLock {
+        self.in_mode(Mode::Read)
+    }
+
+    /// Selects write mode, which is exclusive. Does no I/O.
+    pub fn write(&self) -> ModeLock {
+        self.in_mode(Mode::Write)
+    }
+
+    /// Selects upgradeable mode: a read lock that can become a write lock through
+    /// [`Guard::upgrade`](crate::Guard::upgrade). It coexists with readers, but has only one holder at a time. Does no
+    /// I/O.
+    pub fn upgradeable(&self) -> ModeLock {
+        self.in_mode(Mode::Upgradeable)
+    }
+
+    /// Selects `mode`. Does no I/O.
+    pub fn in_mode(&self, mode: Mode) -> ModeLock {
+        Lock::new(self.client.clone(), self.name.clone(), Target::Shared(mode))
+    }
+}
+
+impl ModeLock {
+    /// Returns the mode in which the lock will be acquired.
+    pub fn mode(&self) -> Mode {
+        match self.target {
+            Target::Shared(mode) => mode,
+            // Unreachable for this kind. The other lock types are exclusive.
+            _ => Mode::Write,
+        }
+    }
+}
+
+impl fmt::Debug for RwLock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RwLock")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

@@ -6,14 +6,10 @@
 mod election;
 mod lock;
 mod once;
-mod rwlock;
-mod semaphore;
 
 pub use election::Election;
-pub use lock::{Lock, Multi, Mutex, kind};
+pub use lock::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};
 pub use once::Once;
-pub use rwlock::{ModeLock, RwLock};
-pub use semaphore::Semaphore;
 
 use std::time::Duration;
 

@@ -16,8 +16,8 @@ use crate::protocol::capabilities::{
     Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
 };
 use crate::protocol::command::{Claim, Command, QueuePosition, Release, Renewal, WaiterId, Wake};
-use crate::protocol::info::SETTINGS;
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
+use crate::protocol::parse::SETTINGS;
 use crate::protocol::resp::Encoded;
 use crate::protocol::{plain, rwlock, script, trial};
 use crate::types::{Keys, TicketId};

@@ -8,7 +8,6 @@ mod capabilities;
 mod command;
 mod encode;
 mod error_reply;
-mod info;
 mod marker;
 mod parse;
 mod plain;
@@ -27,9 +26,9 @@ pub use encode::Request;
 #[cfg(feature = "testing")]
 pub use encode::encode;
 pub use error_reply::{Redirect, classify};
-pub(crate) use info::config_value;
 pub(crate) use marker::START_TIME_PREFIX;
 pub use marker::{Marker, MarkerOp, MarkerState, MarkerUpdate, is_same_run};
+pub(crate) use parse::config_value;
 pub use parse::{parse, waiter_number};
 pub use reply::{
     FenceStatus, Grant, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,

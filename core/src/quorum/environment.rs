@@ -3,22 +3,28 @@
 //! Operations get the time for lease validity, random numbers and new tasks only from the [`Environment`]. The
 //! simulation can therefore replace all three and run the real engine deterministically. The environment also tracks
 //! running operations, so that closing the client can wait for them.
+//!
+//! The [`ContentionCache`] remembers for a short time which locks are contended. An acquire of such a lock joins the
+//! wait queue directly, instead of asking all nodes and undoing the failed attempt, and its release notifies the next
+//! waiter directly. The cache only affects performance. The engine uses the same type for other short-lived facts about
+//! locks.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::config::Settings;
 use crate::node::MarkerConfig;
-use crate::quorum::contention::ContentionCache;
 use crate::quorum::fencing::TokenProposer;
 use crate::types::{
-    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, OwnerLabel, OwnerToken,
+    BootTime, Clock, Entropy, Fencing, InjectedBug, InjectedBugs, Keys, OwnerLabel, OwnerToken,
 };
 
 /// A background task, which may outlive the call that started it.
@@ -165,5 +171,86 @@ impl Drop for TaskToken {
         if self.0.count.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.0.notify();
         }
+    }
+}
+
+/// How long a lock counts as contended after contention was last seen.
+const DEFAULT_LIFETIME: Duration = Duration::from_millis(300);
+/// The size below which expired entries are not worth removing.
+const PRUNE_MIN: usize = 256;
+
+/// A set of locks in which each entry expires after a short time.
+#[derive(Debug, Default)]
+pub struct ContentionCache(Mutex<Entries>);
+
+#[derive(Debug, Default)]
+struct Entries {
+    /// The expiry time of each entry.
+    expiry: BTreeMap<Keys, Instant>,
+    /// The size at which expired entries are removed next.
+    prune_at: usize,
+}
+
+impl ContentionCache {
+    /// Adds `keys` for the default lifetime of 300 ms.
+    pub fn insert(&self, keys: &Keys) {
+        self.insert_for(keys, DEFAULT_LIFETIME);
+    }
+
+    /// Adds `keys` for `duration`.
+    pub fn insert_for(&self, keys: &Keys, duration: Duration) {
+        let now = Instant::now();
+        let mut entries = self.entries();
+        if entries.expiry.len() >= entries.prune_at.max(PRUNE_MIN) {
+            entries.expiry.retain(|_, expiry| *expiry > now);
+            // Doubling the threshold avoids a full scan on every insert when thousands of entries are live.
+            entries.prune_at = 2 * entries.expiry.len();
+        }
+        entries.expiry.insert(keys.clone(), now + duration);
+    }
+
+    /// Removes `keys`.
+    pub fn remove(&self, keys: &Keys) {
+        self.entries().expiry.remove(keys);
+    }
+
+    /// Returns true if `keys` has an entry that has not expired.
+    pub fn contains(&self, keys: &Keys) -> bool {
+        let entries = self.entries();
+        let expiry = entries.expiry.get(keys);
+        expiry.is_some_and(|expiry| *expiry > Instant::now())
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A scan on every insert would block the engine's thread for about 140 µs with 3,000 live entries.
+    #[tokio::test(start_paused = true)]
+    async fn inserts_do_not_rescan_thousands_of_live_entries() {
+        let cache = ContentionCache::default();
+        let keys = |name: usize| Keys::new("", &name.to_string()).expect("valid");
+        for name in 0..10_000 {
+            cache.insert(&keys(name));
+        }
+        assert!(
+            cache.entries().prune_at > 10_000,
+            "the next insert would scan"
+        );
+        assert!(cache.contains(&keys(0)));
+        tokio::time::advance(DEFAULT_LIFETIME).await;
+        for name in 10_000..30_000 {
+            cache.insert(&keys(name));
+            tokio::time::advance(DEFAULT_LIFETIME / 100).await;
+        }
+        assert!(
+            cache.entries().expiry.len() <= PRUNE_MIN,
+            "expired entries are removed"
+        );
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! | Files | Purpose |
 //! |---|---|
-//! | `environment`, `contention`, `node_set`, `aliases`, `membership` | The state of a client and its node list |
+//! | `environment`, `node_set`, `aliases` | The state of a client and its node list |
 //! | `round`, `ballot`, `fencing`, `failure` | Sending requests, counting votes, and handling a missing majority |
 //! | `claim`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
@@ -26,12 +26,10 @@ mod backlog;
 mod ballot;
 mod claim;
 mod cleanup;
-mod contention;
 mod environment;
 mod failure;
 mod fencing;
 mod lease;
-mod membership;
 mod node_set;
 mod once;
 mod queue_node;
@@ -45,13 +43,13 @@ pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
 pub use ballot::{Acquired, FailReason, Tally, Verdict, Vote, VoteFailure, reserve_tokens};
 pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
 pub use cleanup::Cleanup;
-pub use contention::ContentionCache;
-pub use environment::{CallerPolled, Environment, Spawn, Task, TaskToken, TaskTracker};
+pub use environment::{
+    CallerPolled, ContentionCache, Environment, Spawn, Task, TaskToken, TaskTracker,
+};
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
-pub use membership::Membership;
-pub use node_set::{NodeRanking, NodeSet};
+pub use node_set::{Membership, NodeRanking, NodeSet};
 pub use once::{DoneCheckFailure, is_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node,

@@ -6,7 +6,6 @@
 
 mod caller_poll;
 mod calls;
-mod eager_start;
 mod fd_guard;
 mod pending;
 mod process;

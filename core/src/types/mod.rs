@@ -1,6 +1,5 @@
 //! Value types: keys, tokens, tickets and time. This module does no I/O and reads no clock.
 
-mod fencing;
 mod injected_bugs;
 mod keys;
 mod rw_state;
@@ -8,7 +7,6 @@ mod ticket;
 mod time;
 mod token;
 
-pub use fencing::{Fencing, FencingToken};
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub(crate) use keys::fnv_1a;
 pub use keys::{
@@ -19,4 +17,6 @@ pub use rw_state::{Mode, RwState};
 pub use ticket::Ticket;
 pub use time::{BootTime, Clock, Entropy, Ttl, deadline, quorum, ttl_covering};
 pub(crate) use token::random_hex;
-pub use token::{OwnerLabel, OwnerToken, TicketId, is_newer_format, is_own_format};
+pub use token::{
+    Fencing, FencingToken, OwnerLabel, OwnerToken, TicketId, is_newer_format, is_own_format,
+};

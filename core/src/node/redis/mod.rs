@@ -9,9 +9,9 @@
 //! * Basics: `settings`, `faults`, `backoff`, `limited_read`.
 //! * Bytes: `transport` (DNS, TCP, TLS), `auth` (credentials), `reply_limits`, `connection` (RESP).
 //! * Reaching a server: `sentinel`, `dialer`, `sentinel_watcher`.
-//! * Preparing a connection: `server_id`, `client_kill`, `handshake`, `subscriber`, `session`.
-//! * Running commands: `confirmations`, `pipeline`, `send_queue`, `latency`, `driver`.
-//! * Several servers as one node: `cluster`, `discovery`.
+//! * Preparing a connection: `server_id`, `client_kill`, `handshake`, `session`.
+//! * Running commands: `confirmations`, `pipeline`, `send_queue`, `driver`.
+//! * Several servers as one node: `cluster`.
 
 mod auth;
 mod backoff;
@@ -20,11 +20,9 @@ mod cluster;
 mod confirmations;
 mod connection;
 mod dialer;
-mod discovery;
 mod driver;
 mod faults;
 mod handshake;
-mod latency;
 mod limited_read;
 mod pipeline;
 mod reply_limits;
@@ -34,7 +32,6 @@ mod sentinel_watcher;
 mod server_id;
 mod session;
 mod settings;
-mod subscriber;
 mod transport;
 
 pub use auth::{check_identity, check_urls};

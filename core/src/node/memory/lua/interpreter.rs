@@ -5,8 +5,8 @@
 
 use std::mem::{replace, take};
 
+use super::parser::{Callee, Expr, Library, Program, Slot, Statement, Target};
 use super::pattern::{find, find_all};
-use super::syntax::{Callee, Expr, Library, Program, Slot, Statement, Target};
 use super::value::{LuaResult, Value, runtime_error};
 use crate::protocol::RespValue;
 

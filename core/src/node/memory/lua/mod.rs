@@ -7,7 +7,6 @@
 mod interpreter;
 mod parser;
 mod pattern;
-mod syntax;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -24,7 +23,7 @@ pub(super) use interpreter::Server;
 pub(super) use value::{LuaResult, Value};
 
 /// Parsed scripts, keyed by the address of their source and the injected bug. They live until the process exits.
-type Programs = BTreeMap<(usize, Option<InjectedBug>), &'static syntax::Program>;
+type Programs = BTreeMap<(usize, Option<InjectedBug>), &'static parser::Program>;
 
 /// The cache is lock-free, because a lock that another thread holds during a `fork` stays locked in the child.
 static PROGRAM_CACHE: ArcSwapOption<Programs> = ArcSwapOption::const_empty();
@@ -40,7 +39,7 @@ pub(super) fn run(
 }
 
 /// Returns the syntax tree of `script`, parsing it on first use.
-fn program(script: &Script, bugs: &InjectedBugs) -> &'static syntax::Program {
+fn program(script: &Script, bugs: &InjectedBugs) -> &'static parser::Program {
     let key = (script.body().as_ptr().addr(), bugs.bug());
     let cache = PROGRAM_CACHE.load();
     if let Some(program) = cache.as_ref().and_then(|cache| cache.get(&key)) {
@@ -48,7 +47,7 @@ fn program(script: &Script, bugs: &InjectedBugs) -> &'static syntax::Program {
     }
     let program = parser::parse(text(script, bugs));
     let program = program.unwrap_or_else(|error| panic!("{}: {error}", script.name()));
-    let program: &'static syntax::Program = Box::leak(Box::new(program));
+    let program: &'static parser::Program = Box::leak(Box::new(program));
     // Another thread may have parsed the same script concurrently. Either result is valid.
     PROGRAM_CACHE.rcu(|cache| {
         let mut cache = cache.as_deref().cloned().unwrap_or_default();

@@ -5,6 +5,13 @@
 //! slots, and broadcasts commands that concern the whole server. Its driver keeps the slot map current.
 //!
 //! `slot_map` fetches the map, `shards` routes commands and follows redirects, and `merge` combines the results.
+//!
+//! This file also creates each [`RedisNode`]. A `redis://` URL may point to a single server, a cluster member, or a
+//! proxy in front of several shards. Only the handshake can distinguish them, so every node starts with a single-server
+//! [`Driver`]. If that driver finds a cluster, it returns, and the node forwards all commands to a cluster node from
+//! then on. The switch is permanent.
+//!
+//! The constructors are here, and not next to the type, because a cluster's shards are `RedisNode`s too.
 
 mod merge;
 mod shards;
@@ -12,6 +19,7 @@ mod slot_map;
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
@@ -28,6 +36,7 @@ use crate::node::redis::cluster::merge::{
 };
 use crate::node::redis::cluster::shards::{DriverEvent, Shards, Task, TaskOutput};
 use crate::node::redis::dialer::Dialer;
+use crate::node::redis::driver::{Driver, RedisNode};
 use crate::node::redis::faults::closed;
 use crate::node::redis::settings::{ClusterKind, NodeConfig, RedisPipeline, RedisSettings};
 use crate::node::{ConnectionState, Node, Responder, Submission};
@@ -282,4 +291,69 @@ async fn drive(
         });
     }
     state.send_replace(ConnectionState::Down(closed()));
+}
+
+impl RedisNode {
+    /// Creates a node and the future that drives it.
+    ///
+    /// The node connects when the future is first polled. The future completes after [`crate::node::Node::close`], or
+    /// when the node is dropped. When a server notifies a waiter, the waiter's number is sent to `wake`.
+    pub fn new(
+        address: NodeAddress,
+        settings: RedisSettings,
+        wake: mpsc::UnboundedSender<u64>,
+    ) -> (RedisNode, impl Future<Output = ()> + Send + 'static) {
+        Self::with_pipeline(address, settings, wake, RedisPipeline::default())
+    }
+
+    /// Creates a node like [`RedisNode::new`], with a custom pipelining limit.
+    pub fn with_pipeline(
+        address: NodeAddress,
+        settings: RedisSettings,
+        wake: mpsc::UnboundedSender<u64>,
+        pipeline: RedisPipeline,
+    ) -> (RedisNode, impl Future<Output = ()> + Send + 'static) {
+        let (driver, node) = Driver::with_node(NodeConfig::new(address, settings, wake, pipeline));
+        (node, drive_with_discovery(driver))
+    }
+}
+
+/// Drives a node as a single server, and then as a cluster if the driver finds one.
+async fn drive_with_discovery(mut driver: Driver) {
+    let Some(kind) = driver.run().await else {
+        return;
+    };
+    let config = Arc::clone(&driver.dialer.config);
+    let attempt = Box::pin(connect_cluster(&config, kind, driver.state.clone()));
+    let Some((cluster, cluster_driver)) = driver.while_connecting(attempt).await else {
+        return;
+    };
+    driver.send_queue.forward_to(Box::new(cluster));
+    // Keep `driver` alive until the end: dropping it closes the send queue and publishes the closed state.
+    cluster_driver.await;
+}
+
+/// Creates the cluster node and runs its driver until the cluster is up or has failed to connect. Returns the node and
+/// its unfinished driver. The cluster publishes its connection state to `state`.
+async fn connect_cluster(
+    config: &NodeConfig,
+    kind: ClusterKind,
+    state: watch::Sender<ConnectionState>,
+) -> (ClusterNode, Pin<Box<dyn Future<Output = ()> + Send>>) {
+    tracing::info!(
+        target: "quorlock::node", node = %config.display_address, grouping = ?kind,
+        "detected a cluster"
+    );
+    state.send_replace(ConnectionState::Connecting);
+    let mut changes = state.subscribe();
+    let (address, settings) = (config.address.clone(), config.settings.clone());
+    let (node, driver) =
+        ClusterNode::discovered(address, kind, settings, config.wake.clone(), state);
+    let mut driver = Box::pin(driver);
+    tokio::select! {
+        biased;
+        () = &mut driver => {}
+        _ = changes.wait_for(|state| *state != ConnectionState::Connecting) => {}
+    }
+    (node, driver)
 }
