@@ -13,6 +13,6 @@ pub(crate) async fn run(arguments: Admit) -> Result<u8, Failure> {
     let client = arguments.nodes.connect(|builder| builder)?;
     client.admit(&arguments.node).await?;
     // Do not print the argument: the URL may contain a password.
-    output::write("the node votes\n")?;
+    output::write("admitted: the node can vote now\n")?;
     Ok(exit::OK)
 }

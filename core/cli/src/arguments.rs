@@ -166,7 +166,7 @@ impl LockArguments {
     pub(crate) fn label(&self) -> Result<Option<String>, Failure> {
         match (&self.owner, &self.label) {
             (Some(_), Some(_)) => {
-                let message = "--owner: is the older name of --label: give only one of them";
+                let message = "--owner: is a deprecated alias of --label; set only one of them";
                 Err(Failure::new(exit::USAGE, message))
             }
             (owner, label) => Ok(label.clone().or(owner.clone())),
@@ -340,19 +340,16 @@ mod tests {
 
     /// The builder methods that have no flag, each with the reason.
     const WITHOUT_FLAG: &[(&str, &str)] = &[
-        (
-            "local_handover",
-            "a command is the only one that waits in its process",
-        ),
-        ("cohort", "the same"),
-        ("waiters_max", "the same"),
-        ("renew", "a command takes as long as it takes"),
-        ("on_event", "code"),
-        ("pulse", "code"),
-        ("runtime", "code"),
+        ("local_handover", "the process has only one waiter"),
+        ("cohort", "the process has only one waiter"),
+        ("waiters_max", "the process has only one waiter"),
+        ("renew", "the lock is always renewed while the command runs"),
+        ("on_event", "takes Rust code"),
+        ("pulse", "takes Rust code"),
+        ("runtime", "takes Rust code"),
         (
             "pool_worker",
-            "it is about memory://, which commands cannot share",
+            "applies only to memory://, which processes cannot share",
         ),
     ];
 
@@ -365,7 +362,10 @@ mod tests {
         let methods: Vec<&str> = methods
             .filter_map(|rest| rest.split(['(', '<']).next())
             .collect();
-        assert!(methods.contains(&"ttl"), "the list of the API has changed");
+        assert!(
+            methods.contains(&"ttl"),
+            "the format of api.txt has changed"
+        );
         let variables: BTreeMap<String, Option<String>> = Arguments::command()
             .get_subcommands()
             // `health --wait` is not the client's `wait`, and must not read QUORLOCK_WAIT.
@@ -383,7 +383,7 @@ mod tests {
             let named = RENAMED.iter().find(|(name, _)| *name == method);
             let flag = named.map_or_else(|| method.replace('_', "-"), |(_, flag)| (*flag).into());
             let variable = variables.get(&flag);
-            let variable = variable.unwrap_or_else(|| panic!("{method} is no option: --{flag}"));
+            let variable = variable.unwrap_or_else(|| panic!("{method} has no flag --{flag}"));
             assert!(variable.is_some(), "--{flag} has no variable");
         }
     }

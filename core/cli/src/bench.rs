@@ -150,7 +150,7 @@ fn percentiles(mut latencies: Vec<Duration>) -> Percentiles {
 
 fn render(phases: &[Phase]) -> String {
     let header = [
-        "at once", "locks", "locks/s", "failed", "", "p50", "p90", "p99", "max",
+        "workers", "locks", "locks/s", "failed", "", "p50", "p90", "p99", "max",
     ];
     let mut rows = vec![row(header)];
     for phase in phases {

@@ -74,7 +74,7 @@ impl Certificates {
         for ((name, current), (alias_name, alias), set) in files {
             if current.is_some() && alias.is_some() {
                 let message =
-                    format!("{alias_name}: is the older name of {name}: give only one of them");
+                    format!("{alias_name}: is a deprecated alias of {name}; set only one of them");
                 return Err(Failure::new(exit::USAGE, message));
             }
             if let Some(path) = current.as_ref().or(alias.as_ref()) {

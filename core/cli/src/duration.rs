@@ -6,7 +6,7 @@ use crate::input::unquote;
 
 /// Parses a duration such as `10s`, `1m30s`, `250ms` or `0`. The error omits the input, which could be a secret.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let invalid = || "a time with its unit is needed, such as 250ms, 10s or 5m".to_owned();
+    let invalid = || "must be a duration with a unit, such as 250ms, 10s or 5m".to_owned();
     humantime::parse_duration(unquote(text)).map_err(|_| invalid())
 }
 

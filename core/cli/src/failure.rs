@@ -108,7 +108,13 @@ impl From<Error> for Failure {
     }
 }
 
-/// The flag that sets a field of the library.
+/// Replaces the Rust option names in a warning or node error with flags.
+pub(crate) fn with_flags(text: &str) -> String {
+    // The renaming is a method of errors, but does not depend on the error's contents.
+    Error::invalid("", "").renamed(flag).rename(text)
+}
+
+/// Returns the flag that corresponds to an error field of the `quorlock` crate, such as `wait_ms` or `nodes[2]`.
 pub(crate) fn flag(field: &str) -> String {
     if let Some(index) = field
         .strip_prefix("nodes[")

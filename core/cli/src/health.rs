@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::arguments::Health;
 use crate::duration::{as_millis, format_short};
 use crate::exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, with_flags};
 use crate::inspect::FaultJson;
 use crate::output::{self, row, table};
 
@@ -69,10 +69,6 @@ fn not_voting(health: &quorlock::Health, waited: Duration) -> Failure {
 pub(crate) fn merge_warnings<'a>(warnings: impl Iterator<Item = &'a String>) -> Vec<String> {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for warning in warnings {
-        let with_flags = |text: &str| {
-            let text = text.replace("node_timeout", "--node-timeout");
-            text.replace("restart_guard", "--restart-guard")
-        };
         let split = warning.split_once(' ');
         let Some((node, rest)) = split.filter(|(node, _)| node.contains("://")) else {
             groups.push((with_flags(warning), Vec::new()));
@@ -103,9 +99,9 @@ fn render(health: &quorlock::Health) -> String {
         "node",
         "server",
         "role",
-        "keeps data",
+        "appendonly",
         "eviction",
-        "answer",
+        "response",
     ])];
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     for node in &health.nodes {
@@ -215,5 +211,22 @@ impl<'a> From<&'a NodeHealth> for NodeJson<'a> {
             guarded_ms: node.not_voting().map(as_millis),
             fault: node.fault.as_ref().map(FaultJson::from),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_name_flags_instead_of_rust_options() {
+        let warnings = ["redis://a", "redis://b"]
+            .map(|node| format!("{node} failed: set tls_ca_pem, node_timeout or restart_guard"));
+        assert_eq!(
+            merge_warnings(warnings.iter()),
+            [
+                "each of redis://a and redis://b failed: set --tls-ca-file, --node-timeout or --restart-guard"
+            ]
+        );
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::arguments::Inspect;
 use crate::duration::{as_millis, format_short};
 use crate::exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, with_flags};
 use crate::output::{self, row, table};
 use crate::summary::{sharers, state, summary, voters, waiters, waiting_suffix};
 
@@ -42,7 +42,13 @@ pub(crate) fn fencing_token(inspection: &Inspection) -> Option<u64> {
 
 /// Formats the inspection as a summary line and a table of nodes.
 fn render(all: &FullInspection) -> String {
-    let mut rows = vec![row(["node", "owner", "left", "fencing counter", "waiters"])];
+    let mut rows = vec![row([
+        "node",
+        "owner",
+        "expires in",
+        "fencing counter",
+        "waiters",
+    ])];
     let dash = || "-".to_owned();
     for (node, semaphore) in all.lock.nodes.iter().zip(&all.semaphore.nodes) {
         let shared_for = node.sharers.iter().map(|sharer| sharer.remaining).max();
@@ -84,7 +90,7 @@ fn owners(node: &NodeView, slots: &[HeldSlot]) -> Option<String> {
         return Some("! does not vote".to_owned());
     }
     if let (None, Some(fault)) = (&node.owner, &node.fault) {
-        return Some(format!("! {fault}"));
+        return Some(with_flags(&format!("! {fault}")));
     }
     let first_of = |count: usize, owner: &str, kind: &str| match count - 1 {
         0 => format!("{owner} ({kind})"),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::arguments::Run;
 use crate::duration::format_short;
 use crate::exit;
-use crate::failure::{Failure, flag};
+use crate::failure::{Failure, with_flags};
 use crate::os::signals::Signal;
 use crate::output;
 
@@ -22,7 +22,12 @@ use crate::output;
 pub(crate) fn prepare(guard: &Guard, argv: &[OsString]) -> Result<Command, Failure> {
     let (program, arguments) = match argv {
         [program, arguments @ ..] => (program, arguments),
-        [] => return Err(Failure::new(exit::USAGE, "no command is named after --")),
+        [] => {
+            return Err(Failure::new(
+                exit::USAGE,
+                "no command to run. Add the command after --",
+            ));
+        }
     };
     let mut command = Command::new(program);
     command
@@ -46,7 +51,7 @@ pub(crate) fn spawn_failure(command: &Command, error: &io::Error) -> Failure {
         exit::NOT_EXECUTABLE
     };
     let program = command.get_program().to_string_lossy();
-    Failure::new(code, format!("{program}: {error}"))
+    Failure::new(code, format!("cannot run {program}: {error}"))
 }
 
 /// The result of `quorlock run`.
@@ -108,16 +113,16 @@ impl<'a> HeldLock<'a> {
     pub(crate) fn early_termination_reason(&self, now: Instant) -> String {
         let remaining = self.remaining(now);
         let reason = if remaining < self.guard.remaining() {
-            "reaches its maximum hold time"
+            "reaches its maximum hold time (--hold-max)"
         } else {
-            "could not be renewed and runs out"
+            "could not be renewed and expires"
         };
         format!("{reason} in {}", format_short(remaining))
     }
 
     /// Explains why the lock was lost, including node errors. The result continues the phrase `the lock on "KEY"`.
     pub(crate) fn loss_reason(&self, loss: Loss) -> String {
-        format!("is lost ({loss}{})", self.node_errors())
+        format!("was lost ({loss}{})", self.node_errors())
     }
 
     fn node_errors(&self) -> String {
@@ -131,7 +136,7 @@ impl<'a> HeldLock<'a> {
                 NodeStatus::Faulted(fault) => Some(format!("; {} {fault}", node.node)),
                 _ => None,
             });
-        error.renamed(flag).rename(&faults.collect::<String>())
+        with_flags(&faults.collect::<String>())
     }
 
     /// Prints `message` to standard error unless `--quiet` is set.

@@ -121,18 +121,19 @@ impl Nodes {
             urls.extend(listed);
         }
         if urls.iter().all(String::is_empty) {
-            let message = "no nodes are named: give --nodes URL,URL,URL or --nodes-file FILE, or set QUORLOCK_NODES or QUORLOCK_NODES_FILE";
+            let message = "no nodes are configured. Pass --nodes URL,URL,URL or --nodes-file FILE, or set QUORLOCK_NODES or QUORLOCK_NODES_FILE";
             return Err(invalid(message.to_owned()));
         }
         if let Some(index) = urls.iter().position(|url| is_memory(url)) {
-            let message = "memory:// lives inside one process and cannot be shared by commands";
+            let message =
+                "memory:// cannot be shared between processes. Use a Redis or Valkey server";
             return Err(invalid(format!("--nodes, URL {}: {message}", index + 1)));
         }
         if input::unquote(&self.key_prefix) != self.key_prefix {
             // Warn instead of trimming, because other clients of these locks may use exactly this prefix.
             output::log(
-                "warning: --key-prefix has quotation marks or blanks around it, which are part of every key: \
-                 who writes it without them does not share these locks",
+                "warning: --key-prefix is surrounded by quotes or whitespace, which become part of every key. \
+                 Clients that use the prefix without them do not share these locks",
             );
         }
         let mut builder = Client::builder().key_prefix(&self.key_prefix);

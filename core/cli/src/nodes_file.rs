@@ -59,7 +59,7 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
         .iter()
         .position(|url| url.contains(char::REPLACEMENT_CHARACTER))
     {
-        let message = format!("--nodes, URL {}: is not UTF-8", index + 1);
+        let message = format!("--nodes, URL {}: is not valid UTF-8", index + 1);
         return Err(attribute_to_file(Failure::new(exit::USAGE, message), path));
     }
     if urls.iter().all(String::is_empty) {
@@ -67,7 +67,7 @@ pub(crate) fn read(path: &Path) -> Result<NodesFile, Failure> {
         return Err(if is_commented_out {
             missing_nodes(path)
         } else {
-            invalid(path, "lists no node")
+            invalid(path, "contains no URLs. Add one server URL per line")
         });
     }
     Ok(NodesFile { urls, settings })
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     fn read_from(bytes: &[u8]) -> Result<NodesFile, Failure> {
-        let directory = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a directory");
         let path = directory.path().join("nodes");
         std::fs::write(&path, bytes).expect("written");
         read(&path)

@@ -23,7 +23,7 @@ use quorlock::{
 
 use crate::arguments::Run;
 use crate::exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, with_flags};
 use crate::health::merge_warnings;
 use crate::input::unquote;
 use crate::locked_command::{Outcome, release_marks_completion};
@@ -58,7 +58,7 @@ impl NodeWarnings {
         match event.kind {
             EventKind::Warned => self.configuration.push(event.cause.clone()),
             EventKind::NodeLost | EventKind::NodeSlow => {
-                self.unavailable.insert(node(), event.cause.clone());
+                self.unavailable.insert(node(), with_flags(&event.cause));
             }
             EventKind::NodeBack => drop(self.unavailable.remove(&node())),
             _ => {}
@@ -140,7 +140,7 @@ async fn run_locked(
     // If this process was suspended, the release can be the first to detect that the lock expired.
     if code != exit::LOST && had_expired {
         let message = format!(
-            "the lock on {:?} had run out before the command ended (with {code})",
+            "the lock on {:?} expired before the command exited with code {code}, so another client may have held it",
             guard.resource()
         );
         return Err(Failure::new(exit::LOST, message));
@@ -164,11 +164,11 @@ fn has_completed(outcome: &Result<Outcome, Failure>, arguments: &Run) -> bool {
     };
     if !arguments.lock.quiet {
         let consequence = match arguments.once {
-            Some(_) => "the next run does the job again",
-            None => "the ticket is not used up",
+            Some(_) => "the next run repeats the job",
+            None => "the ticket is not consumed",
         };
         output::log(&format!(
-            "the command ended with 0 after {signal}, which does not count as done: {consequence}"
+            "the command exited with code 0 after {signal}, which does not count as completed: {consequence}"
         ));
     }
     false
@@ -194,7 +194,9 @@ async fn detach(client: &Client, guard: &Guard, ttl: Option<Duration>) -> Result
         client.adopt(&ticket).await?.abandon();
         return Err(Failure::new(
             exit::INTERNAL,
-            format!("the ticket went nowhere: {error}"),
+            format!(
+                "could not write the ticket to standard output, so the lock was released: {error}"
+            ),
         ));
     }
     Ok(exit::OK)
@@ -209,7 +211,7 @@ fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
     match &arguments.lock.key {
         Some(key) if key != ticket.resource() => {
             let message = format!(
-                "--ticket: it is for {:?}, not for {key:?}",
+                "--ticket: the ticket is for lock {:?}, not for {key:?}. Correct or omit KEY",
                 ticket.resource()
             );
             Err(Failure::new(exit::USAGE, message))
@@ -225,8 +227,9 @@ fn check_end_before(arguments: &Run) -> Result<(), Failure> {
     if arguments.end_before <= maximum {
         return Ok(());
     }
-    let maximum = humantime::format_duration(maximum);
-    let message = format!("--end-before: must be at most half of the ttl, {maximum}");
+    let [value, maximum] = [arguments.end_before, maximum].map(humantime::format_duration);
+    let message =
+        format!("--end-before: must be at most half of --ttl ({maximum}), but is {value}");
     Err(Failure::new(exit::USAGE, message))
 }
 
@@ -363,7 +366,7 @@ mod tests {
         let attempts = RefCell::new(results.iter());
         let begin = async || {
             let result = attempts.borrow_mut().next().copied();
-            result.expect("it was settled before")
+            result.expect("no further attempt is expected")
         };
         let result = retry_while_contended(begin, |kind| *kind).await;
         let left = attempts.borrow().len();

@@ -108,7 +108,7 @@ fn file_to_read(parsed: &ArgMatches) -> Result<Option<&Path>, Failure> {
     let path = parsed.get_one::<PathBuf>("nodes_file");
     if path.is_some() && parsed.contains_id("nodes") {
         let message =
-            "--nodes-file: give it or --nodes (QUORLOCK_NODES_FILE or QUORLOCK_NODES), not both";
+            "set either --nodes-file (QUORLOCK_NODES_FILE) or --nodes (QUORLOCK_NODES), not both";
         return Err(Failure::new(exit::USAGE, message));
     }
     if path.is_none() && std::env::var_os(NODES_FILE).is_some_and(|path| !path.is_empty()) {

@@ -31,7 +31,8 @@ use crate::os::terminal::Terminal;
 use crate::os::watchdog::{Watchdog, shares_our_cgroups};
 
 /// The explanation for `EPERM` when signalling the command.
-const PERMISSION_DENIED: &str = "it runs as another user, whom only root may signal";
+const PERMISSION_DENIED: &str =
+    "permission denied, because it runs as another user. Run quorlock as that user or as root";
 
 /// The delay between forwarding SIGTSTP and checking why the command has not stopped.
 const STOP_CHECK_DELAY: Duration = Duration::from_millis(100);
@@ -159,7 +160,7 @@ impl Supervisor<'_> {
             Termination::Killed => Instant::now(),
         };
         if self.child.drain_group(limit).await == Survivors::OtherUsers {
-            self.log("what the command started as another user goes on without the lock: it cannot be signalled");
+            self.log("cannot terminate processes that the command started as another user. They keep running without the lock");
         }
         Ok(Outcome::from_code(exit::LOST))
     }
@@ -180,7 +181,7 @@ impl Supervisor<'_> {
                     let now = Instant::now();
                     self.forward_due(now);
                     if notice_at.take_if(|at| *at <= now).is_some() {
-                        self.log("the command has ended, and not all that it started: the lock is kept for that");
+                        self.log("the command has exited. Holding the lock until its child processes exit");
                     }
                     if self.early_termination_at(now).is_some_and(|at| at <= now) {
                         self.terminate_early(now);
@@ -280,7 +281,7 @@ impl Supervisor<'_> {
         }
         if !is_permitted && signal != Signal::SIGWINCH {
             self.log(&format!(
-                "{signal} cannot be passed on: {PERMISSION_DENIED}"
+                "cannot forward {signal} to the command: {PERMISSION_DENIED}"
             ));
         }
     }
@@ -360,10 +361,10 @@ impl Supervisor<'_> {
         let resource = self.lock.guard.resource();
         if self.child.terminate() {
             self.log(&format!(
-                "the lock on {resource:?} {reason}; ending the command"
+                "the lock on {resource:?} {reason}; terminating the command"
             ));
         } else {
-            self.log(&format!("the lock on {resource:?} {reason}; the command cannot be ended and goes on without it: {PERMISSION_DENIED}"));
+            self.log(&format!("the lock on {resource:?} {reason}; the command keeps running without the lock. Cannot terminate it: {PERMISSION_DENIED}"));
         }
         self.termination =
             Termination::GracePeriod(Instant::now() + self.lock.arguments.kill_after);

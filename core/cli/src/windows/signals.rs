@@ -24,7 +24,7 @@ pub(crate) enum Signal {
 impl Display for Signal {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Signal::Close => "the end of the console",
+            Signal::Close => "the console was closed",
             Signal::Interrupt => "Ctrl+C",
             Signal::Break => "Ctrl+Break",
         })

@@ -71,7 +71,7 @@ pub(crate) async fn supervise(
     };
     let resource = guard.resource();
     lock.log(&format!(
-        "the lock on {resource:?} {reason}; ending the command"
+        "the lock on {resource:?} {reason}; terminating the command"
     ));
     child.job.terminate();
     // Wait before the lock is released, so that the next holder does not overlap with these processes.

@@ -24,7 +24,7 @@ fn the_command_is_asked_to_end_and_the_code_tells_why() {
     assert_eq!(running.line(), "asked");
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
-    assert!(ran.err.contains("\"losing:asked\" is lost"), "{ran:?}");
+    assert!(ran.err.contains("\"losing:asked\" was lost"), "{ran:?}");
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_command_can_be_ended_while_it_still_has_the_lock() {
     );
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
-    let said = "could not be renewed and runs out in 1.";
+    let said = "could not be renewed and expires in 1.";
     assert!(ran.err.contains(said), "{ran:?}");
 }
 

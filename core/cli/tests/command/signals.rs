@@ -142,7 +142,7 @@ fn a_job_is_not_done_where_all_processes_were_signalled() {
         assert_eq!(running.line(), "in", "the one before has not done it");
         signal_all(&running, "TERM", is_first, "");
         let ran = running.end();
-        assert!(ran.err.contains("does not count as done"), "{ran:?}");
+        assert!(ran.err.contains("does not count as completed"), "{ran:?}");
     }
 }
 
@@ -229,9 +229,12 @@ fn a_command_out_of_reach_is_said_to_go_on_without_its_lock() {
     assert_eq!(running.line(), "done");
     let ran = running.end();
     assert_eq!(ran.code, Some(80), "{ran:?}");
-    assert!(ran.err.contains("SIGTERM cannot be passed on"), "{ran:?}");
-    assert!(ran.err.contains("goes on without it"), "{ran:?}");
-    assert!(!ran.err.contains("ending the command"), "{ran:?}");
+    assert!(ran.err.contains("cannot forward SIGTERM"), "{ran:?}");
+    assert!(
+        ran.err.contains("keeps running without the lock"),
+        "{ran:?}"
+    );
+    assert!(!ran.err.contains("terminating the command"), "{ran:?}");
 }
 
 /// Those whose parents have ended are ours to wait for, as for the first process of a container.

@@ -137,7 +137,7 @@ fn the_work_of_a_command_that_was_interrupted_is_not_done() {
         first.signal(name);
         let ran = first.end();
         assert_eq!(ran.code, Some(0), "{ran:?}");
-        assert!(ran.err.contains("the ticket is not used up"), "{ran:?}");
+        assert!(ran.err.contains("the ticket is not consumed"), "{ran:?}");
         eventually(LONG, "it may be locked afresh", || {
             adopt(&ticket, &["run", "--", "echo", "no"]).code == Some(78)
         });

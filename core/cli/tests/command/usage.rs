@@ -43,7 +43,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--end-before", "5001ms", "--", "true"],
-        "--end-before: must be at most half of the ttl, 5s",
+        "--end-before: must be at most half of --ttl (5s), but is 5s 1ms",
     ),
     (
         &["run", "k", "--hold-max", "1s", "--", "true"],
@@ -72,7 +72,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["health", "--ca-file", "a.pem", "--tls-ca-file", "b.pem"],
-        "--ca-file: is the older name of --tls-ca-file: give only one of them",
+        "--ca-file: is a deprecated alias of --tls-ca-file; set only one of them",
     ),
     (
         &["run", "k", "--ticket", "abc", "--", "true"],
@@ -104,7 +104,7 @@ const WRONG: &[(&[&str], &str)] = &[
     (&["ticket", "k", "--", "true"], "true"),
     (
         &["run", "k", "--owner", "a", "--label", "b", "--", "true"],
-        "--owner: is the older name of --label",
+        "--owner: is a deprecated alias of --label",
     ),
     (&["run", "k", "--quite", "--", "true"], "--quiet"),
     (&["run", "k", "--nodes", "", "--", "true"], "--nodes"),
@@ -294,7 +294,7 @@ fn nodes_can_stand_in_a_file() {
     for (text, said) in [
         ("redis://a\nhttp://u:hunter2@b", ", URL 2: must begin with"),
         ("redis://a\nmemory://hunter2", ", URL 2: memory://"),
-        ("# redis://:hunter2@a\n", ": lists no node"),
+        ("# redis://:hunter2@a\n", ": contains no URLs"),
         ("redis://a\n\"redis://:hunter2@b", ": "),
     ] {
         let ran = health(text, ("QUORLOCK_NODES_FILE", file), &[]);
