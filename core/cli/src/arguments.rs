@@ -1,7 +1,7 @@
 //! Declares the subcommands and their arguments for clap.
 //!
-//! The doc comments on subcommands and fields are the text of `--help`. Keep each to one paragraph. The connection
-//! flags that all subcommands share are in `nodes`.
+//! The doc comments on subcommands and fields are the text of `--help`. Keep each to one paragraph: `help` wraps it
+//! and appends the default and the environment variable. The connection flags of all subcommands are in `nodes`.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -12,69 +12,13 @@ use quorlock::Fencing;
 use crate::duration;
 use crate::exit;
 use crate::failure::Failure;
+use crate::help;
 use crate::input;
 use crate::nodes::Nodes;
 
-const EXIT_CODES: &str = "\
-Exit codes:
-  0    done; `run` passes the command's own code on
-  2    an argument or the configuration is wrong
-  69   too few nodes answered (no quorum)
-  70   unexpected failure
-  75   not acquired: somebody else had the lock all the time
-  77   the ticket is used up or in use: there is nothing to do
-  78   the ticket has run out: the lock may be acquired afresh
-  80   the lock was lost while the command ran
-  126  the command cannot be executed
-  127  the command was not found
-  128+ the command was ended by this signal
-
-Each option can be set in the environment under the name shown with it.
-`quorlock SUBCOMMAND --help` tells more.";
-
-const RUN_USAGE: &str = "\
-quorlock run [OPTIONS] KEY -- COMMAND...
-       quorlock run [OPTIONS] --ticket TICKET -- COMMAND...";
-
-const RUN_EXAMPLES: &str = "\
-Examples:
-  quorlock run deploy -- ./deploy.sh
-  quorlock run report:7 --wait 0 -- make report        # skip it if somebody else does it
-  quorlock run backup --once 20h -- ./backup.sh        # in every machine's crontab: one of them does it
-  ticket=$(quorlock ticket invoice:42)                 # lock here …
-  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42     # … and go on there, without a gap
-
-The command sees QUORLOCK_FENCING_TOKEN, a number larger than every earlier holder's, and
-QUORLOCK_RESOURCE. It runs in a process group of its own: signals sent to quorlock are passed on to
-the group, and if the lock is lost the group gets SIGTERM, then SIGKILL. Processes that the command
-leaves behind in the background run on without the lock.
-
-What weakens the lock on a server, such as memory that evicts keys or rights that are missing, is told at a
-terminal, once the command has ended; a job of cron or systemd hears nothing of it. `quorlock health` tells it
-always.
-
-Exit codes: the command's own; 2 usage, 69 no quorum, 75 not acquired, 77 ticket refused,
-78 ticket has run out, 80 lock lost, 126 not executable, 127 not found, 128+N ended by signal N.";
-
-const TICKET_HELP: &str = "\
-Example:
-  ticket=$(quorlock ticket invoice:42 --ticket-ttl 10m)  # lock here …
-  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # … and go on there, without a gap";
-
-const HEALTH_HELP: &str = "\
-Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits with 69.
-
-Example:
-  quorlock health --all --wait 15m    # after a restart, wait until the server votes again";
-
-const ADMIT_HELP: &str = "\
-A node that lost its data forgot which locks are held, so it does not vote until the longest ttl of all
-clients has passed. Admit it earlier only if no lock from before can be held any more, or none matters:
-a lock it forgot may be given to a second holder.";
-
-/// Distributed locks over independent Redis or Valkey servers, from the command line
+/// Run commands under distributed locks on Redis or Valkey servers
 #[derive(Parser, Debug)]
-#[command(name = "quorlock", version, after_help = EXIT_CODES, propagate_version = true)]
+#[command(name = "quorlock", version, after_help = help::EXIT_CODES, propagate_version = true)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -83,19 +27,19 @@ pub(crate) struct Arguments {
 /// A subcommand with its arguments.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Run a command while holding a lock, as flock(1) does on one machine
+    /// Run a command while holding a lock, like flock(1) across machines
     Run(Run),
-    /// Lock, run nothing, and print a ticket with which `quorlock run` goes on
+    /// Acquire a lock and print a ticket that transfers it to `quorlock run`
     Ticket(Ticket),
-    /// Show who holds a lock, node by node
+    /// Show the holders and waiters of a lock on each node
     Inspect(Inspect),
-    /// Check whether the nodes are fit to keep locks
+    /// Check that the nodes are reachable and safely configured
     Health(Health),
-    /// Let a node vote that is kept from voting because it came back without its data
+    /// Let a node that restarted without its data vote immediately
     Admit(Admit),
-    /// Follow who holds and who waits
+    /// Show the holders and waiters of locks continuously
     Watch(Watch),
-    /// Measure how fast locks are taken and given back
+    /// Measure the latency and throughput of acquiring and releasing locks
     Bench(Bench),
 }
 
@@ -103,10 +47,9 @@ impl Command {
     /// Returns the node options, which every subcommand has.
     pub(crate) fn nodes_mut(&mut self) -> &mut Nodes {
         match self {
-            Command::Run(Run { lock, .. }) | Command::Ticket(Ticket { lock, .. }) => {
-                &mut lock.nodes
-            }
-            Command::Inspect(Inspect { nodes, .. })
+            Command::Run(Run { nodes, .. })
+            | Command::Ticket(Ticket { nodes, .. })
+            | Command::Inspect(Inspect { nodes, .. })
             | Command::Health(Health { nodes, .. })
             | Command::Admit(Admit { nodes, .. })
             | Command::Watch(Watch { nodes, .. })
@@ -118,47 +61,30 @@ impl Command {
 /// The arguments that `run` and `ticket` share.
 #[derive(Args, Debug)]
 pub(crate) struct LockArguments {
-    /// The resource to lock; with --ticket, what the ticket has to be for
+    /// Name of the lock. With --ticket, it is optional and must match the ticket
     #[arg(required_unless_present = "ticket")]
     pub(crate) key: Option<String>,
-    /// How long the lock would outlive its holder [default: 10s]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", hide_env_values = true, value_parser = duration::parse)]
+    /// Time after which the lock expires unless it is renewed, for example after a crash [default: 10s]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) ttl: Option<Duration>,
-    /// How long to wait for the lock; 0 tries once [default: 30s; with --once, for as long as somebody is at it]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", hide_env_values = true, value_parser = duration::parse)]
+    /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long as another process runs the job [default: 30s]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) wait: Option<Duration>,
-    /// Go on with the lock that this ticket stands for; the environment hides it from others
-    #[arg(
-        long,
-        value_name = "TICKET",
-        env = "QUORLOCK_TICKET",
-        hide_env_values = true
-    )]
+    /// Take over the lock of this ticket. Prefer the environment variable, because other users can see command lines
+    #[arg(long, value_name = "TICKET", env = "QUORLOCK_TICKET", help_heading = help::TICKETS)]
     pub(crate) ticket: Option<String>,
-    /// Whether the lock has a fencing token: auto (where the nodes can count), required, off [default: auto]
-    #[arg(long, value_name = "WORD", env = "QUORLOCK_FENCING", hide_env_values = true, value_parser = input::choice::<Fencing>)]
+    /// Whether to issue a fencing token: auto (if the nodes' ACLs allow it), required or off [default: auto]
+    #[arg(long, value_name = "MODE", env = "QUORLOCK_FENCING", value_parser = input::choice::<Fencing>, help_heading = help::LOCK)]
     pub(crate) fencing: Option<Fencing>,
-    /// What `quorlock inspect` shows of the holder beside host and process [default: the command's name]
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "QUORLOCK_LABEL",
-        hide_env_values = true
-    )]
+    /// Description of this holder, which `quorlock inspect` shows with the host and process ID [default: the command's name]
+    #[arg(long, value_name = "TEXT", env = "QUORLOCK_LABEL", help_heading = help::LOCK)]
     pub(crate) label: Option<String>,
-    /// The older name of --label
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "QUORLOCK_OWNER",
-        hide_env_values = true
-    )]
+    /// Deprecated alias of --label
+    #[arg(long, value_name = "TEXT", env = "QUORLOCK_OWNER", help_heading = help::LOCK)]
     pub(crate) owner: Option<String>,
-    /// Say nothing of what becomes of the lock: the exit code tells. Servers that cannot be used are still named
+    /// Do not print warnings or messages about the lock. Configuration and quorum errors are still printed
     #[arg(long, short)]
     pub(crate) quiet: bool,
-    #[command(flatten)]
-    pub(crate) nodes: Nodes,
 }
 
 impl LockArguments {
@@ -176,64 +102,70 @@ impl LockArguments {
 
 /// Arguments of `run`.
 #[derive(Args, Debug)]
-#[command(after_help = RUN_EXAMPLES, override_usage = RUN_USAGE)]
+#[command(after_help = help::RUN_HELP, override_usage = help::RUN_USAGE)]
 pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) lock: LockArguments,
-    /// How long the lock may be held in all
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_HOLD_MAX", hide_env_values = true, value_parser = duration::parse, default_value = "24h")]
+    /// Maximum total time to hold the lock. After this time, the command is terminated
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_HOLD_MAX", value_parser = duration::parse, default_value = "24h", help_heading = help::LOCK)]
     pub(crate) hold_max: Duration,
-    /// Do nothing, with exit code 0, if a command under this lock was started within so long and ended with 0
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["ticket", "detach"])]
+    /// Skip the command and exit with 0 if a successful run with this lock and --once started within the last TIME
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["ticket", "detach"], help_heading = help::COMMAND)]
     pub(crate) once: Option<Duration>,
-    /// Send SIGTERM so long before the lock would run out, and SIGKILL when it does; 0 waits for the loss
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_END_BEFORE", hide_env_values = true, value_parser = duration::parse, default_value = "0")]
+    /// Send SIGTERM this long before the lock would expire, and SIGKILL no later than its expiry. At most half of --ttl. With 0, SIGTERM is sent when the lock is lost
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_END_BEFORE", value_parser = duration::parse, default_value = "0", help_heading = help::COMMAND)]
     pub(crate) end_before: Duration,
-    /// Between SIGTERM and SIGKILL, when the lock is lost
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_KILL_AFTER", hide_env_values = true, value_parser = duration::parse, default_value = "5s")]
+    /// Time between SIGTERM and SIGKILL when the lock is lost
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_KILL_AFTER", value_parser = duration::parse, default_value = "5s", help_heading = help::COMMAND)]
     pub(crate) kill_after: Duration,
-    /// The older name of `quorlock ticket KEY`: run nothing, and print a ticket
-    #[arg(long, conflicts_with = "command")]
+    /// Deprecated form of `quorlock ticket KEY`: print a ticket instead of running a command
+    #[arg(long, conflicts_with = "command", help_heading = help::TICKETS)]
     pub(crate) detach: bool,
-    /// How long the ticket is good for; never less than the ttl [default: the ttl]
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "command")]
+    /// Time until the printed ticket expires. At least --ttl [default: --ttl]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "command", help_heading = help::TICKETS)]
     pub(crate) ticket_ttl: Option<Duration>,
-    /// How long the nodes remember that a ticket's work is done [default: 1h]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_RETENTION", hide_env_values = true, value_parser = duration::parse)]
+    /// How long the nodes remember that a ticket's job has completed [default: 1h]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_RETENTION", value_parser = duration::parse, help_heading = help::TICKETS)]
     pub(crate) ticket_retention: Option<Duration>,
-    /// How often the lock may be renewed [default: as often as it takes]
-    #[arg(
-        long,
-        value_name = "N",
-        env = "QUORLOCK_RENEWALS_MAX",
-        hide_env_values = true
-    )]
+    /// Maximum number of renewals [default: unlimited]
+    #[arg(long, value_name = "N", env = "QUORLOCK_RENEWALS_MAX", help_heading = help::LOCK)]
     pub(crate) renewals_max: Option<u32>,
-    /// The command and its arguments
+    /// Command to run, with its arguments
     #[arg(
         last = true,
         required_unless_present = "detach",
         value_name = "COMMAND"
     )]
     pub(crate) command: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
 }
 
 /// Arguments of `ticket`.
 #[derive(Args, Debug)]
-#[command(after_help = TICKET_HELP)]
+#[command(after_help = help::TICKET_HELP)]
 pub(crate) struct Ticket {
     #[command(flatten)]
     pub(crate) lock: LockArguments,
-    /// How long the ticket is good for; never less than the ttl [default: the ttl]
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    /// Time until the printed ticket expires. At least --ttl [default: --ttl]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, help_heading = help::TICKETS)]
     pub(crate) ticket_ttl: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) nodes: Nodes,
 }
 
 impl From<Ticket> for Run {
-    fn from(Ticket { lock, ticket_ttl }: Ticket) -> Run {
+    fn from(
+        Ticket {
+            lock,
+            ticket_ttl,
+            nodes,
+        }: Ticket,
+    ) -> Run {
         Run {
             lock,
             ticket_ttl,
+            nodes,
             detach: true,
             hold_max: Duration::from_secs(24 * 60 * 60),
             once: None,
@@ -249,9 +181,9 @@ impl From<Ticket> for Run {
 /// Arguments of `inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
-    /// The resource
+    /// Name of the lock
     pub(crate) key: String,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -260,7 +192,7 @@ pub(crate) struct Inspect {
 
 /// Arguments of `health`.
 #[derive(Args, Debug)]
-#[command(after_help = HEALTH_HELP)]
+#[command(after_help = help::HEALTH_HELP)]
 pub(crate) struct Health {
     /// Require every node to vote, not only a quorum
     #[arg(long)]
@@ -268,7 +200,7 @@ pub(crate) struct Health {
     /// Repeat the check until it passes, for at most this long
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "0")]
     pub(crate) wait: Duration,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -277,9 +209,9 @@ pub(crate) struct Health {
 
 /// Arguments of `admit`.
 #[derive(Args, Debug)]
-#[command(after_help = ADMIT_HELP)]
+#[command(after_help = help::ADMIT_HELP)]
 pub(crate) struct Admit {
-    /// The node, as `quorlock health` names it
+    /// URL of the node, as shown by `quorlock health`
     pub(crate) node: String,
     #[command(flatten)]
     pub(crate) nodes: Nodes,
@@ -288,16 +220,16 @@ pub(crate) struct Admit {
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
-    /// The resources
+    /// Names of the locks
     #[arg(required = true, value_name = "KEY")]
     pub(crate) keys: Vec<String>,
-    /// Between two looks
+    /// Polling interval
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1s")]
     pub(crate) interval: Duration,
-    /// End after so many looks [default: go on until interrupted]
+    /// Exit after this many polls [default: run until interrupted]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
-    /// As JSON, one line for each resource and look
+    /// Print one line of JSON per lock and poll
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -307,13 +239,13 @@ pub(crate) struct Watch {
 /// Arguments of `bench`.
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
-    /// How long each of the two parts lasts, one call after the other and concurrent
+    /// Duration in seconds of each of the two phases, sequential and concurrent
     #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=60))]
     pub(crate) seconds: u64,
-    /// How many locks at once in the concurrent part
+    /// Number of workers in the concurrent phase
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(crate) concurrency: u64,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]

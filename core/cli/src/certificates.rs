@@ -9,42 +9,28 @@ use quorlock::ClientBuilder;
 
 use crate::exit;
 use crate::failure::Failure;
+use crate::help;
 use crate::input;
 
 /// The paths of the TLS certificate and key files.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Certificates {
-    /// PEM certificates to trust for rediss:// beside the built-in ones
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_TLS_CA_FILE",
-        hide_env_values = true
-    )]
+    /// PEM file with additional CA certificates to trust for rediss://
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_TLS_CA_FILE", help_heading = help::TLS)]
     tls_ca_file: Option<PathBuf>,
-    /// PEM certificate to show to servers that ask for one, with those behind it
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_TLS_CERT_FILE",
-        hide_env_values = true
-    )]
+    /// PEM file with the client certificate, followed by any intermediate certificates
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_TLS_CERT_FILE", help_heading = help::TLS)]
     tls_cert_file: Option<PathBuf>,
-    /// PEM private key of that certificate, not encrypted
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_TLS_KEY_FILE",
-        hide_env_values = true
-    )]
+    /// PEM file with the unencrypted private key of the client certificate
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_TLS_KEY_FILE", help_heading = help::TLS)]
     tls_key_file: Option<PathBuf>,
-    /// The older name of --tls-ca-file
+    /// Deprecated alias of --tls-ca-file
     #[arg(long, hide = true, value_name = "FILE", env = "QUORLOCK_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// The older name of --tls-cert-file
+    /// Deprecated alias of --tls-cert-file
     #[arg(long, hide = true, value_name = "FILE", env = "QUORLOCK_CERT_FILE")]
     cert_file: Option<PathBuf>,
-    /// The older name of --tls-key-file
+    /// Deprecated alias of --tls-key-file
     #[arg(long, hide = true, value_name = "FILE", env = "QUORLOCK_CERT_KEY_FILE")]
     cert_key_file: Option<PathBuf>,
 }

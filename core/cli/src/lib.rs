@@ -16,6 +16,7 @@ mod env_file;
 mod exit;
 mod failure;
 mod health;
+mod help;
 mod input;
 mod inspect;
 mod locked_command;

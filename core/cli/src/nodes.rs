@@ -13,6 +13,7 @@ use crate::certificates::Certificates;
 use crate::duration;
 use crate::exit;
 use crate::failure::Failure;
+use crate::help;
 use crate::input;
 use crate::nodes_file;
 use crate::output;
@@ -20,74 +21,42 @@ use crate::password_command;
 
 /// The nodes and the options for connecting to them.
 #[derive(Args, Debug, Clone)]
-#[command(next_help_heading = "Nodes")]
 pub(crate) struct Nodes {
-    /// The servers that keep the locks: redis://, rediss://, unix://, redis+sentinel:// or redis+cluster://
-    #[arg(
-        long,
-        value_name = "URL,URL",
-        env = "QUORLOCK_NODES",
-        hide_env_values = true
-    )]
+    /// URLs of the servers that store the locks. The schemes are redis://, rediss://, unix://, redis+sentinel:// and redis+cluster://
+    #[arg(long, value_name = "URL,URL", env = "QUORLOCK_NODES", help_heading = help::NODES)]
     nodes: Vec<String>,
-    /// What every key begins with; the same for all who share locks
-    #[arg(
-        long,
-        value_name = "PREFIX",
-        env = "QUORLOCK_KEY_PREFIX",
-        hide_env_values = true,
-        default_value = ""
-    )]
+    /// File with one URL per line, or a .env file with QUORLOCK_NODES and other QUORLOCK_ variables
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_NODES_FILE", help_heading = help::NODES)]
+    nodes_file: Option<PathBuf>,
+    /// Prefix of every key. Clients share locks only if they use the same prefix
+    #[arg(long, value_name = "PREFIX", env = "QUORLOCK_KEY_PREFIX", default_value = "", help_heading = help::NODES)]
     key_prefix: String,
-    /// How long to wait for a node that the majority needs [default: half of the ttl, 5s at most]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", hide_env_values = true, value_parser = duration::parse)]
+    /// Maximum time to wait for a node's reply [default: half of the TTL, at most 5s]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     node_timeout: Option<Duration>,
-    /// How long making a connection may take, each phase [default: 1s]
-    #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", hide_env_values = true, value_parser = duration::parse)]
+    /// Time limit for each phase of connecting, such as the TLS handshake [default: 1s]
+    #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     connect_timeout: Option<Duration>,
-    /// Keep nodes that came back without their data from voting: auto (with three or more), on, off [default: auto]
-    #[arg(long, value_name = "WORD", env = "QUORLOCK_RESTART_GUARD", hide_env_values = true, value_parser = input::choice::<RestartGuard>)]
+    /// Exclude a node that restarted without its data from voting until its lost locks have expired: auto (with three or more nodes), on or off [default: auto]
+    #[arg(long, value_name = "MODE", env = "QUORLOCK_RESTART_GUARD", value_parser = input::choice::<RestartGuard>, help_heading = help::NODES)]
     restart_guard: Option<RestartGuard>,
-    /// Use a cluster at once of which no node knows anything; no waits for one ttl [default: yes]
-    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", hide_env_values = true, value_parser = input::yes_or_no)]
+    /// If all nodes are reachable and none has Quorlock data, use them immediately. With `no`, wait one TTL first [default: yes]
+    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", value_parser = input::yes_or_no, help_heading = help::NODES)]
     assume_fresh: Option<bool>,
-    /// Check the servers' certificates; with no, whoever is in between can read and change everything [default: yes]
-    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_TLS_VERIFY", hide_env_values = true, value_parser = input::yes_or_no)]
+    /// Verify server certificates. With `no`, anyone on the network path can read and change the traffic [default: yes]
+    #[arg(long, value_name = "YES|NO", env = "QUORLOCK_TLS_VERIFY", value_parser = input::yes_or_no, help_heading = help::TLS)]
     tls_verify: Option<bool>,
     #[command(flatten)]
     certificates: Certificates,
-    /// A file with the user to log in as, read again for each connection
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_USER_FILE",
-        hide_env_values = true
-    )]
+    /// File with the ACL user name. It is read for each new connection
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_USER_FILE", help_heading = help::AUTHENTICATION)]
     user_file: Option<PathBuf>,
-    /// A file with the password, in place of one in the URLs: read again for each connection, so that it may change
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_PASSWORD_FILE",
-        hide_env_values = true
-    )]
+    /// File with the password, instead of a password in the URLs. It is read for each new connection, so the password can be rotated
+    #[arg(long, value_name = "FILE", env = "QUORLOCK_PASSWORD_FILE", help_heading = help::AUTHENTICATION)]
     password_file: Option<PathBuf>,
-    /// A shell command that prints the password: asked for each connection, with the server's address in QUORLOCK_NODE
-    #[arg(
-        long,
-        value_name = "COMMAND",
-        env = "QUORLOCK_PASSWORD_COMMAND",
-        hide_env_values = true
-    )]
+    /// Shell command that prints the password. It runs for each new connection, with the server's address in QUORLOCK_NODE
+    #[arg(long, value_name = "COMMAND", env = "QUORLOCK_PASSWORD_COMMAND", help_heading = help::AUTHENTICATION)]
     password_command: Option<String>,
-    /// A file with one URL per line, or a .env file with QUORLOCK_NODES and other QUORLOCK_ variables
-    #[arg(
-        long,
-        value_name = "FILE",
-        env = "QUORLOCK_NODES_FILE",
-        hide_env_values = true
-    )]
-    nodes_file: Option<PathBuf>,
 }
 
 impl Nodes {

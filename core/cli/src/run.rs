@@ -246,7 +246,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
     let label = arguments.lock.label()?.or(program);
     let label = label.unwrap_or_else(|| "quorlock ticket".to_owned());
     let warnings = Arc::clone(warnings);
-    arguments.lock.nodes.connect(|builder| {
+    arguments.nodes.connect(|builder| {
         let builder = builder
             .label(label)
             .wait(arguments.lock.wait.unwrap_or(WAIT))

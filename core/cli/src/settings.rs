@@ -17,6 +17,7 @@ use crate::arguments::{Arguments, Command};
 use crate::env_file::Assignment;
 use crate::exit;
 use crate::failure::{Failure, usage};
+use crate::help;
 use crate::input::unquote;
 use crate::nodes_file::{self, NODES, NodesFile};
 use crate::output;
@@ -62,7 +63,7 @@ impl Origins {
 
 /// Parses the arguments, the environment and the nodes file. Prints help and usage errors itself.
 pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
-    let strict = without_empty(Arguments::command());
+    let strict = without_empty(help::format(Arguments::command()));
     let printed = |error| Failure::silent(usage(error));
     // KEY is optional with a ticket, and the ticket may be in the file.
     let lenient = with_arg(strict.clone(), "key", |arg| {

@@ -243,8 +243,8 @@ fn help_is_for_every_subcommand_and_shows_no_value_of_the_environment() {
     for (args, said) in [
         (&["--help"][..], "Exit codes:"),
         (&["run", "--help"], "Examples:"),
-        (&["inspect", "--help"], "node by node"),
-        (&["health", "--help"], "fit to keep locks"),
+        (&["inspect", "--help"], "on each node"),
+        (&["health", "--help"], "safely configured"),
         (&["watch", "--help"], "--interval"),
         (&["bench", "--help"], "--concurrency"),
         (&["--version"], env!("CARGO_PKG_VERSION")),

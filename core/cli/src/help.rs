@@ -1,0 +1,168 @@
+//! Lays out `--help`, and contains its headings, examples and exit code tables.
+//!
+//! The descriptions of the flags are doc comments in `arguments`, `nodes` and `certificates`. They are wrapped here to a
+//! fixed width, because clap's `wrap_help` feature would add dependencies for measuring the terminal.
+
+use clap::{Arg, Command};
+
+/// The maximum length of a line.
+const WIDTH: usize = 100;
+
+/// The indentation that clap gives a description below its flag.
+const INDENT: usize = 10;
+
+// Set a heading on each flag. clap's `next_help_heading` would also apply to the flags after a flattened struct.
+pub(crate) const LOCK: &str = "Lock";
+pub(crate) const COMMAND: &str = "Running the command";
+pub(crate) const TICKETS: &str = "Tickets";
+pub(crate) const NODES: &str = "Nodes";
+pub(crate) const TLS: &str = "TLS";
+pub(crate) const AUTHENTICATION: &str = "Authentication";
+
+pub(crate) const EXIT_CODES: &str = "\
+Exit codes:
+  0      success (`run` exits with the command's own code)
+  2      invalid argument or configuration
+  69     no quorum: too few nodes are available
+  70     unexpected failure
+  75     lock not acquired: another client held it until --wait expired
+  77     the ticket's job is already completed or running elsewhere
+  78     the ticket has expired or its command failed: acquire the lock again
+  80     the lock was lost while the command ran
+  126    the command could not be executed
+  127    the command was not found
+  128+N  terminated by signal N
+
+`quorlock SUBCOMMAND --help` lists a subcommand's options and their environment variables.";
+
+pub(crate) const RUN_USAGE: &str = "\
+quorlock run [OPTIONS] KEY -- COMMAND...
+       quorlock run [OPTIONS] --ticket TICKET -- COMMAND...";
+
+pub(crate) const RUN_HELP: &str = "\
+Examples:
+  quorlock run deploy -- ./deploy.sh
+  quorlock run report:7 --wait 0 -- make report     # exit with 75 if the lock is held
+  quorlock run backup --once 20h -- ./backup.sh     # in every machine's crontab; only one runs it
+  ticket=$(quorlock ticket invoice:42)              # acquire the lock in one process
+  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42  # and take it over in another
+
+TIME needs a unit, as in 250ms, 10s, 1m30s or 2h.
+
+The command gets the lock's name in QUORLOCK_RESOURCE. QUORLOCK_FENCING_TOKEN is a number that is
+larger than every earlier holder's token.
+
+The command runs in a separate process group, to which quorlock forwards signals. If the lock is
+lost, the group receives SIGTERM and then SIGKILL. If the command exits on its own, its background
+processes keep running without the lock.
+
+Warnings about the servers, such as key eviction or missing ACL permissions, are printed after the
+command exits, and only if standard error is a terminal. `quorlock health` always prints them.
+
+The exit code is the command's own, or one of these: 2 invalid argument, 69 no quorum, 75 lock not
+acquired, 77 ticket already used, 78 ticket expired, 80 lock lost, 126 command not executable,
+127 command not found, 128+N terminated by signal N.";
+
+pub(crate) const TICKET_HELP: &str = "\
+A ticket is a secret string that transfers a held lock to another process without releasing it.
+
+Example:
+  ticket=$(quorlock ticket invoice:42 --ticket-ttl 10m)  # acquire the lock in one process
+  QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42       # and take it over in another";
+
+pub(crate) const HEALTH_HELP: &str = "\
+Exits with 0 if a quorum of nodes can grant locks, or with --all if every node can. Otherwise exits
+with 69.
+
+Example:
+  quorlock health --all --wait 15m    # after a restart, wait until the server votes again";
+
+pub(crate) const ADMIT_HELP: &str = "\
+A node that lost its data has forgotten which locks are held. It does not vote until the maximum TTL
+of all clients has passed. Admitting it earlier can give a lock a second holder, so do this only if
+no lock from before the restart is still in use.";
+
+/// Formats the descriptions of all subcommands' arguments.
+pub(crate) fn format(command: Command) -> Command {
+    command.mut_subcommands(|subcommand| subcommand.next_line_help(true).mut_args(format_argument))
+}
+
+/// Wraps the description, and puts the default and the environment variable on a separate line.
+///
+/// Only the variable's name is shown. clap would also show its value, which can be a password.
+fn format_argument(argument: Arg) -> Arg {
+    let text = argument.get_help().map(ToString::to_string);
+    let text = text.unwrap_or_default();
+    // A doc comment can end with a default that is not a literal value.
+    let (description, default) = match text.split_once(" [default: ") {
+        Some((description, default)) => {
+            (description, Some(default.trim_end_matches(']').to_owned()))
+        }
+        None => (&*text, default_of(&argument)),
+    };
+    let default = default.map(|default| format!("[default: {default}]"));
+    let variable = argument.get_env();
+    let variable = variable.map(|name| format!("[env: {}]", name.to_string_lossy()));
+    let details: Vec<String> = default.into_iter().chain(variable).collect();
+    let mut lines = wrap(description, WIDTH - INDENT);
+    lines.extend((!details.is_empty()).then(|| details.join(" ")));
+    let has_default = !argument.get_default_values().is_empty();
+    let argument = argument.help(lines.join("\n"));
+    argument.hide_env(true).hide_default_value(has_default)
+}
+
+/// Returns the default to show for `argument`, if it has a default that is not empty.
+fn default_of(argument: &Arg) -> Option<String> {
+    let default = argument.get_default_values().first()?.to_string_lossy();
+    (!default.is_empty()).then(|| default.into_owned())
+}
+
+/// Breaks ASCII `text` at spaces into lines of at most `width` characters.
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= width => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, CommandFactory};
+
+    use super::*;
+    use crate::arguments::Arguments;
+    use crate::nodes::Nodes;
+
+    #[test]
+    fn no_line_is_wider_than_100_columns() {
+        let mut root = format(Arguments::command());
+        root.build();
+        for mut command in root.get_subcommands().chain([&root]).cloned() {
+            for line in command.render_help().to_string().lines() {
+                assert!(line.chars().count() <= 100, "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_connection_flags_are_under_connection_headings() {
+        let nodes = Nodes::augment_args(Command::new("nodes"));
+        let root = Arguments::command();
+        let arguments = root.get_subcommands().flat_map(Command::get_arguments);
+        for argument in arguments.filter(|argument| !argument.is_hide_set()) {
+            let (id, heading) = (argument.get_id(), argument.get_help_heading());
+            assert_eq!(
+                matches!(heading, Some(NODES | TLS | AUTHENTICATION)),
+                nodes.get_arguments().any(|flag| flag.get_id() == id),
+                "{id} is under {heading:?}"
+            );
+        }
+    }
+}
