@@ -1,8 +1,11 @@
-//! Lays out `--help`, and contains its headings, examples and exit code tables.
+//! Lays out `--help`, and contains its headings, examples and exit code tables. Also adds tips to usage errors.
 //!
 //! The descriptions of the flags are doc comments in `arguments`, `nodes` and `certificates`. They are wrapped here to a
 //! fixed width, because clap's `wrap_help` feature would add dependencies for measuring the terminal.
 
+use std::ffi::OsStr;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
 /// The maximum length of a line.
@@ -81,6 +84,46 @@ pub(crate) const ADMIT_HELP: &str = "\
 A node that lost its data has forgotten which locks are held. It does not vote until the maximum TTL
 of all clients has passed. Admitting it earlier can give a lock a second holder, so do this only if
 no lock from before the restart is still in use.";
+
+/// Replaces clap's suggestion if the unknown argument is a flag of flock(1).
+///
+/// clap suggests the most similar spelling. For `--timeout` that is `--node-timeout`, which does something else.
+pub(crate) fn add_flock_tip(mut error: clap::Error, subcommand: Option<&OsStr>) -> clap::Error {
+    let (ErrorKind::UnknownArgument, Some(ContextValue::String(flag)), Some(subcommand)) = (
+        error.kind(),
+        error.get(ContextKind::InvalidArg),
+        subcommand.and_then(OsStr::to_str),
+    ) else {
+        return error;
+    };
+    let tip = match (subcommand, flag.as_str()) {
+        ("run" | "ticket", "--timeout" | "-w") => {
+            "to limit the wait for the lock, use '--wait <TIME>'"
+        }
+        ("health", "--timeout" | "-w") => {
+            "to repeat the check until it passes, use '--wait <TIME>'"
+        }
+        ("run" | "ticket", "--nonblock" | "--nonblocking" | "--nb" | "-n") => {
+            "to fail immediately if the lock is held, use '--wait 0'"
+        }
+        ("run" | "ticket", "--exclusive" | "-x" | "-e" | "--shared" | "-s") => {
+            "the lock is always exclusive"
+        }
+        ("run" | "ticket", "--conflict-exit-code" | "-E") => {
+            "the exit code is always 75 if the lock is held"
+        }
+        ("run", "--command" | "-c") => "to run a shell command, use '-- sh -c <COMMAND>'",
+        _ => return error,
+    };
+    error.remove(ContextKind::SuggestedArg);
+    // The usage line includes the flag that clap suggested.
+    error.remove(ContextKind::Usage);
+    error.insert(
+        ContextKind::Suggested,
+        ContextValue::StyledStrs(vec![tip.into()]),
+    );
+    error
+}
 
 /// Formats the descriptions of all subcommands' arguments.
 pub(crate) fn format(command: Command) -> Command {

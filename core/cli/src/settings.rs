@@ -64,7 +64,8 @@ impl Origins {
 /// Parses the arguments, the environment and the nodes file. Prints help and usage errors itself.
 pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let strict = without_empty(help::format(Arguments::command()));
-    let printed = |error| Failure::silent(usage(error));
+    let subcommand = argv.get(1).cloned();
+    let printed = |error| Failure::silent(usage(help::add_flock_tip(error, subcommand.as_deref())));
     // KEY is optional with a ticket, and the ticket may be in the file.
     let lenient = with_arg(strict.clone(), "key", |arg| {
         arg.required_unless_present(Resettable::Reset)

@@ -179,6 +179,26 @@ fn wrong_arguments_are_named() {
 }
 
 #[test]
+fn flags_of_flock_get_a_tip_with_their_equivalent() {
+    for (args, tip) in [
+        ("run k --timeout 5s -- true", "'--wait <TIME>'"),
+        ("run k --timeout=5s -- true", "'--wait <TIME>'"),
+        ("ticket k -w 5", "'--wait <TIME>'"),
+        ("health --timeout 5s", "'--wait <TIME>'"),
+        ("run k --nonblock -- true", "'--wait 0'"),
+        ("run k --shared -- true", "always exclusive"),
+        ("run k --conflict-exit-code 1 -- true", "always 75"),
+        ("run k --command true", "sh -c"),
+    ] {
+        let ran = ran(bare().args(args.split(' ')).output().expect("it starts"));
+        assert_eq!(ran.code, Some(2), "{args}: {ran:?}");
+        assert!(ran.err.contains(tip), "{args}: {ran:?}");
+        assert_eq!(ran.err.matches("tip:").count(), 1, "{args}: {ran:?}");
+        assert!(!ran.err.contains("--node-timeout"), "{args}: {ran:?}");
+    }
+}
+
+#[test]
 fn a_wrong_environment_is_named_too() {
     for (name, value, said) in [
         (
