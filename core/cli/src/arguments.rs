@@ -67,7 +67,8 @@ pub(crate) struct LockArguments {
     /// Time after which the lock expires unless it is renewed, for example after a crash [default: 10s]
     #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) ttl: Option<Duration>,
-    /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long as another process runs the job [default: 30s]
+    /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long
+    /// as another process runs the job [default: 30s]
     #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) wait: Option<Duration>,
     /// Take over the lock of this ticket. Prefer the environment variable, because other users can see command lines
@@ -76,7 +77,8 @@ pub(crate) struct LockArguments {
     /// Whether to issue a fencing token: auto (if the nodes' ACLs allow it), required or off [default: auto]
     #[arg(long, value_name = "MODE", env = "QUORLOCK_FENCING", value_parser = input::choice::<Fencing>, help_heading = help::LOCK)]
     pub(crate) fencing: Option<Fencing>,
-    /// Description of this holder, which `quorlock inspect` shows with the host and process ID [default: the command's name]
+    /// Description of this holder, which `quorlock inspect` shows with the host and process ID [default: the command's
+    /// name]
     #[arg(long, value_name = "TEXT", env = "QUORLOCK_LABEL", help_heading = help::LOCK)]
     pub(crate) label: Option<String>,
     /// Deprecated alias of --label
@@ -112,7 +114,8 @@ pub(crate) struct Run {
     /// Skip the command and exit with 0 if a successful run with this lock and --once started within the last TIME
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["ticket", "detach"], help_heading = help::COMMAND)]
     pub(crate) once: Option<Duration>,
-    /// Send SIGTERM this long before the lock would expire, and SIGKILL no later than its expiry. At most half of --ttl. With 0, SIGTERM is sent when the lock is lost
+    /// Send SIGTERM this long before the lock would expire, and SIGKILL no later than its expiry. At most half of
+    /// --ttl. With 0, SIGTERM is sent when the lock is lost
     #[arg(long, value_name = "TIME", env = "QUORLOCK_END_BEFORE", value_parser = duration::parse, default_value = "0", help_heading = help::COMMAND)]
     pub(crate) end_before: Duration,
     /// Time between SIGTERM and SIGKILL when the lock is lost

@@ -161,7 +161,7 @@ pub(crate) fn usage(mut error: clap::Error) -> u8 {
         .context()
         .filter(|(_, value)| match value {
             ContextValue::String(text) => may_be_secret(text),
-            ContextValue::Strings(texts) => texts.iter().any(|text| may_be_secret(text)),
+            ContextValue::Strings(values) => values.iter().any(|text| may_be_secret(text)),
             _ => false,
         })
         .map(|(kind, _)| kind)

@@ -1,7 +1,7 @@
 //! Lays out `--help`, and contains its headings, examples and exit code tables. Also adds tips to usage errors.
 //!
-//! The descriptions of the flags are doc comments in `arguments`, `nodes` and `certificates`. They are wrapped here to a
-//! fixed width, because clap's `wrap_help` feature would add dependencies for measuring the terminal.
+//! The descriptions of the flags are doc comments in `arguments`, `nodes` and `certificates`. They are wrapped here to
+//! a fixed width, because clap's `wrap_help` feature would add dependencies for measuring the terminal.
 
 use std::ffi::OsStr;
 

@@ -22,7 +22,8 @@ use crate::password_command;
 /// The nodes and the options for connecting to them.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Nodes {
-    /// URLs of the servers that store the locks. The schemes are redis://, rediss://, unix://, redis+sentinel:// and redis+cluster://
+    /// URLs of the servers that store the locks. The schemes are redis://, rediss://, unix://, redis+sentinel:// and
+    /// redis+cluster://
     #[arg(long, value_name = "URL,URL", env = "QUORLOCK_NODES", help_heading = help::NODES)]
     nodes: Vec<String>,
     /// File with one URL per line, or a .env file with QUORLOCK_NODES and other QUORLOCK_ variables
@@ -37,10 +38,12 @@ pub(crate) struct Nodes {
     /// Time limit for each phase of connecting, such as the TLS handshake [default: 1s]
     #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     connect_timeout: Option<Duration>,
-    /// Exclude a node that restarted without its data from voting until its lost locks have expired: auto (with three or more nodes), on or off [default: auto]
+    /// Exclude a node that restarted without its data from voting until its lost locks have expired: auto (with three
+    /// or more nodes), on or off [default: auto]
     #[arg(long, value_name = "MODE", env = "QUORLOCK_RESTART_GUARD", value_parser = input::choice::<RestartGuard>, help_heading = help::NODES)]
     restart_guard: Option<RestartGuard>,
-    /// If all nodes are reachable and none has Quorlock data, use them immediately. With `no`, wait one TTL first [default: yes]
+    /// If all nodes are reachable and none has Quorlock data, use them immediately. With `no`, wait one TTL first
+    /// [default: yes]
     #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", value_parser = input::yes_or_no, help_heading = help::NODES)]
     assume_fresh: Option<bool>,
     /// Verify server certificates. With `no`, anyone on the network path can read and change the traffic [default: yes]
@@ -51,10 +54,12 @@ pub(crate) struct Nodes {
     /// File with the ACL user name. It is read for each new connection
     #[arg(long, value_name = "FILE", env = "QUORLOCK_USER_FILE", help_heading = help::AUTHENTICATION)]
     user_file: Option<PathBuf>,
-    /// File with the password, instead of a password in the URLs. It is read for each new connection, so the password can be rotated
+    /// File with the password, instead of a password in the URLs. It is read for each new connection, so the password
+    /// can be rotated
     #[arg(long, value_name = "FILE", env = "QUORLOCK_PASSWORD_FILE", help_heading = help::AUTHENTICATION)]
     password_file: Option<PathBuf>,
-    /// Shell command that prints the password. It runs for each new connection, with the server's address in QUORLOCK_NODE
+    /// Shell command that prints the password. It runs for each new connection, with the server's address in
+    /// QUORLOCK_NODE
     #[arg(long, value_name = "COMMAND", env = "QUORLOCK_PASSWORD_COMMAND", help_heading = help::AUTHENTICATION)]
     password_command: Option<String>,
 }
