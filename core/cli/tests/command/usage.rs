@@ -140,7 +140,7 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--nodes", "redis://a,,redis://b", "--", "true"],
-        "--nodes, URL 2: must be a URL",
+        "--nodes, URL 2: is empty. Expected a URL",
     ),
     (&["health", "redis://u:hunter2@a"], "not shown"),
     (&["health", "--node", "redis://u:hunter2@a"], "--nodes"),
