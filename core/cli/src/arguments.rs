@@ -64,17 +64,17 @@ pub(crate) struct LockArguments {
     /// Name of the lock. With --ticket, it is optional and must match the ticket
     #[arg(required_unless_present = "ticket")]
     pub(crate) key: Option<String>,
-    /// Time after which the lock expires unless it is renewed, for example after a crash [default: 10s]
+    /// Time after which the lock expires unless it is renewed, for example after a crash
     #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) ttl: Option<Duration>,
     /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long
-    /// as another process runs the job [default: 30s]
+    /// as another process runs the job
     #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) wait: Option<Duration>,
     /// Take over the lock of this ticket. Prefer the environment variable, because other users can see command lines
     #[arg(long, value_name = "TICKET", env = "QUORLOCK_TICKET", help_heading = help::TICKETS)]
     pub(crate) ticket: Option<String>,
-    /// Whether to issue a fencing token: auto (if the nodes' ACLs allow it), required or off [default: auto]
+    /// Whether to issue a fencing token: auto (if the nodes' ACLs allow it), required or off
     #[arg(long, value_name = "MODE", env = "QUORLOCK_FENCING", value_parser = input::choice::<Fencing>, help_heading = help::LOCK)]
     pub(crate) fencing: Option<Fencing>,
     /// Description of this holder, which `quorlock inspect` shows with the host and process ID [default: the command's
@@ -127,7 +127,7 @@ pub(crate) struct Run {
     /// Time until the printed ticket expires. At least --ttl [default: --ttl]
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with = "command", help_heading = help::TICKETS)]
     pub(crate) ticket_ttl: Option<Duration>,
-    /// How long the nodes remember that a ticket's job has completed [default: 1h]
+    /// How long the nodes remember that a ticket's job has completed
     #[arg(long, value_name = "TIME", env = "QUORLOCK_TICKET_RETENTION", value_parser = duration::parse, help_heading = help::TICKETS)]
     pub(crate) ticket_retention: Option<Duration>,
     /// Maximum number of renewals [default: unlimited]

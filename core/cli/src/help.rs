@@ -7,6 +7,10 @@ use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
+use humantime::format_duration;
+use quorlock::option_schema::{Constant, DEFAULT_NODE_TIMEOUT_MAX};
+
+use crate::nodes::client_default;
 
 /// The maximum length of a line.
 const WIDTH: usize = 100;
@@ -154,10 +158,22 @@ fn format_argument(argument: Arg) -> Arg {
     argument.hide_env(true).hide_default_value(has_default)
 }
 
-/// Returns the default to show for `argument`, if it has a default that is not empty.
+/// Returns the default to show for `argument`: the command's own, or else that of the client option with the same name.
 fn default_of(argument: &Arg) -> Option<String> {
-    let default = argument.get_default_values().first()?.to_string_lossy();
-    (!default.is_empty()).then(|| default.into_owned())
+    if let Some(default) = argument.get_default_values().first() {
+        return (!default.is_empty()).then(|| default.to_string_lossy().into_owned());
+    }
+    if argument.get_id() == "node_timeout" {
+        let maximum = format_duration(DEFAULT_NODE_TIMEOUT_MAX);
+        return Some(format!("half of the TTL, at most {maximum}"));
+    }
+    match client_default(argument.get_id().as_str())? {
+        Constant::Duration(duration) => Some(format_duration(duration).to_string()),
+        Constant::Count(count) | Constant::Bytes(count) => Some(count.to_string()),
+        Constant::Flag(flag) => Some(if flag { "yes" } else { "no" }.to_owned()),
+        Constant::Text("") | Constant::Ttl => None,
+        Constant::Text(text) => Some(text.to_owned()),
+    }
 }
 
 /// Breaks ASCII `text` at spaces into lines of at most `width` characters.
@@ -191,6 +207,29 @@ mod tests {
             for line in command.render_help().to_string().lines() {
                 assert!(line.chars().count() <= 100, "{line}");
             }
+        }
+    }
+
+    #[test]
+    fn defaults_come_from_the_engine_unless_the_command_has_its_own() {
+        let mut root = format(Arguments::command());
+        root.build();
+        let run = root.find_subcommand_mut("run").expect("a subcommand");
+        let help = run.render_help().to_string();
+        for line in [
+            "[default: 10s] [env: QUORLOCK_TTL]",
+            "[default: auto] [env: QUORLOCK_FENCING]",
+            "[default: yes] [env: QUORLOCK_TLS_VERIFY]",
+            "[default: half of the TTL, at most 5s] [env: QUORLOCK_NODE_TIMEOUT]",
+            "[default: 24h] [env: QUORLOCK_HOLD_MAX]",
+            "[default: unlimited] [env: QUORLOCK_RENEWALS_MAX]",
+            "[env: QUORLOCK_KEY_PREFIX]",
+            "[env: QUORLOCK_OWNER]",
+        ] {
+            assert!(
+                help.lines().any(|shown| shown.trim() == line),
+                "{line}: {help}"
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use quorlock::option_schema::{CLIENT_OPTIONS, Constant, OptionSpec};
 use quorlock::{Client, ClientBuilder, RestartGuard, split_nodes};
 
 use crate::certificates::Certificates;
@@ -32,21 +33,20 @@ pub(crate) struct Nodes {
     /// Prefix of every key. Clients share locks only if they use the same prefix
     #[arg(long, value_name = "PREFIX", env = "QUORLOCK_KEY_PREFIX", default_value = "", help_heading = help::NODES)]
     key_prefix: String,
-    /// Maximum time to wait for a node's reply [default: half of the TTL, at most 5s]
+    /// Maximum time to wait for a node's reply
     #[arg(long, value_name = "TIME", env = "QUORLOCK_NODE_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     node_timeout: Option<Duration>,
-    /// Time limit for each phase of connecting, such as the TLS handshake [default: 1s]
+    /// Time limit for each phase of connecting, such as the TLS handshake
     #[arg(long, value_name = "TIME", env = "QUORLOCK_CONNECT_TIMEOUT", value_parser = duration::parse, help_heading = help::NODES)]
     connect_timeout: Option<Duration>,
     /// Exclude a node that restarted without its data from voting until its lost locks have expired: auto (with three
-    /// or more nodes), on or off [default: auto]
+    /// or more nodes), on or off
     #[arg(long, value_name = "MODE", env = "QUORLOCK_RESTART_GUARD", value_parser = input::choice::<RestartGuard>, help_heading = help::NODES)]
     restart_guard: Option<RestartGuard>,
     /// If all nodes are reachable and none has Quorlock data, use them immediately. With `no`, wait one TTL first
-    /// [default: yes]
     #[arg(long, value_name = "YES|NO", env = "QUORLOCK_ASSUME_FRESH", value_parser = input::yes_or_no, help_heading = help::NODES)]
     assume_fresh: Option<bool>,
-    /// Verify server certificates. With `no`, anyone on the network path can read and change the traffic [default: yes]
+    /// Verify server certificates. With `no`, anyone on the network path can read and change the traffic
     #[arg(long, value_name = "YES|NO", env = "QUORLOCK_TLS_VERIFY", value_parser = input::yes_or_no, help_heading = help::TLS)]
     tls_verify: Option<bool>,
     #[command(flatten)]
@@ -142,6 +142,19 @@ impl Nodes {
             }
         }
         Ok(configure(builder).connect(urls)?)
+    }
+}
+
+/// Returns the default of the client option `name` from the `quorlock` crate's option table, if it is a constant.
+pub(crate) fn client_default(name: &str) -> Option<Constant> {
+    OptionSpec::find(CLIENT_OPTIONS, name)?.default
+}
+
+/// Returns the default of the client option `name`. Panics unless that default is a duration.
+pub(crate) fn default_duration(name: &str) -> Duration {
+    match client_default(name) {
+        Some(Constant::Duration(duration)) => duration,
+        other => unreachable!("the default of {name} is not a duration: {other:?}"),
     }
 }
 

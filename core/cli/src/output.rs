@@ -13,7 +13,7 @@ pub(crate) fn write(text: &str) -> Result<(), Failure> {
     try_write(text).map_err(Failure::system)
 }
 
-/// Like [`write`], but returns the I/O error, so that the caller can treat a closed pipe as a failure.
+/// Like [`write()`], but returns the I/O error, so that the caller can treat a closed pipe as a failure.
 pub(crate) fn try_write(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;

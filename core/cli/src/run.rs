@@ -27,18 +27,13 @@ use crate::failure::{Failure, with_flags};
 use crate::health::merge_warnings;
 use crate::input::unquote;
 use crate::locked_command::{Outcome, release_marks_completion};
+use crate::nodes::default_duration;
 use crate::os::child::exit_code_for;
 use crate::os::signals::{Signals, reraise};
 use crate::os::supervisor::supervise;
 use crate::os::terminal::Terminal;
 use crate::output;
 use crate::summary::contention_reason;
-
-/// The default of `--ttl`.
-const TTL: Duration = Duration::from_secs(10);
-
-/// The default of `--wait`.
-const WAIT: Duration = Duration::from_secs(30);
 
 /// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -223,7 +218,11 @@ fn decode_ticket(arguments: &Run) -> Result<Option<Ticket>, Failure> {
 /// Rejects an `--end-before` of more than half the TTL. A lock that is renewed on time always has more than half of
 /// its TTL left, so only a larger value could terminate a command whose lock is healthy.
 fn check_end_before(arguments: &Run) -> Result<(), Failure> {
-    let maximum = arguments.lock.ttl.unwrap_or(TTL) / 2;
+    let maximum = arguments
+        .lock
+        .ttl
+        .unwrap_or_else(|| default_duration("ttl"))
+        / 2;
     if arguments.end_before <= maximum {
         return Ok(());
     }
@@ -231,6 +230,14 @@ fn check_end_before(arguments: &Run) -> Result<(), Failure> {
     let message =
         format!("--end-before: must be at most half of --ttl ({maximum}), but is {value}");
     Err(Failure::new(exit::USAGE, message))
+}
+
+/// Returns `--wait` or its default.
+fn wait_limit(arguments: &Run) -> Duration {
+    arguments
+        .lock
+        .wait
+        .unwrap_or_else(|| default_duration("wait"))
 }
 
 /// Creates the client. Its label defaults to the file name of the command.
@@ -249,7 +256,7 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
     arguments.nodes.connect(|builder| {
         let builder = builder
             .label(label)
-            .wait(arguments.lock.wait.unwrap_or(WAIT))
+            .wait(wait_limit(arguments))
             .renewals_max(arguments.renewals_max.unwrap_or(u32::MAX))
             .fencing(arguments.lock.fencing.unwrap_or_default())
             .on_event(move |event| {
@@ -307,7 +314,7 @@ async fn acquire(
             let reason = client.inspect_all(key).await;
             let reason =
                 reason.map_or_else(|_| "it is in use".to_owned(), |all| contention_reason(&all));
-            let message = match arguments.lock.wait.unwrap_or(WAIT) {
+            let message = match wait_limit(arguments) {
                 Duration::ZERO => format!("could not acquire lock {key:?}; {reason}"),
                 waited => {
                     let waited = humantime::format_duration(waited);
