@@ -95,11 +95,11 @@ const WRONG: &[(&[&str], &str)] = &[
     ),
     (
         &["run", "k", "--detach", "--ticket-ttl", "5ms"],
-        "--ticket-ttl: must be",
+        "--ticket-ttl (5ms) must be at least 10ms",
     ),
     (
         &["ticket", "k", "--ticket-ttl", "5ms"],
-        "--ticket-ttl: must be",
+        "--ticket-ttl (5ms) must be at least 10ms",
     ),
     (&["ticket", "k", "--", "true"], "true"),
     (
