@@ -12,8 +12,8 @@ use quorlock::option_schema::{OptionSpec, OptionValue};
 use quorlock::testing::config::Settings;
 use quorlock::testing::types::{BootTime, Keys, Ttl, deadline, quorum};
 use quorlock::{
-    AcquireOptions, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode, NodeStatus,
-    Released, RestartGuard, Ticket, Warning,
+    AcquireOptions, ClientBuilder, Error, ErrorKind, EventKind, FaultClass, Fencing, Loss, Mode,
+    NodeStatus, Released, RestartGuard, Ticket, Warning,
 };
 use serde_json::{Map, Value, json};
 
