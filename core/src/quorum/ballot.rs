@@ -209,9 +209,11 @@ impl<'a> Ballot<'a> {
         if settings.fencing == Fencing::Off {
             return Ok(None);
         }
-        let granted = (0..self.counters.len()).filter(|&node| self.tally.vote(node) == Vote::For);
-        let granted = granted.map(|node| self.counters[node]);
-        match agree(granted, self.nodes.quorum()) {
+        let mut agreement = self.agreement();
+        if agreement == Agreement::Impossible && self.may_fence_with(&[Vote::Pending]) {
+            agreement = Box::pin(self.await_fencing_majority()).await;
+        }
+        match agreement {
             Agreement::Token(token) => Ok(Some(token)),
             Agreement::WriteBack if self.nodes.env.bugs.has(InjectedBug::FenceWithoutWriteBack) => {
                 Ok(self.highest_counter().or(self.proposed))
@@ -225,12 +227,62 @@ impl<'a> Ballot<'a> {
                 Ok(Some(token))
             }
             Agreement::Impossible if settings.fencing == Fencing::Required => {
+                // The configuration is at fault only if a later attempt cannot succeed either.
+                if self.may_fence_with(&[Vote::Against]) {
+                    return Err(FailReason::Vote(VoteFailure::Contended));
+                }
+                if self.may_fence_with(&[Vote::Against, Vote::Faulted, Vote::Pending]) {
+                    return Err(FailReason::Vote(VoteFailure::Unavailable));
+                }
                 let message = "is required, but too few nodes allow fencing tokens. Allow scripts, ZADD and ZSCORE \
                     for the Redis user";
                 Err(FailReason::Misconfigured(Error::config("fencing", message)))
             }
             Agreement::Impossible => Ok(None),
         }
+    }
+
+    /// Compares the fencing counters of the nodes that have granted so far.
+    fn agreement(&self) -> Agreement {
+        let granted = (0..self.counters.len()).filter(|&node| self.tally.vote(node) == Vote::For);
+        agree(granted.map(|node| self.counters[node]), self.nodes.quorum())
+    }
+
+    /// Returns true if a majority could support fencing once the nodes with one of `votes` have granted too. Does not
+    /// count nodes that are known to deny the fencing commands.
+    fn may_fence_with(&self, votes: &[Vote]) -> bool {
+        let may_fence = |&node: &usize| match self.tally.vote(node) {
+            Vote::For => self.counters[node] != FenceStatus::Unused,
+            vote => {
+                let capabilities = || self.nodes.all[node].capabilities();
+                votes.contains(&vote) && capabilities().is_none_or(|known| known.fencing)
+            }
+        };
+        (0..self.counters.len()).filter(may_fence).count() >= self.nodes.quorum()
+    }
+
+    /// Waits for further grants, because the first majority includes a node that denies the fencing commands. Stops as
+    /// soon as the pending nodes cannot change the result, or when the round's grace period ends.
+    async fn await_fencing_majority(&mut self) -> Agreement {
+        while let Some(reply) = self.round.next().await {
+            let node = reply.node;
+            match reply.result {
+                // Another entry of the node list is the same server, whose counter must not count twice.
+                Ok(Reply::Granted(grant))
+                    if grant.already_owned && self.round.request_count(node) == 1 =>
+                {
+                    self.tally.set(node, Vote::Permanent);
+                }
+                Ok(Reply::Granted(grant)) => self.record_grant(node, grant.fence),
+                Ok(Reply::Refused(_)) => self.tally.set(node, Vote::Against),
+                Err(fault) if fault.class.is_permanent() => self.tally.set(node, Vote::Permanent),
+                _ => self.tally.set(node, Vote::Faulted),
+            }
+            if self.agreement() != Agreement::Impossible || !self.may_fence_with(&[Vote::Pending]) {
+                break;
+            }
+        }
+        self.agreement()
     }
 
     /// Returns the highest counter value that a node reached for this attempt.

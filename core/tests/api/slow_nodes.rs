@@ -1,18 +1,20 @@
-//! Waiters and adopters on embedded nodes that delay or lose single requests. Time is virtual.
+//! Calls on embedded nodes that delay or lose single requests, or have restrictions. Time is virtual.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorlock::testing::Parts;
 use quorlock::testing::config::Settings;
 use quorlock::testing::node::{
-    ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission,
+    ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission, VoteStatus,
 };
-use quorlock::testing::protocol::{Capabilities, Command};
+use quorlock::testing::protocol::{Capabilities, Command, FenceStatus, Marker, MarkerState, Reply};
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{BootTime, Clock, InjectedBugs, Keys};
 use quorlock::{
-    AcquireOptions, Client, ErrorKind, Fault, FaultClass, NodeStatus, Released, TicketState,
+    AcquireOptions, Client, ErrorKind, Fault, FaultClass, Fencing, NodeStatus, Released,
+    TicketState,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -59,6 +61,8 @@ struct FaultyNode {
     node: MemoryNode,
     index: usize,
     network: Arc<Network>,
+    denies_fencing: bool,
+    is_guarded: bool,
 }
 
 impl Node for FaultyNode {
@@ -71,6 +75,16 @@ impl Node for FaultyNode {
         let mailbox = Mailbox::new();
         let intercepted = Responder::new(0, Arc::clone(&mailbox) as _);
         match delivery {
+            Delivery::Normal if self.denies_fencing => {
+                let answer = std::mem::replace(&mut submission.responder, intercepted);
+                self.node.submit(submission);
+                let response = mailbox.next().now_or_never();
+                let mut result = response.expect("the node is synchronous").result;
+                if let Ok(Reply::Granted(grant)) = &mut result {
+                    grant.fence = FenceStatus::Unused;
+                }
+                answer.respond(result);
+            }
             Delivery::Normal => self.node.submit(submission),
             Delivery::LateReply(delay) => {
                 let answer = std::mem::replace(&mut submission.responder, intercepted);
@@ -97,7 +111,26 @@ impl Node for FaultyNode {
     }
 
     fn capabilities(&self) -> Option<Capabilities> {
-        self.node.capabilities()
+        self.node.capabilities().map(|capabilities| Capabilities {
+            fencing: !self.denies_fencing,
+            ..capabilities
+        })
+    }
+
+    fn vote_status(&self) -> Option<VoteStatus> {
+        if !self.is_guarded {
+            return self.node.vote_status();
+        }
+        Some(VoteStatus::Marked(Arc::new(Marker {
+            state: MarkerState::NotVoting,
+            id: "restarted".to_owned(),
+            left_ms: 30_000,
+            ttl_max_ms: 30_000,
+            recorded_ttl_ms: 30_000,
+            opened_with: Vec::new(),
+            run: None,
+            runs_alternate: false,
+        })))
     }
 
     fn close(&self) {
@@ -108,13 +141,22 @@ impl Node for FaultyNode {
 struct Servers {
     clock: Arc<VirtualClock>,
     all: [Arc<MemoryServer>; 3],
+    /// The nodes whose grants carry no fencing counter for clients created from now on.
+    denying_fencing: &'static [usize],
+    /// The nodes that the restart guard holds back for clients created from now on.
+    guarded: &'static [usize],
 }
 
 impl Servers {
     fn start() -> Servers {
         let clock = Arc::new(VirtualClock(Instant::now()));
         let all = NODES.map(|_| MemoryServer::new(clock.clone()));
-        Servers { clock, all }
+        Servers {
+            clock,
+            all,
+            denying_fencing: &[],
+            guarded: &[],
+        }
     }
 
     fn healthy_client(&self) -> Client {
@@ -135,6 +177,7 @@ impl Servers {
         network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,
     ) -> Client {
         let (servers, network) = (self.all.clone(), Arc::new(network));
+        let (denying_fencing, guarded) = (self.denying_fencing, self.guarded);
         Client::from_parts(Parts {
             settings,
             nodes: Box::new(move |id, wake| {
@@ -143,6 +186,8 @@ impl Servers {
                         node: server.connect(NODES[index].to_owned(), id.clone(), wake.clone()),
                         index,
                         network: network.clone(),
+                        denies_fencing: denying_fencing.contains(&index),
+                        is_guarded: guarded.contains(&index),
                     })
                 };
                 servers.iter().enumerate().map(connect).collect()
@@ -312,5 +357,77 @@ async fn an_error_after_waiting_has_an_outcome_from_every_node() {
         assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
         let mut statuses = error.outcomes().iter().map(|outcome| &outcome.status);
         assert!(statuses.all(|one| *one != NodeStatus::NotAsked), "{error}");
+    }
+}
+
+/// Returns a client whose requests to the last node are delivered as `last` returns.
+fn fencing_client(servers: &Servers, fencing: Fencing, last: fn() -> Delivery) -> Client {
+    let settings = Settings {
+        fencing,
+        ..Settings::default()
+    };
+    servers.client_with(settings, move |node, _| match node {
+        2 => last(),
+        _ => Delivery::Normal,
+    })
+}
+
+fn slightly_late() -> Delivery {
+    Delivery::LateReply(Duration::from_millis(20))
+}
+
+#[tokio::test(start_paused = true)]
+async fn fencing_token_is_issued_if_one_fast_node_denies_fencing() {
+    for fencing in [Fencing::Auto, Fencing::Required] {
+        let servers = Servers {
+            denying_fencing: &[0],
+            ..Servers::start()
+        };
+        let client = fencing_client(&servers, fencing, slightly_late);
+        let first = client.mutex("a").acquire(()).await.expect("free");
+        assert!(first.fencing_token().is_some(), "{fencing:?}");
+        let ticket = first.detach().await.expect("held");
+        let adopted = client.adopt(&ticket).await.expect("live");
+        assert!(
+            adopted.fencing_token() > first.fencing_token(),
+            "{fencing:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fencing_waits_for_no_node_that_cannot_change_the_result() {
+    let cases: [(&[usize], bool); 3] = [(&[], true), (&[0, 1], false), (&[0, 2], false)];
+    for (denying_fencing, has_token) in cases {
+        let servers = Servers {
+            denying_fencing,
+            ..Servers::start()
+        };
+        let client = fencing_client(&servers, Fencing::Auto, slightly_late);
+        let start = Instant::now();
+        let guard = client.mutex("a").acquire(()).await.expect("free");
+        assert_eq!(start.elapsed(), Duration::ZERO, "{denying_fencing:?}");
+        assert_eq!(guard.fencing_token().is_some(), has_token);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn required_fencing_is_a_config_error_only_if_a_majority_denies_it() {
+    let cases: [(&[usize], _); 2] = [
+        (&[0], ErrorKind::QuorumUnavailable),
+        (&[0, 1], ErrorKind::Config),
+    ];
+    for (denying_fencing, kind) in cases {
+        let servers = Servers {
+            denying_fencing,
+            ..Servers::start()
+        };
+        let client = fencing_client(&servers, Fencing::Required, || Delivery::Stalled);
+        let error = client
+            .mutex("a")
+            .try_acquire(())
+            .await
+            .expect_err("no token");
+        assert_eq!(error.kind(), kind, "{error}");
     }
 }
