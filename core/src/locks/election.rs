@@ -15,7 +15,7 @@ use crate::acquire::{LockRequest, acquire};
 use crate::client::Client;
 use crate::config::{AcquireOptions, LeaseOptions};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, NodeOutcome, NodeStatus, Result};
+use crate::error::{Error, ErrorKind, Fault, FaultClass, NodeOutcome, NodeStatus, Result};
 use crate::guard::Guard;
 use crate::quorum::{Released, no_quorum_message};
 use crate::report::NodeView;
@@ -161,7 +161,7 @@ impl Election {
     /// The leader may have changed by the time this returns.
     ///
     /// # Errors
-    /// `QuorumUnavailable` if too few nodes responded, `Closed` or `Forked`.
+    /// `QuorumUnavailable` if too few nodes responded or may vote, `Closed` or `Forked`.
     pub async fn leader(&self) -> Result<Option<String>> {
         self.start_leader().await
     }
@@ -174,12 +174,18 @@ impl Election {
         let inspecting = self.client.start_inspect(self.name());
         self.candidate.engine.calls.run(async move {
             let inspection = inspecting.await?;
-            let answered = inspection.nodes.iter().filter(|node| node.fault.is_none());
-            if answered.count() < inspection.quorum {
+            // A node that the restart guard holds back may have lost the leader's key, so it proves nothing.
+            let is_voter = |node: &&NodeView| node.fault.is_none() && node.not_voting().is_none();
+            if inspection.nodes.iter().filter(is_voter).count() < inspection.quorum {
                 let outcome = |view: &NodeView| {
+                    let guarded = || {
+                        let reason = "the node may have lost data and does not vote yet";
+                        view.not_voting()
+                            .map(|_| Fault::refused(FaultClass::Guarded, reason))
+                    };
                     Some(NodeOutcome {
                         node: view.node.clone(),
-                        status: NodeStatus::Faulted(view.fault.clone()?),
+                        status: NodeStatus::Faulted(view.fault.clone().or_else(guarded)?),
                         elapsed: Duration::ZERO,
                     })
                 };

@@ -431,3 +431,22 @@ async fn required_fencing_is_a_config_error_only_if_a_majority_denies_it() {
         assert_eq!(error.kind(), kind, "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn leader_is_unknown_while_a_majority_is_guarded() {
+    let mut servers = Servers::start();
+    let leader = servers.healthy_client().elect("a", ()).expect("valid");
+    leader.wait_until_leader().await.expect("free");
+    servers.guarded = &[0];
+    let follower = servers.healthy_client().elect("a", ()).expect("valid");
+    assert!(follower.leader().await.expect("two nodes vote").is_some());
+    servers.guarded = &[0, 1];
+    let follower = servers.healthy_client().elect("a", ()).expect("valid");
+    let error = follower.leader().await.expect_err("one node votes");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
+    assert!(
+        error.message().contains("2 of 3 nodes are held back"),
+        "{error}"
+    );
+    assert!(leader.is_leader());
+}
