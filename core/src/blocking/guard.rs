@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::blocking::wait;
 use crate::config::AcquireOptions;
 use crate::error::Result;
 use crate::quorum::{Loss, Released};
+use crate::runtime::start_and_wait;
 use crate::types::{FencingToken, Mode, Ticket};
 
 /// A held lock. Blocking version of [`crate::Guard`]. Dropping it releases the lock in the background.
@@ -83,7 +83,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::release`], and `InvalidArgument` inside an async task.
     pub fn release(&self) -> Result<Released> {
-        wait(|| self.inner.start_release())
+        start_and_wait(|| self.inner.start_release())
     }
 
     /// Returns another guard for the same lock. The lock is released with its last guard.
@@ -99,7 +99,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::complete`], and `InvalidArgument` inside an async task.
     pub fn complete(&self) -> Result<()> {
-        wait(|| self.inner.start_complete())
+        start_and_wait(|| self.inner.start_complete())
     }
 
     /// Completes a run-once job, and keeps its record for `retention` from now.
@@ -107,7 +107,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::complete_for`], and `InvalidArgument` inside an async task.
     pub fn complete_for(&self, retention: Duration) -> Result<()> {
-        wait(|| self.inner.start_complete_for(retention))
+        start_and_wait(|| self.inner.start_complete_for(retention))
     }
 
     /// Releases the lock without marking its job as done. See [`crate::Guard::abandon`].
@@ -124,7 +124,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::extend`], and `InvalidArgument` inside an async task.
     pub fn extend(&self) -> Result<()> {
-        wait(|| self.inner.start_extend())
+        start_and_wait(|| self.inner.start_extend())
     }
 
     /// Renews the lock now and changes its TTL to `ttl`.
@@ -132,7 +132,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::extend_for`], and `InvalidArgument` inside an async task.
     pub fn extend_for(&self, ttl: Duration) -> Result<()> {
-        wait(|| self.inner.start_extend_for(ttl))
+        start_and_wait(|| self.inner.start_extend_for(ttl))
     }
 
     /// Returns the current mode of a read/write lock, or `None` for other lock types.
@@ -145,7 +145,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::upgrade`], and `InvalidArgument` inside an async task.
     pub fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
-        wait(|| self.inner.start_upgrade(options.into()))
+        start_and_wait(|| self.inner.start_upgrade(options.into()))
     }
 
     /// Downgrades a read/write lock to read mode.
@@ -153,7 +153,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::downgrade`], and `InvalidArgument` inside an async task.
     pub fn downgrade(&self) -> Result<()> {
-        wait(|| self.inner.start_downgrade())
+        start_and_wait(|| self.inner.start_downgrade())
     }
 
     /// Turns the lock into a ticket that another process can adopt.
@@ -161,7 +161,7 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::detach`], and `InvalidArgument` inside an async task.
     pub fn detach(&self) -> Result<Ticket> {
-        wait(|| self.inner.start_detach(None))
+        start_and_wait(|| self.inner.start_detach(None))
     }
 
     /// Turns the lock into a ticket that is valid for `ttl`, or for the lock's own TTL if that is longer.
@@ -169,6 +169,6 @@ impl Guard {
     /// # Errors
     /// Same as [`crate::Guard::detach_for`], and `InvalidArgument` inside an async task.
     pub fn detach_for(&self, ttl: Duration) -> Result<Ticket> {
-        wait(|| self.inner.start_detach(Some(ttl)))
+        start_and_wait(|| self.inner.start_detach(Some(ttl)))
     }
 }

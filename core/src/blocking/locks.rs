@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use crate::blocking::{Guard, wait};
+use crate::blocking::Guard;
 use crate::config::AcquireOptions;
 use crate::error::{Error, Result};
 use crate::locks::kind;
 use crate::quorum::Released;
 use crate::report::Inspection;
+use crate::runtime::start_and_wait;
 use crate::types::{FencingToken, Mode};
 
 /// A named lock. Blocking version of [`crate::Lock`].
@@ -47,7 +48,7 @@ impl<K> Lock<K> {
     /// # Errors
     /// Same as [`crate::Lock::acquire`], and `InvalidArgument` inside an async task.
     pub fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
-        wait(|| self.inner.start_acquire(options.into())).map(Guard::new)
+        start_and_wait(|| self.inner.start_acquire(options.into())).map(Guard::new)
     }
 
     /// Acquires the lock without waiting. Returns `None` if the lock is held or other callers are waiting for it.
@@ -55,7 +56,7 @@ impl<K> Lock<K> {
     /// # Errors
     /// Same as [`crate::Lock::try_acquire`], and `InvalidArgument` inside an async task.
     pub fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
-        let tried = wait(|| self.inner.start_try_acquire(options.into()))?;
+        let tried = start_and_wait(|| self.inner.start_try_acquire(options.into()))?;
         Ok(tried.map(Guard::new))
     }
 
@@ -95,7 +96,7 @@ impl Semaphore {
     /// # Errors
     /// Same as [`crate::Semaphore::inspect`], and `InvalidArgument` inside an async task.
     pub fn inspect(&self) -> Result<Inspection> {
-        wait(|| self.inner.start_inspect())
+        start_and_wait(|| self.inner.start_inspect())
     }
 }
 
@@ -168,7 +169,7 @@ impl Once {
     /// # Errors
     /// Same as [`crate::Once::begin`], and `InvalidArgument` inside an async task.
     pub fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
-        let begun = wait(|| self.inner.start_begin(options.into()))?;
+        let begun = start_and_wait(|| self.inner.start_begin(options.into()))?;
         Ok(begun.map(Guard::new))
     }
 
@@ -196,7 +197,7 @@ impl Once {
     /// # Errors
     /// Same as [`crate::Once::is_done`], and `InvalidArgument` inside an async task.
     pub fn is_done(&self) -> Result<bool> {
-        wait(|| self.inner.start_is_done())
+        start_and_wait(|| self.inner.start_is_done())
     }
 }
 
@@ -227,7 +228,7 @@ impl Election {
     /// # Errors
     /// Same as [`crate::Election::wait_until_leader`], and `InvalidArgument` inside an async task.
     pub fn wait_until_leader(&self) -> Result<Guard> {
-        wait(|| self.inner.start_wait_until_leader(None)).map(Guard::new)
+        start_and_wait(|| self.inner.start_wait_until_leader(None)).map(Guard::new)
     }
 
     /// Blocks for at most `limit` until this candidate is the leader, and returns a guard for the term.
@@ -235,7 +236,7 @@ impl Election {
     /// # Errors
     /// Same as [`crate::Election::wait_until_leader_within`], and `InvalidArgument` inside an async task.
     pub fn wait_until_leader_within(&self, limit: Duration) -> Result<Guard> {
-        wait(|| self.inner.start_wait_until_leader(Some(limit))).map(Guard::new)
+        start_and_wait(|| self.inner.start_wait_until_leader(Some(limit))).map(Guard::new)
     }
 
     /// Deprecated alias of [`Election::wait_until_leader`].
@@ -259,7 +260,7 @@ impl Election {
     /// # Errors
     /// Same as [`crate::Election::leader`], and `InvalidArgument` inside an async task.
     pub fn leader(&self) -> Result<Option<String>> {
-        wait(|| self.inner.start_leader())
+        start_and_wait(|| self.inner.start_leader())
     }
 
     /// Returns the error of the last attempt to become leader. See [`crate::Election::trouble`].
@@ -272,6 +273,6 @@ impl Election {
     /// # Errors
     /// Same as [`crate::Election::resign`], and `InvalidArgument` inside an async task.
     pub fn resign(&self) -> Result<Released> {
-        wait(|| self.inner.start_resign())
+        start_and_wait(|| self.inner.start_resign())
     }
 }

@@ -16,7 +16,7 @@ use crate::client::ClientBuilder;
 use crate::config::AcquireOptions;
 use crate::error::Result;
 use crate::report::{FullInspection, Health, Inspection, Stats};
-use crate::runtime::{Pending, check_may_block};
+use crate::runtime::start_and_wait;
 use crate::types::Ticket;
 
 pub use guard::Guard;
@@ -113,7 +113,7 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::adopt_with`], and `InvalidArgument` inside an async task.
     pub fn adopt_with(&self, ticket: &Ticket, options: impl Into<AcquireOptions>) -> Result<Guard> {
-        wait(|| self.inner.start_adopt(ticket, &options.into())).map(Guard::new)
+        start_and_wait(|| self.inner.start_adopt(ticket, &options.into())).map(Guard::new)
     }
 
     /// Returns who holds the lock `name`, as reported by each node.
@@ -121,7 +121,7 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::inspect`], and `InvalidArgument` inside an async task.
     pub fn inspect(&self, name: &str) -> Result<Inspection> {
-        wait(|| self.inner.start_inspect(name))
+        start_and_wait(|| self.inner.start_inspect(name))
     }
 
     /// Inspects the mutex, read/write lock, semaphore and run-once job with this name.
@@ -129,7 +129,7 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::inspect_all`], and `InvalidArgument` inside an async task.
     pub fn inspect_all(&self, name: &str) -> Result<FullInspection> {
-        wait(|| self.inner.start_inspect_all(name))
+        start_and_wait(|| self.inner.start_inspect_all(name))
     }
 
     /// Checks whether the nodes are suitable for locks, and returns a report.
@@ -137,7 +137,7 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::health`], and `InvalidArgument` inside an async task.
     pub fn health(&self) -> Result<Health> {
-        wait(|| self.inner.start_health())
+        start_and_wait(|| self.inner.start_health())
     }
 
     /// Lets `node` vote although the restart guard is blocking it. Read the warning at [`crate::Client::admit`] first.
@@ -145,7 +145,7 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::admit`], and `InvalidArgument` inside an async task.
     pub fn admit(&self, node: &str) -> Result<()> {
-        wait(|| self.inner.start_admit(node))
+        start_and_wait(|| self.inner.start_admit(node))
     }
 
     /// Adds or removes one node while the client is in use. Follow the procedure at [`crate::Client::change_nodes`].
@@ -157,7 +157,7 @@ impl Client {
         nodes: impl IntoIterator<Item = S>,
         wait: impl Into<Option<Duration>>,
     ) -> Result<()> {
-        self::wait(|| self.inner.start_change_nodes(nodes, wait))
+        self::start_and_wait(|| self.inner.start_change_nodes(nodes, wait))
     }
 
     /// Returns this client's counters and timings for the current process.
@@ -173,14 +173,8 @@ impl Client {
     /// # Errors
     /// Same as [`crate::Client::close`], and `InvalidArgument` inside an async task.
     pub fn close(&self, limit: Duration) -> Result<bool> {
-        wait(|| self.inner.start_close(limit))
+        start_and_wait(|| self.inner.start_close(limit))
     }
-}
-
-/// Starts a call and blocks until it completes. On a thread that must not block, fails without starting the call.
-fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T> {
-    check_may_block()?;
-    begin().wait()
 }
 
 impl From<crate::client::Client> for Client {

@@ -17,12 +17,12 @@ pub(crate) use caller_poll::return_to_engine;
 pub(crate) use calls::{CallStyle, Calls, check_open};
 pub(crate) use fd_guard::{check_descriptors, notify_on_runtime_lost};
 pub use fd_guard::{enable_fd_guard, lose_engine};
-pub(crate) use pending::forked_error;
 pub use pending::{Canceller, Pending};
+pub(crate) use pending::{forked_error, start_and_wait};
 pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
 pub(crate) use system::{Executor, SystemClock, SystemEntropy};
-pub(crate) use thread::{OnRuntimeLost, check_may_block};
+pub(crate) use thread::OnRuntimeLost;
 pub use watchdog::Pulse;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

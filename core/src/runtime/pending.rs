@@ -393,6 +393,12 @@ fn already_consumed_error() -> Error {
     )
 }
 
+/// Starts a call and blocks until it completes. On a thread that must not block, fails without starting the call.
+pub(crate) fn start_and_wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T> {
+    check_may_block()?;
+    begin().wait()
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
