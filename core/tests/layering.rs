@@ -1,23 +1,46 @@
-//! The house keeps its shape: rooms import only rooms to their left, and a few things have one
-//! place each.
+//! Checks the structure of `core/src`: the order of its modules, the absence of import cycles, and that certain system
+//! APIs are used only in designated files.
+//!
+//! The checks read the source as text and follow re-exports to the file that defines an item. They see imports and
+//! paths, but not method calls. Unit tests are exempt.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The rooms from left to right; each may use those before it. `client` is what of the client is in no room of its own.
-const ROOMS: [&str; 16] = [
+/// The top-level modules, lowest first. Each may import only from modules before it.
+const LAYERS: [&str; 16] = [
     "platform", "error", "types", "config", "protocol", "node", "quorum", "runtime", "report",
     "lease", "engine", "acquire", "guard", "client", "locks", "blocking",
 ];
 
-/// What may be named in one place only: the word, and the path it may stand in.
-const ONE_PLACE: [(&str, &str); 10] = [
+/// The only imports that may close a cycle, as the importing and the imported module.
+const CYCLE_EXCEPTIONS: &[(&str, &str)] = &[
+    // `Lease` contains the state of its parts, and their files add methods to it.
+    ("lease", "lease::context"),
+    ("lease", "lease::extend"),
+    ("lease", "lease::local_handover"),
+    ("lease", "lease::local_queue"),
+    ("lease", "lease::migration"),
+    ("lease", "lease::release"),
+    // A lease has an entry in the local queue, and the queue passes the lease to the next caller.
+    ("lease::local_queue", "lease::local_handover"),
+    // `Client` creates its builder, and the builder creates a `Client`.
+    ("client", "client::builder"),
+    // `Error` contains the numbers from which its message is formatted.
+    ("error", "error::message"),
+    // The path is in a macro, which expands in `config::options`.
+    ("config::schema", "config::naming"),
+];
+
+/// Restricted APIs, each with a file that may use it. An API has one entry for each such file.
+const RESTRICTED_APIS: [(&str, &str); 10] = [
     ("redis::", "node/redis/connection.rs"),
     ("tokio::spawn", "runtime/thread.rs"),
     ("handle.spawn(", "runtime/thread.rs"),
     ("handle.spawn(", "runtime/system.rs"),
     ("thread::Builder", "runtime/thread.rs"),
-    // What may block has a thread of its own.
+    // Blocking work, such as a DNS lookup, runs on a separate thread.
     ("thread::Builder", "node/blocking_thread.rs"),
     ("clock_gettime", "platform/unix.rs"),
     ("SystemTime", "runtime/system.rs"),
@@ -25,13 +48,14 @@ const ONE_PLACE: [(&str, &str); 10] = [
     ("getrandom::", "runtime/system.rs"),
 ];
 
+/// Returns the path below `core/src` and the text of each source file, without tests.
 fn sources() -> Vec<(String, String)> {
-    fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
-        for entry in fs::read_dir(folder).expect("the sources are there") {
+    fn walk(directory: &Path, found: &mut Vec<PathBuf>) {
+        for entry in fs::read_dir(directory).expect("the source directory exists") {
             let path = entry.expect("readable").path();
             if path.is_dir() {
                 walk(&path, found);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
                 found.push(path);
             }
         }
@@ -46,7 +70,6 @@ fn sources() -> Vec<(String, String)> {
             .display()
             .to_string();
         let text = fs::read_to_string(&path).expect("readable");
-        // Unit tests may look where they like.
         let text = text
             .split("#[cfg(test)]\nmod ")
             .next()
@@ -61,19 +84,19 @@ fn sources() -> Vec<(String, String)> {
         .collect()
 }
 
-/// A file's module, what it imports, and its code without that.
+/// A parsed file: its module path, its imports, and the remaining code without comments.
 struct Source {
     module: String,
     imports: Vec<Import>,
     code: String,
 }
 
-/// `use path as name`.
+/// One imported item, as in `use path as name`.
 struct Import {
     path: String,
     name: String,
-    /// Others may import it from here.
-    is_door: bool,
+    /// True if other files can import the item from this file.
+    is_reexport: bool,
 }
 
 impl Source {
@@ -92,8 +115,8 @@ impl Source {
             if let Some((before, tree)) = import.split_once("use ")
                 && let Some(tree) = tree.strip_suffix(';')
             {
-                let is_door = before.starts_with("pub");
-                expand("", tree, is_door, &mut imports);
+                let is_reexport = before.starts_with("pub");
+                expand("", tree, is_reexport, &mut imports);
                 import.clear();
             }
         }
@@ -107,36 +130,35 @@ impl Source {
         }
     }
 
-    /// Every path that it names, imports that are doors for others apart.
+    /// Returns every path that the file uses. A re-export counts only if the file's own code uses it.
     fn paths(&self) -> Vec<String> {
-        let imports = self.imports.iter().filter(|import| !import.is_door);
+        let imports = self.imports.iter().filter(|import| !import.is_reexport);
         let mut paths: Vec<String> = imports.map(|import| import.path.clone()).collect();
         let is_path = |symbol: char| symbol.is_alphanumeric() || symbol == '_' || symbol == ':';
         let words = self.code.split(|symbol| !is_path(symbol));
         let words = words.map(|word| word.trim_matches(':'));
         paths.extend(words.filter(|word| word.contains("::")).map(str::to_owned));
-        // Whoever goes through a door of its own uses what is behind it.
-        let doors = self.imports.iter().filter(|import| import.is_door);
+        let reexports = self.imports.iter().filter(|import| import.is_reexport);
         let is_used = |import: &&Import| {
             // A method or field of the same name is not the import.
             let code = self.code.replace(&format!(".{}", import.name), ".");
             let mut words = code.split(|symbol| !is_path(symbol));
             words.any(|word| word.split("::").next() == Some(&import.name))
         };
-        paths.extend(doors.filter(is_used).map(|import| import.path.clone()));
+        paths.extend(reexports.filter(is_used).map(|import| import.path.clone()));
         paths
     }
 }
 
-/// The imports of a tree such as `a::{b, c::{d, e as f}}`.
-fn expand(prefix: &str, tree: &str, is_door: bool, found: &mut Vec<Import>) {
+/// Adds the imports of a tree such as `a::{b, c::{d, e as f}}` to `found`.
+fn expand(prefix: &str, tree: &str, is_reexport: bool, found: &mut Vec<Import>) {
     let Some((stem, branches)) = tree.split_once('{') else {
         let (path, alias) = tree.split_once(" as ").unwrap_or((tree, ""));
         let last = path.rsplit("::").next().unwrap_or_default();
         found.push(Import {
             path: format!("{prefix}{path}"),
             name: if alias.is_empty() { last } else { alias }.to_owned(),
-            is_door,
+            is_reexport,
         });
         return;
     };
@@ -146,7 +168,12 @@ fn expand(prefix: &str, tree: &str, is_door: bool, found: &mut Vec<Import>) {
             ',' | '}' if depth == 0 => {
                 let branch = std::mem::take(&mut branch);
                 if !branch.trim().is_empty() {
-                    expand(&format!("{prefix}{stem}"), branch.trim(), is_door, found);
+                    expand(
+                        &format!("{prefix}{stem}"),
+                        branch.trim(),
+                        is_reexport,
+                        found,
+                    );
                 }
                 continue;
             }
@@ -158,15 +185,60 @@ fn expand(prefix: &str, tree: &str, is_door: bool, found: &mut Vec<Import>) {
     }
 }
 
-/// The modules of the crate, and what is behind their doors.
-struct House(Vec<Source>);
+/// All parsed files of the crate.
+struct Modules(Vec<Source>);
 
-impl House {
+impl Modules {
+    fn parse(files: &[(String, String)]) -> Self {
+        Modules(
+            files
+                .iter()
+                .map(|(file, text)| Source::parse(file, text))
+                .collect(),
+        )
+    }
+
+    /// Returns the other modules that `source` imports from, except those that [`CYCLE_EXCEPTIONS`] exempts.
+    fn dependencies(&self, source: &Source) -> BTreeSet<String> {
+        let module = &source.module;
+        let is_exempt = |other: &str| CYCLE_EXCEPTIONS.contains(&(module, other));
+        let paths = source.paths().into_iter();
+        let paths = paths.filter_map(|path| self.absolute(module, &path));
+        let origins = paths.map(|path| self.origin(&path));
+        origins
+            .filter(|other| other != module && !is_exempt(other))
+            .collect()
+    }
+
+    /// Returns the imports that are part of a cycle, as `importer -> imported`.
+    fn cyclic_imports(&self) -> Vec<String> {
+        let graph: BTreeMap<_, _> = self
+            .0
+            .iter()
+            .map(|source| (&source.module, self.dependencies(source)))
+            .collect();
+        let reaches = |from: &String, to: &String| {
+            let (mut seen, mut stack) = (BTreeSet::new(), vec![from]);
+            while let Some(module) = stack.pop() {
+                if seen.insert(module) {
+                    stack.extend(graph.get(module).into_iter().flatten());
+                }
+            }
+            seen.contains(to)
+        };
+        let mut cyclic = Vec::new();
+        for (module, dependencies) in &graph {
+            let in_cycle = dependencies.iter().filter(|other| reaches(other, module));
+            cyclic.extend(in_cycle.map(|other| format!("{module} -> {other}")));
+        }
+        cyclic
+    }
+
     fn has(&self, module: &str) -> bool {
         self.0.iter().any(|source| source.module == module)
     }
 
-    /// `path`, as `module` writes it, from the crate's root; `None` where it leads out of the crate.
+    /// Converts a `path` that appears in `module` to a path from the crate root. Returns `None` for an external path.
     fn absolute(&self, module: &str, path: &str) -> Option<String> {
         let (first, rest) = path.split_once("::").unwrap_or((path, ""));
         match first {
@@ -183,7 +255,7 @@ impl House {
         }
     }
 
-    /// The module where what stands at `path` is made, behind however many doors.
+    /// Returns the module that defines the item at `path`, following all re-exports.
     fn origin(&self, path: &str) -> String {
         let mut module = path;
         while !self.has(module) && !module.is_empty() {
@@ -192,31 +264,31 @@ impl House {
         let name = path[module.len()..].trim_start_matches("::");
         let name = name.split("::").next().unwrap_or_default();
         let source = self.0.iter().find(|source| source.module == module);
-        let mut doors = source.into_iter().flat_map(|source| &source.imports);
-        let door = doors.find(|import| import.is_door && import.name == name);
-        let behind = door.and_then(|door| self.absolute(module, &door.path));
-        behind.map_or_else(|| module.to_owned(), |path| self.origin(&path))
+        let mut reexports = source.into_iter().flat_map(|source| &source.imports);
+        let reexport = reexports.find(|import| import.is_reexport && import.name == name);
+        let target = reexport.and_then(|reexport| self.absolute(module, &reexport.path));
+        target.map_or_else(|| module.to_owned(), |path| self.origin(&path))
     }
 
-    /// What points from a room to one on its right.
-    fn wrong_arrows(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
+    /// Returns the imports that violate [`LAYERS`].
+    fn layer_violations(&self) -> Vec<String> {
+        let mut violations = Vec::new();
         for source in &self.0 {
-            let Some(place) = room(&source.module) else {
+            let Some(rank) = layer(&source.module) else {
                 continue;
             };
             for path in source.paths() {
                 let Some(absolute) = self.absolute(&source.module, &path) else {
                     continue;
                 };
-                if room(&self.origin(&absolute)) > Some(place) {
-                    wrong.push(format!("{}: {path}", source.module));
+                if layer(&self.origin(&absolute)) > Some(rank) {
+                    violations.push(format!("{}: {path}", source.module));
                 }
             }
         }
-        wrong.sort();
-        wrong.dedup();
-        wrong
+        violations.sort();
+        violations.dedup();
+        violations
     }
 }
 
@@ -226,95 +298,140 @@ fn join(module: &str, path: &str) -> String {
     parts.collect::<Vec<_>>().join("::")
 }
 
-/// The place of the innermost room that `module` is in.
-fn room(module: &str) -> Option<usize> {
-    let is_in = |room: &str| module == room || module.starts_with(&format!("{room}::"));
-    let rooms = ROOMS.iter().enumerate().filter(|(_, room)| is_in(room));
-    rooms
-        .max_by_key(|(_, room)| room.len())
-        .map(|(place, _)| place)
+/// Returns the index in [`LAYERS`] of the layer that contains `module`.
+fn layer(module: &str) -> Option<usize> {
+    let is_in = |layer: &str| module == layer || module.starts_with(&format!("{layer}::"));
+    let layers = LAYERS.iter().enumerate().filter(|(_, layer)| is_in(layer));
+    layers
+        .max_by_key(|(_, layer)| layer.len())
+        .map(|(rank, _)| rank)
 }
 
 #[test]
-fn arrows_run_one_way() {
-    let sources = sources();
-    let sources = sources.iter().map(|(file, text)| Source::parse(file, text));
-    let wrong = House(sources.collect()).wrong_arrows();
+fn modules_import_only_from_lower_layers() {
+    let violations = Modules::parse(&sources()).layer_violations();
     assert!(
-        wrong.is_empty(),
-        "rooms that use what is on their right:\n{}",
-        wrong.join("\n")
+        violations.is_empty(),
+        "these modules import from a higher layer:\n{}",
+        violations.join("\n")
     );
 }
 
+/// Parses a sample crate that consists of `files`.
+fn sample(files: &[(&str, &str)]) -> Modules {
+    Modules(
+        files
+            .iter()
+            .map(|(file, text)| Source::parse(file, text))
+            .collect(),
+    )
+}
+
 #[test]
-fn a_wrong_arrow_is_seen_however_it_is_written() {
-    let doors = "pub use waiting::{guard::Guard as Held, taking};\npub use blocking::Mutex;";
-    let wrong_of = |file: &str, text: &str| {
-        let files = [
-            ("client/mod.rs", doors),
-            ("client/lease/mod.rs", "pub struct Lease;"),
-            ("client/waiting/mod.rs", "pub(crate) use guard::Guard;"),
+fn import_from_a_higher_layer_is_detected_in_every_form() {
+    for (file, text, expected) in [
+        (
+            "lease/release.rs",
+            "use super::Lease;\nuse crate::quorum::Held;",
+            0,
+        ),
+        ("lease/release.rs", "use crate::guard::Guard;", 1),
+        ("lease/release.rs", "use crate::Held;", 1),
+        (
+            "lease/release.rs",
+            "use crate::{\n    guard::{Guard as Other},\n};",
+            1,
+        ),
+        ("lease/release.rs", "use super::super::guard::Guard;", 1),
+        (
+            "lease/release.rs",
+            "fn end(held: &super::super::Held) {}",
+            1,
+        ),
+        ("client/builder.rs", "fn lock() -> crate::Mutex {}", 1),
+        ("client/builder.rs", "use crate::Held;", 0),
+        ("error/mod.rs", "use super::Held;", 1),
+    ] {
+        let modules = sample(&[
             (
-                "client/waiting/guard.rs",
-                "use crate::client::lease::Lease;",
+                "lib.rs",
+                "pub use guard::Guard as Held;\npub use locks::Mutex;",
             ),
+            ("lease/mod.rs", "pub struct Lease;"),
+            ("guard.rs", "use crate::lease::Lease;"),
+            ("locks/mod.rs", "pub use lock::Mutex;"),
             (
-                "client/blocking/mod.rs",
-                "use crate::client::{\n    Held,\n    lease::Lease,\n};",
+                "locks/lock.rs",
+                "use crate::{\n    Held,\n    lease::Lease,\n};",
             ),
             (file, text),
-        ];
-        let sources = files.map(|(file, text)| Source::parse(file, text));
-        House(sources.into_iter().collect()).wrong_arrows().len()
-    };
-    let ending = "client/lease/ending.rs";
-    assert_eq!(
-        wrong_of(ending, "use super::Lease;\nuse crate::quorum::Held;"),
-        0
-    );
-    assert_eq!(
-        wrong_of(ending, "use crate::client::waiting::guard::Guard;"),
-        1
-    );
-    assert_eq!(wrong_of(ending, "use crate::client::Held;"), 1);
-    assert_eq!(
-        wrong_of(ending, "use crate::{\n    client::{Held as Other},\n};"),
-        1
-    );
-    assert_eq!(wrong_of(ending, "use super::super::waiting::Guard;"), 1);
-    assert_eq!(wrong_of(ending, "fn end(held: &super::super::Held) {}"), 1);
-    assert_eq!(
-        wrong_of("client/builder.rs", "fn lock() -> super::Mutex {}"),
-        1
-    );
-    assert_eq!(wrong_of("client/builder.rs", "use super::Held;"), 0);
-    assert_eq!(wrong_of("error/mod.rs", "use super::client::Held;"), 1);
+        ]);
+        assert_eq!(modules.layer_violations().len(), expected, "{file}: {text}");
+    }
 }
 
 #[test]
-fn some_things_have_one_place() {
-    let mut wrong = Vec::new();
+fn files_have_no_import_cycles() {
+    assert_eq!(Modules::parse(&sources()).cyclic_imports(), [""; 0]);
+}
+
+#[test]
+fn import_cycle_is_detected_unless_it_is_exempt() {
+    for (file, text, expected) in [
+        ("runtime/thread.rs", "use crate::runtime::locked;", 0),
+        ("runtime/thread.rs", "use super::system::Executor;", 2),
+        (
+            "runtime/thread.rs",
+            "fn run(calls: crate::runtime::Calls) {}",
+            3,
+        ),
+        ("lease/migration.rs", "use crate::lease::Lease;", 0),
+        ("lease/migration.rs", "use crate::lease::renewal::Due;", 2),
+    ] {
+        let modules = sample(&[
+            ("runtime/mod.rs", "pub(crate) use calls::Calls;"),
+            ("runtime/calls.rs", "use crate::runtime::system::Executor;"),
+            (
+                "runtime/system.rs",
+                "use crate::runtime::thread::EngineRuntime;",
+            ),
+            ("lease/mod.rs", "use crate::lease::migration::LeaseNodes;"),
+            (
+                "lease/renewal.rs",
+                "use crate::lease::migration::migration_votes;",
+            ),
+            (file, text),
+        ]);
+        assert_eq!(modules.cyclic_imports().len(), expected, "{file}: {text}");
+    }
+}
+
+#[test]
+fn restricted_apis_are_used_only_in_their_files() {
+    let mut violations = Vec::new();
     for (name, text) in sources() {
         for line in text
             .lines()
             .filter(|line| !line.trim_start().starts_with("//"))
         {
-            for (word, place) in ONE_PLACE {
-                let named = match word {
-                    // The crate itself, not this crate's room of the same name.
+            for (word, allowed_file) in RESTRICTED_APIS {
+                let is_used = match word {
+                    // Match the external crate, and not the module `node::redis`.
                     "redis::" => line.contains("use redis::") || line.contains(" redis::"),
                     _ => line.contains(word),
                 };
-                let own_room = word == "redis::" && name == "node/mod.rs";
-                let may = ONE_PLACE.contains(&(word, &*name));
-                if named && !may && !own_room {
-                    wrong.push(format!("{name}: {} (belongs into {place})", line.trim()));
+                let is_own_module = word == "redis::" && name == "node/mod.rs";
+                let is_allowed = RESTRICTED_APIS.contains(&(word, &*name));
+                if is_used && !is_allowed && !is_own_module {
+                    violations.push(format!(
+                        "{name}: {} (allowed only in {allowed_file})",
+                        line.trim()
+                    ));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 /// The files of `node/redis`, lowest first. Each may import only from files before it. A directory's entry stands for
@@ -351,8 +468,7 @@ const REDIS_FILES: &[&str] = &[
 
 /// Returns the imports within `node/redis` that violate [`REDIS_FILES`], and the files that it does not list.
 fn redis_order_violations(files: &[(String, String)]) -> Vec<String> {
-    let parsed = files.iter().map(|(file, text)| Source::parse(file, text));
-    let modules = House(parsed.collect());
+    let modules = Modules::parse(files);
     let rank = |module: &str| {
         let name = module.strip_prefix("node::redis::")?;
         REDIS_FILES.iter().position(|listed| *listed == name)
