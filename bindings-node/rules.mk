@@ -39,8 +39,8 @@ stress-node: export QUORLOCK_EXITS ?= 50
 stress-node: build-node | $(SERVERS)
 	$(IN_NODE) $(NPM) run --silent test
 
-# The engine as WebAssembly, where the loader finds it. Not part of `test`: it is built by a Rust of its own where rustup
-# lacks the target wasm32-wasip1 or the sources of the standard library.
+# The engine as WebAssembly, where the loader finds it. Not part of `test`: it needs the Rust
+# target wasm32-wasip1.
 .PHONY: wasm
 wasm: ## Build the engine as WebAssembly, for the npm package
 	bash scripts/wasm/cargo.sh build --profile wasm -p quorlock-node --lib
@@ -65,8 +65,8 @@ package: package-node
 .PHONY: release-node
 release-node: export NAPI_TYPE_DEF_TMP_FOLDER := $(CURDIR)/$(NODE_TYPES)
 release-node: build-node
-	$(CARGO) build --profile small --locked -p quorlock-node
-	$(IN_NODE) node scripts/native.mjs small
+	$(CARGO) build --release --locked -p quorlock-node
+	$(IN_NODE) node scripts/native.mjs release
 
 # The npm packages in target/npm, tried in a clean folder.
 .PHONY: package-node

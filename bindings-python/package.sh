@@ -7,7 +7,7 @@ root=$(cd .. && pwd)
 dist=$root/target/python-dist
 rm -rf "$dist"
 
-maturin build --profile small --locked --quiet --out "$dist"
+maturin build --release --locked --quiet --out "$dist"
 maturin sdist --out "$dist"
 wheel=$(echo "$dist"/quorlock-*-abi3-*.whl)
 sdist=$(echo "$dist"/quorlock-*.tar.gz)

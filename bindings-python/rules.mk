@@ -55,7 +55,7 @@ $(PYTHON_PEERS): tests/bench/python/peers.txt | $(PYTHON_TOOLS)
 # Beside the other Redlock libraries of Python (BENCH="--seconds 5 --json FILE"). Built as released.
 .PHONY: bench-python
 bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS)
-	$(IN_PYTHON) maturin develop --profile small --quiet --locked
+	$(IN_PYTHON) maturin develop --release --quiet --locked
 	PYTHONPATH=$(CURDIR)/target/python-peers .venv/bin/python3 tests/bench/python/bench.py $(BENCH)
 	$(MAKE) build-python
 

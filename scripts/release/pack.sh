@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# Packs what was built for one platform: pack.sh PLATFORM WHEEL_TAG FOLDER VERSION
+# Packs the npm package, the C library and the command for one platform: pack.sh PLATFORM FOLDER VERSION
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-source scripts/release/platforms.sh
-platform=$1 tag=$2 built=$3 version=$4
+platform=$1 built=$2 version=$3
 packages=$PWD/target/release-packages
 python=$PWD/target/release-toolchain/python/bin/python3
 work=$(mktemp -d)
@@ -30,19 +29,6 @@ target=$(basename "$(dirname "$built")")
 contents() {
     "$python" scripts/release/sbom.py "$1" "$target" "$2" >"$3"
 }
-
-wheel() { # module [free-threaded version]
-    strip_to "$1" "$work/module"
-    PATH=$(dirname "$python"):$PATH "$python" bindings-python/wheel.py "$packages" "$tag" "$work/module" "$work/sbom.cdx.json" "${@:2}"
-}
-
-contents quorlock-python pkg:pypi/quorlock "$work/sbom.cdx.json"
-wheel "$built/${prefix}_quorlock.$ending"
-if [[ $platform == linux-* ]]; then
-    for interpreter in "${free_threaded[@]}"; do
-        wheel "$built/lib_quorlock-$interpreter.so" "$interpreter"
-    done
-fi
 
 strip_to "$built/${prefix}quorlock_node.$ending" "$work/quorlock.node"
 contents quorlock-node "pkg:npm/%40quorlock/native-$platform" "$work/sbom.cdx.json"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the packages on one Linux machine, into target/release-packages: release.sh [PLATFORM…], all of platforms.sh if none
-# is named. One platform takes five minutes of a core and more.
+# Builds the packages on a Linux machine, into target/release-packages: release.sh [PLATFORM…]
+# The default is every platform in platforms.sh. cargo-zigbuild builds the libraries, and maturin builds the wheels.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 source scripts/release/platforms.sh
@@ -15,8 +15,8 @@ row() { # platform: its row
     awk -v platform="$1" '$1 == platform { print $2, $3, $4 }' <<<"$table"
 }
 
-build() { # platform target oldest
-    local platform=$1 target=$2 oldest=$3 wanted=(-p quorlock-python -p quorlock-node -p quorlock-c --lib) flags=''
+build() { # platform target oldest policy
+    local platform=$1 target=$2 oldest=$3 policy=$4 wanted=(-p quorlock-node -p quorlock-c --lib) flags=''
     export CARGO_TARGET_DIR=$root/target/release-build CARGO_INCREMENTAL=0
     PATH=$toolchain/python/bin:$PATH
     local exact=$target
@@ -48,19 +48,25 @@ build() { # platform target oldest
         flags=-Lnative=$LIBNODE_PATH
         ;;
     esac
-    small_rust_for "$target"
+    rust_for "$target"
     RUSTFLAGS="$(without_folders)$flags"
     export RUSTFLAGS
-    local cargo=(cargo-zigbuild zigbuild --profile small --locked --target "$exact" "${wanted[@]}" "${std[@]}")
+    cargo-zigbuild zigbuild --release --locked --target "$exact" "${wanted[@]}" "${std[@]}"
+
+    # maturin passes other linker flags, so a shared directory would make each of the two builds invalidate the other.
+    CARGO_TARGET_DIR=$root/target/release-wheels
+    local sbom=$CARGO_TARGET_DIR/sbom.cdx.json python
+    mkdir -p "$CARGO_TARGET_DIR"
+    python3 scripts/release/sbom.py quorlock-python "$target" pkg:pypi/quorlock >"$sbom"
+    local maturin=(maturin build --release --locked --zig --target "$target" --sbom-include "$sbom" --out "$packages" "${std[@]}")
+    cd bindings-python
     if [[ $platform == linux-* ]]; then
-        # With the same arguments, cargo rebuilds only PyO3 and the binding. Every build has the same output file, so abi3 is last.
-        local built=$CARGO_TARGET_DIR/$target/small python
+        maturin+=(--compatibility "$policy")
         for python in "${free_threaded[@]}"; do
-            PYO3_CROSS_PYTHON_VERSION=$python "${cargo[@]}"
-            cp "$built/lib_quorlock.so" "$built/lib_quorlock-$python.so"
+            "${maturin[@]}" --interpreter "python$python"
         done
     fi
-    "${cargo[@]}"
+    "${maturin[@]}"
 }
 
 bash scripts/release/toolchain.sh zig
@@ -75,11 +81,11 @@ for platform in "${platforms[@]}"; do
     fi
 done
 for platform in "${platforms[@]}"; do
-    read -r target oldest tag < <(row "$platform")
+    read -r target oldest policy < <(row "$platform")
     echo "release: $platform"
-    (build "$platform" "$target" "$oldest")
-    built=$root/target/release-build/$target/small
-    bash scripts/release/pack.sh "$platform" "$tag" "$built" "$version"
+    (build "$platform" "$target" "$oldest" "$policy")
+    built=$root/target/release-build/$target/release
+    bash scripts/release/pack.sh "$platform" "$built" "$version"
 done
 
 # npm's main package has the engine as WebAssembly for all others, and names those for the platforms that are here.
@@ -90,7 +96,6 @@ sbom=$root/target/wasm/sbom.cdx.json
 "$toolchain/python/bin/python3" scripts/release/sbom.py quorlock-node wasm32-wasip1 pkg:npm/quorlock >"$sbom"
 node bindings-node/scripts/pack.mjs "$packages" main --sbom "$sbom" "${natives[@]%-"$version".tgz}"
 (cd bindings-python && "$toolchain/python/bin/maturin" sdist --out "$packages")
-printf '%s\0' "$packages"/*.{whl,tgz} | xargs -0 -n 1 -P "$(nproc)" "$root/.venv/bin/python3" scripts/release/squeeze.py
 
 "$root/.venv/bin/python3" tests/release/needs.py "$packages"
 cd "$packages"

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# To be sourced, in the top folder. `rust_for TARGET…` sees to a Rust that builds for these targets, and leaves in `std`
-# what cargo has to be told for it: rustup's, or else one from Debian's packages, which builds its standard library itself.
+# Source this file in the repository root. `rust_for TARGET…` installs the standard library of the pinned toolchain for
+# the targets. If rustup cannot, it falls back to Debian's Rust, which compiles the standard library from source, and
+# puts the cargo arguments for that in `std`. The fallback is for local builds: the release workflow installs all targets.
 
 std=()
 
@@ -12,10 +13,6 @@ has_std() { # target…
     done
 }
 
-has_sources() {
-    [[ -d $(rustc --print sysroot)/lib/rustlib/src/rust/library ]]
-}
-
 use_debians_rust() {
     bash scripts/release/toolchain.sh rust >&2
     local rust=$PWD/target/release-toolchain/rust/usr
@@ -24,20 +21,12 @@ use_debians_rust() {
 
 rust_for() { # target…
     if has_std "$@" || { rustup target add "$@" >/dev/null 2>&1 && has_std "$@"; }; then return; fi
+    echo "rustup cannot install the targets $*: using Debian's Rust. Do not publish these builds." >&2
     use_debians_rust
     if ! has_std "$@"; then std=(-Zbuild-std=std,panic_abort); fi
 }
 
-# The same for a package, whose standard library is always built with it: for size, and without the code that prints
-# backtraces, which stripped files have no names for. That saves 150 kB of a download.
-small_rust_for() { # target
-    rust_for "$1"
-    has_sources || { rustup component add rust-src >/dev/null 2>&1 && has_sources; } || use_debians_rust
-    export RUSTC_BOOTSTRAP=1
-    std=(-Zbuild-std=std,panic_abort -Zbuild-std-features=panic-unwind,optimize_for_size)
-}
-
-# What Node's build script and Debian's Rust ask for on Windows, and nothing of ours uses.
+# Creates empty libraries that napi's build script and Debian's Rust link on Windows. No symbol of them is used.
 node_for_windows() {
     local library
     export LIBNODE_PATH=$PWD/target/release-toolchain/empty

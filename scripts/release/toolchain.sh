@@ -20,7 +20,7 @@ zig() {
 rust() {
     if [[ -e $folder/.rust ]]; then return; fi
     if ! command -v apt-get >/dev/null; then
-        echo 'release: rustup lacks the target or its sources (rustup target add, rustup component add rust-src), and there is no apt-get' >&2
+        echo 'release: rustup cannot install the target (rustup target add), and apt-get is not available for the fallback' >&2
         exit 1
     fi
     echo "release: fetching Rust with its sources from Debian's packages"

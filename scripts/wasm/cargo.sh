@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # cargo for WebAssembly, into target/wasm: cargo.sh COMMAND ARGUMENT… With rustup's Rust where that can get the target
-# wasm32-wasip1 and the component rust-src, else with the one from Debian's packages.
+# wasm32-wasip1, else with the one from Debian's packages.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 target=wasm32-wasip1
@@ -8,7 +8,7 @@ toolchain=$PWD/target/release-toolchain
 export CARGO_TARGET_DIR=$PWD/target/wasm CARGO_INCREMENTAL=0
 source scripts/release/rust-for.sh
 source scripts/release/reproducible.sh
-small_rust_for "$target"
+rust_for "$target"
 if ! has_std "$target"; then
     bash scripts/release/toolchain.sh zig >&2
     libc=$PWD/target/wasm/libc
@@ -20,8 +20,7 @@ if ! has_std "$target"; then
     export PATH=$PWD/scripts/wasm/linker:$PATH
     export QUORLOCK_WASI_LIBC=$libc/usr/lib/wasm32-wasi QUORLOCK_ZIG_PYTHON=$toolchain/python/bin/python3
 fi
-# A panic ends the engine at once, without the words and the code that would say where.
-CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS="$(without_folders)-Zunstable-options -Cpanic=immediate-abort"
+CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS=$(without_folders)
 export CARGO_TARGET_WASM32_WASIP1_RUSTFLAGS
 command=$1
 shift

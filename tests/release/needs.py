@@ -23,7 +23,7 @@ from elftools.elf.gnuversions import GNUVerNeedSection
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-#: What pip and npm fetch for one platform.
+#: The size limits only catch accidents, such as a package with debug information.
 PACKAGE_MB_MAX = 4.0
 #: The main package for npm, most of which is the engine as WebAssembly.
 MAIN_PACKAGE = re.compile(r"quorlock-\d.*\.tgz")
@@ -78,8 +78,10 @@ def main(packages: Path) -> list[str]:
     for package in sorted([*packages.glob("*.whl"), *packages.glob("*gz")]):
         size_mb = package.stat().st_size / 1e6
         most = MAIN_PACKAGE_MB_MAX if MAIN_PACKAGE.fullmatch(package.name) else PACKAGE_MB_MAX
-        if "libquorlock" not in package.name and size_mb > most:
-            found.append(f"{package.name}: {size_mb:.2f} MB, and not at most {most}")
+        if package.name.startswith("libquorlock"):
+            most *= 2  # The archive contains both the shared and the static library.
+        if size_mb > most:
+            found.append(f"{package.name}: {size_mb:.2f} MB exceeds the limit of {most} MB")
         naming = [name for name, data in members(package) if SOURCES in data]
         found += [f"{package.name}: {name} names a folder of this machine" for name in naming]
         modules = [(name, asked(package.name, data)) for name, data in members(package)]
