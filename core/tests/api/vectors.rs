@@ -369,7 +369,7 @@ fn permits(row: &Row) -> u32 {
     number(row, "permits").try_into().expect("small")
 }
 
-fn client_options(options: &Row) -> Result<quorlock::ClientBuilder, Error> {
+fn client_options(options: &Row) -> Result<ClientBuilder, Error> {
     let mut builder = Client::builder();
     for (option, value) in options {
         let span = || ms(value.as_u64().expect("a whole number"));
