@@ -10,8 +10,8 @@ use quorlock::{
 use super::{Docs, prefixed};
 use crate::text::NOTICE;
 
-/// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`] does
-/// not list adds 1 automatically.
+/// The base of `QUORLOCK_ABI_VERSION`. Raise it when you add a C function or constant. Each member that [`STRUCTS`]
+/// does not list adds 1 automatically.
 const ABI_VERSION_BASE: usize = 9;
 
 const COMMENT_WIDTH: usize = 100;

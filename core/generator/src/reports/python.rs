@@ -53,7 +53,11 @@ const CLASSES: [Class; 9] = [
     Class {
         schema: Health::SCHEMA,
         required: "has_quorum quorum nodes warnings",
-        methods: "\n    def __bool__(self) -> bool:\n        \"\"\"Returns ``has_quorum``.\"\"\"\n        return self.has_quorum\n",
+        methods: r#"
+    def __bool__(self) -> bool:
+        """Returns ``has_quorum``."""
+        return self.has_quorum
+"#,
     },
     Class {
         schema: Stats::SCHEMA,
