@@ -1,4 +1,4 @@
-"""The base class that `Lock` and `AsyncLock` share."""
+"""The base class that `Lock` and `AsyncLock` share. Its name is part of the recorded 1.x API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from quorlock._with_blocks import Entered
 
 
-class BaseLock:
+class Described:
     """The names of a lock. Its only mutable state is the list of its open `with` blocks."""
 
     def __init__(self, client: Any, native: NativeLock) -> None:

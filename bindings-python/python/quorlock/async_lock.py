@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorlock._base_lock import BaseLock
+from quorlock._base_lock import Described
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import AsyncUsing
 from quorlock._with_blocks import Entered, enter, leave
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 __all__ = ["AsyncLock", "AsyncMulti", "AsyncMutex"]
 
 
-class AsyncLock(BaseLock):
+class AsyncLock(Described):
     """The base class of `AsyncMutex`, `AsyncMulti`, `AsyncSemaphore` and `AsyncModeLock`.
 
     Creating a lock does no I/O. Create it when you need it, or share it between tasks.

@@ -6,7 +6,7 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING
 
-from quorlock._base_lock import BaseLock
+from quorlock._base_lock import Described
 from quorlock._parentheses import requires_parentheses
 from quorlock._using import Using
 from quorlock._with_blocks import Entered, enter, leave
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 __all__ = ["Lock", "Multi", "Mutex"]
 
 
-class Lock(BaseLock):
+class Lock(Described):
     """The base class of `Mutex`, `Multi`, `Semaphore` and `ModeLock`.
 
     Creating a lock does no I/O. Create it when you need it, or share it between threads.

@@ -102,7 +102,7 @@ class Policy:
     ) -> Policy:
         """Validates an adapter's options. `busy` is a deprecated alias of `when_held`."""
         if busy is not None and when_held is not None:
-            raise invalid("busy", "is a deprecated alias of when_held. Pass only when_held")
+            raise invalid("busy", "is a deprecated alias of when_held; set only one of them")
         held = when_held or busy or "retry"
         if held not in ("retry", "skip", "wait", "fail"):
             field = "busy" if when_held is None else "when_held"
