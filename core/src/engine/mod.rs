@@ -306,7 +306,7 @@ pub struct Parts {
     /// The spawner for the client's tasks. A test can suspend them all to simulate a paused process.
     pub spawner: Arc<dyn Spawn>,
     /// The injected bug, if any.
-    pub planted: InjectedBugs,
+    pub bugs: InjectedBugs,
 }
 
 #[cfg(feature = "testing")]
@@ -326,7 +326,7 @@ impl Engine {
             proposals: TokenProposer::default(),
             label: OwnerLabel::new("test", 0, &parts.settings.language, &id.0),
             settings: parts.settings,
-            bugs: parts.planted,
+            bugs: parts.bugs,
         });
         let addresses = parse_nodes((0..all.len()).map(|node| format!("memory://node-{node}")));
         let addresses = addresses.expect("the test has a valid number of nodes");

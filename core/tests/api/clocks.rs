@@ -94,7 +94,7 @@ fn machine_with(hold_up: fn()) -> (Arc<Clocks>, Client) {
         clock: own.clone(),
         entropy: Arc::new(Counting(AtomicU64::new(1), hold_up)),
         spawner: Arc::new(OnTokio),
-        planted: InjectedBugs::default(),
+        bugs: InjectedBugs::default(),
     });
     (own, client)
 }

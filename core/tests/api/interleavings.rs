@@ -212,7 +212,7 @@ fn client(servers: &[Arc<MemoryServer>]) -> (Client, Vec<Arc<Road>>) {
         clock: Arc::new(Clocks(Instant::now())),
         entropy: Arc::new(Counting),
         spawner: Arc::new(OnTokio),
-        planted: InjectedBugs::default(),
+        bugs: InjectedBugs::default(),
     });
     let roads = roads.lock().expect("no panic").clone();
     (client, roads)

@@ -196,7 +196,7 @@ impl Servers {
             clock: self.clock.clone(),
             entropy: Arc::new(Counting),
             spawner: Arc::new(OnTokio),
-            planted: InjectedBugs::default(),
+            bugs: InjectedBugs::default(),
         })
     }
 }

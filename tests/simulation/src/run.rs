@@ -124,7 +124,7 @@ async fn play(order: &Order) -> Outcome {
 
 /// One client of the real engine over simulated parts.
 fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
-    let planted = order
+    let bugs = order
         .bug
         .map_or_else(InjectedBugs::default, InjectedBugs::one);
     let (pace, process) = {
@@ -203,7 +203,7 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
             50_000 + client as u64,
         ))),
         spawner: Arc::new(ProcessSpawner(process)),
-        planted,
+        bugs,
     })
 }
 
