@@ -217,6 +217,7 @@ bench-engine: | $(SERVERS)
 .PHONY: simulate
 simulate: ## Simulate the engine in virtual time (SEEDS=100000)
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --seeds $(SEEDS)
+	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --mode sockets --seeds $$(($(SEEDS) / 10))
 
 .PHONY: chaos
 chaos: | $(SERVERS) ## Long fault campaign against real servers, beside the release before (ARGS="--seconds 3600")

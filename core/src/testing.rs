@@ -25,3 +25,4 @@ pub mod quorum {
 }
 pub use crate::engine::Parts;
 pub use crate::guard::owner_of;
+pub use crate::runtime::SimulatedRuntime;

@@ -76,6 +76,9 @@ impl Connector {
             restart_guard: markers.clone(),
             shard: None,
             entropy: Arc::clone(entropy),
+            bugs: self.env.bugs.clone(),
+            #[cfg(feature = "testing")]
+            network: None,
         };
         let (address, wake) = (address.clone(), self.wake.clone());
         if is_cluster {

@@ -328,7 +328,12 @@ impl Engine {
             settings: parts.settings,
             bugs: parts.bugs,
         });
-        let addresses = parse_nodes((0..all.len()).map(|node| format!("memory://node-{node}")));
+        let addresses = parse_nodes(all.iter().enumerate().map(|(index, node)| {
+            match node.address().starts_with("redis") {
+                true => node.address().to_owned(),
+                false => format!("memory://node-{index}"),
+            }
+        }));
         let addresses = addresses.expect("the test has a valid number of nodes");
         let nodes = NodeSet::new(Arc::clone(&env), all, addresses);
         let connector = Connector {

@@ -368,6 +368,7 @@ async fn resolve_identities(
         let found = compare_with_list(current, node, address, limit).await;
         aliases.keeps_removed_keys = found.iter().any(|found| *found != Identity::Distinct);
     }
+    aliases.keeps_removed_keys &= !current.env.bugs.has(InjectedBug::RenameDeletesKeys);
     for pair in &aliases.unverified {
         let verifying = Arc::clone(pair).verify(Arc::clone(&current.env));
         current.env.spawner.spawn(Box::pin(verifying));

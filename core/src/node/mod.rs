@@ -22,11 +22,11 @@ pub use memory::MemoryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::{LiveLock, MemoryNode, MemoryStore};
 pub use redis::Batch;
-#[cfg(feature = "testing")]
-pub use redis::RedisPipeline;
 #[cfg(target_family = "wasm")]
 pub use redis::TlsFailure;
 pub use redis::{ClusterNode, RedisNode, RedisSettings, check_identity, check_urls};
+#[cfg(feature = "testing")]
+pub use redis::{RedisPipeline, SimulatedNetwork, SimulatedStream};
 pub use submission::{CancelFlag, Listener, Mailbox, Responder, Response, Submission};
 pub(crate) use vote_status::ALTERNATING_SERVERS;
 pub use vote_status::{LastMarkerCheck, MarkerConfig, VoteStatus};

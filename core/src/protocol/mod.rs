@@ -36,6 +36,6 @@ pub use reply::{
 };
 pub use resp::{Encoded, Frame, RespValue};
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use script::SCRIPTS;
+pub use script::SCRIPTS;
 pub use script::Script;
 pub(crate) use script::{DELETE, PROBE, ROUTING, init_digests};

@@ -39,7 +39,7 @@ macro_rules! scripts {
 
         /// All scripts.
         #[cfg(any(test, feature = "testing"))]
-        pub(crate) static SCRIPTS: &[&Script] = &[$(&$name),*];
+        pub static SCRIPTS: &[&Script] = &[$(&$name),*];
 
         /// Computes all digests. Call this before the engine starts: a `fork` during the lazy computation would leave
         /// the digest locked permanently in the child.

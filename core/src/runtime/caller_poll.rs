@@ -30,6 +30,7 @@ use crate::node::Batch;
 use crate::quorum::{CallerPolled, Task};
 use crate::runtime::locked;
 use crate::runtime::thread::EngineRuntime;
+use crate::types::InjectedBug;
 
 /// How often the engine checks on caller-polled tasks. It takes over a task that it sees for the second time.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(4);
@@ -55,9 +56,28 @@ pub(crate) fn return_to_engine() {
 /// The number of calls and cancellations that have been queued for an engine thread.
 static ENGINE_SUBMISSIONS: AtomicUsize = AtomicUsize::new(0);
 
+#[cfg(feature = "testing")]
+thread_local! {
+    /// Replaces [`ENGINE_SUBMISSIONS`] while a task of a simulated process is polled. Concurrent simulations must not
+    /// share a counter, or their runs could not be repeated.
+    pub(super) static SIMULATED_SUBMISSIONS: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+fn engine_submissions() -> usize {
+    #[cfg(feature = "testing")]
+    if let Some(count) = SIMULATED_SUBMISSIONS.get() {
+        return count;
+    }
+    ENGINE_SUBMISSIONS.load(Ordering::SeqCst)
+}
+
 /// Records that a call or a cancellation was queued for the engine thread, so that later calls do not overtake it.
 /// Otherwise an acquire could find a lock still held that the same caller has already released.
 pub(super) fn record_engine_submission() {
+    #[cfg(feature = "testing")]
+    if let Some(count) = SIMULATED_SUBMISSIONS.get() {
+        return SIMULATED_SUBMISSIONS.set(Some(count + 1));
+    }
     ENGINE_SUBMISSIONS.fetch_add(1, Ordering::SeqCst);
 }
 
@@ -108,10 +128,7 @@ pub(super) fn caller_poll_in_order(
     shared: &Arc<SharedRuntime>,
     mut task: Task,
 ) -> Option<Arc<dyn CallerPolled>> {
-    let (tasks, submissions) = (
-        &shared.caller_polled,
-        ENGINE_SUBMISSIONS.load(Ordering::SeqCst),
-    );
+    let (tasks, submissions) = (&shared.caller_polled, engine_submissions());
     if tasks.ordered_up_to.load(Ordering::SeqCst) == submissions
         && tasks.queued_on_engine.load(Ordering::SeqCst) == 0
     {
@@ -157,7 +174,12 @@ fn register(shared: &Arc<SharedRuntime>, task: Task) -> Arc<dyn CallerPolled> {
         .is_watched
         .swap(true, Ordering::Relaxed);
     drop(recent);
-    if !was_watched {
+    if !was_watched
+        && !shared
+            .runtime
+            .bugs
+            .has(InjectedBug::BlockedCallNotReclaimed)
+    {
         shared
             .runtime
             .spawn(Box::pin(reclaim_overdue(Arc::clone(shared))));

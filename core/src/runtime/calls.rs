@@ -15,7 +15,7 @@ use crate::quorum::{Membership, TaskTracker};
 use crate::runtime::caller_poll::{NODE_TIMEOUT_MIN, record_engine_submission};
 use crate::runtime::pending::{Call, Pending};
 use crate::runtime::process::{ProcessEpoch, current_epoch};
-use crate::types::Ttl;
+use crate::types::{InjectedBug, Ttl};
 
 /// How the caller will receive the result of a call.
 #[derive(Clone, Copy)]
@@ -172,6 +172,7 @@ impl Calls {
         let timeout_allows_it = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
         let placement = match style {
             _ if self.on_caller_thread.is_idle() => Placement::EagerStart,
+            _ if self.nodes.env.bugs.has(InjectedBug::EagerStartOvertakes) => Placement::EagerStart,
             CallStyle::Await if timeout_allows_it() => Placement::CallerPoll,
             _ => Placement::Engine,
         };
@@ -192,7 +193,9 @@ impl Calls {
         match placement {
             Placement::Engine => {
                 self.nodes.env.spawner.spawn(task);
-                record_engine_submission();
+                if !self.nodes.env.bugs.has(InjectedBug::CallOvertakesRelease) {
+                    record_engine_submission();
+                }
             }
             Placement::EagerStart => self.nodes.env.spawner.spawn_eager(task),
             Placement::CallerPoll => {

@@ -9,6 +9,8 @@ mod calls;
 mod fd_guard;
 mod pending;
 mod process;
+#[cfg(feature = "testing")]
+mod simulated;
 mod system;
 mod thread;
 mod watchdog;
@@ -21,6 +23,8 @@ pub use pending::{Canceller, Pending};
 pub(crate) use pending::{forked_error, start_and_wait};
 pub use process::Process;
 pub(crate) use process::{ProcessEpoch, ProcessLocal, current_epoch};
+#[cfg(feature = "testing")]
+pub use simulated::SimulatedRuntime;
 pub(crate) use system::{Executor, SystemClock, SystemEntropy};
 pub(crate) use thread::OnRuntimeLost;
 pub use watchdog::Pulse;

@@ -25,9 +25,12 @@ use crate::platform::{
     HAS_THREADS, off_standard_streams, spawn_without_signals, watch_descriptors,
     were_descriptors_closed,
 };
+#[cfg(feature = "testing")]
+use crate::quorum::Spawn;
 use crate::quorum::Task;
 use crate::runtime::locked;
 use crate::runtime::process::advance_epoch;
+use crate::types::InjectedBugs;
 
 /// The stack size of the engine thread. Engine code does not recurse deeply.
 const STACK_BYTES: usize = 512 * 1024;
@@ -36,7 +39,7 @@ const STACK_BYTES: usize = 512 * 1024;
 pub(super) static FD_GUARD_ENABLED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
-    static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
+    pub(super) static IS_ENGINE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Returns true on the engine thread.
@@ -76,6 +79,10 @@ pub(crate) struct EngineRuntime {
     tasks: mpsc::UnboundedSender<Task>,
     handle: Handle,
     pub(super) monitor: Arc<RuntimeMonitor>,
+    pub(super) bugs: InjectedBugs,
+    /// Runs the tasks instead of a thread, in the simulation.
+    #[cfg(feature = "testing")]
+    simulated: Option<Box<dyn Spawn>>,
 }
 
 impl EngineRuntime {
@@ -125,7 +132,22 @@ impl EngineRuntime {
             tasks,
             handle,
             monitor,
+            bugs: InjectedBugs::default(),
+            #[cfg(feature = "testing")]
+            simulated: None,
         })
+    }
+
+    /// Creates a runtime that has no thread. It uses the current Tokio runtime's timers, and passes tasks to `spawner`.
+    #[cfg(feature = "testing")]
+    pub(super) fn simulated(spawner: Box<dyn Spawn>, bugs: InjectedBugs) -> Self {
+        EngineRuntime {
+            tasks: mpsc::unbounded_channel().0,
+            handle: Handle::current(),
+            monitor: Arc::default(),
+            bugs,
+            simulated: Some(spawner),
+        }
     }
 
     /// Runs `work` on this thread with access to the runtime's timers.
@@ -135,6 +157,10 @@ impl EngineRuntime {
     }
 
     pub(super) fn spawn(&self, task: Task) {
+        #[cfg(feature = "testing")]
+        if let Some(spawner) = &self.simulated {
+            return spawner.spawn(task);
+        }
         if self.monitor.is_lost() {
             // Dropping the task could use the closed descriptors. Its caller notices the new epoch.
             std::mem::forget(task);

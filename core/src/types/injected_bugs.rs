@@ -176,6 +176,30 @@ injected_bugs! {
     NodesChangedTogether,
     /// A change of the node list completes while leases still depend on the old list.
     ChangedBeforeMigration,
+    /// A longer TTL counts as confirmed while a renewal with a shorter TTL may still arrive on an old connection.
+    LateRenewalIgnored,
+    /// After a server is renamed, leases delete their keys through its old address.
+    RenameDeletesKeys,
+    /// A new connection does not kill the previous one, so the server may still run that connection's commands.
+    OldConnectionNotKilled,
+    /// A new connection kills the previous connection's id without checking that the id is still the client's own.
+    KillWithoutEvidence,
+    /// Votes count without checking that a proxy still forwards the connection to the same server.
+    ReplacedServerNotRechecked,
+    /// A command that is unanswered when its connection closes is reported as never sent.
+    UnansweredCountsAsUnsent,
+    /// The bytes that a socket does not accept in one write are discarded.
+    ShortWriteDropsRest,
+    /// The first part of a reply is discarded if the rest arrives in a later read.
+    SplitReplyDropsStart,
+    /// A connected node keeps using its primary during a Sentinel failover.
+    SentinelFailoverIgnored,
+    /// A call starts on its caller's thread while other calls are running, so it can overtake a cancellation.
+    EagerStartOvertakes,
+    /// A caller polls its own call while an earlier release is still queued for the engine thread.
+    CallOvertakesRelease,
+    /// The engine never takes over a call from a caller that has stopped polling it.
+    BlockedCallNotReclaimed,
 }
 
 #[cfg(feature = "testing")]

@@ -4,18 +4,58 @@ use quorlock::testing::types::InjectedBug;
 
 use crate::scenario::Scenario;
 
-/// The seed to begin at with `bug`. If only one run in hundreds shows it, the search starts shortly before such a run.
+/// Returns the seed that is known to catch `bug`. The search starts there, and continues with the following seeds if a
+/// change of the engine has altered that run. The test prints the seed to put here.
 pub fn first_seed(bug: InjectedBug) -> u64 {
+    use InjectedBug::*;
     match bug {
-        InjectedBug::ChangedBeforeMigration => 940,
-        InjectedBug::ExtendBySet | InjectedBug::TicketAdoptedTwice => 500,
-        InjectedBug::ExtendFromReply => 550,
-        InjectedBug::LateRenewalShortens => 1300,
-        InjectedBug::MarkerForgetsTooEarly => 930,
-        InjectedBug::MultiWithoutRollBack
-        | InjectedBug::NotVotingForOwnTtl
-        | InjectedBug::RenewalShortens => 310,
-        InjectedBug::TtlNotRecorded => 4240,
+        RaiseWithoutCounting
+        | LossNeverSignalled
+        | LeaderByFlag
+        | RelockAsksAnyMajority
+        | WorkerLockIgnored
+        | FaultCountsAsGrant
+        | RenewFirstOfMulti
+        | EagerStartOvertakes => 1,
+        NoDrift | ClientClockForExpiry | UnansweredCountsAsUnsent => 2,
+        StartAfterSend | GuardedNodeRenewsMissingKey | VotesByClientClock => 3,
+        UnchangedCounterCounts => 4,
+        NotVotingAnswersCount | SentinelFailoverIgnored => 5,
+        ReleaseFirstOfMulti => 6,
+        ShortenedTooLate | RelockChecksTooEarly | WorkerLockNotRenewed => 7,
+        OnceAsksAnyMajority | BlankByMajority => 17,
+        OnceAsksOneNode => 18,
+        SlotsPickedPerNode => 19,
+        RenewalSequenceIgnored => 20,
+        OneTtlForAllReaders => 24,
+        CountBeforeSet => 28,
+        NodesChangedTogether => 31,
+        FenceFromGrantsOnly => 43,
+        QueueNodeTrustedAlone => 45,
+        OperationNumberIgnored => 46,
+        CountVotesTwice | VoteOfAnyRun => 58,
+        RaiseFirstOfMulti => 61,
+        AdoptWithOneToken => 68,
+        TokensNotReserved => 82,
+        MarkerOfAnyRun => 85,
+        NoValidityCheck => 108,
+        AdoptFirstOfMulti => 130,
+        RenewalIgnoresOwner => 183,
+        ExtendByOne => 195,
+        ReleaseOnlyWhereGranted | NoCleanUp => 233,
+        MultiWithoutRollBack => 312,
+        RenewalShortens => 324,
+        NotVotingForOwnTtl => 337,
+        ExtendBySet => 504,
+        TicketAdoptedTwice => 543,
+        ExtendFromReply => 564,
+        MarkerForgetsTooEarly => 940,
+        ChangedBeforeMigration => 955,
+        LateRenewalShortens => 1319,
+        TtlNotRecorded => 4252,
+        LateRenewalIgnored => 33,
+        OldConnectionNotKilled => 23,
+        ReplacedServerNotRechecked => 9,
         _ => 0,
     }
 }
@@ -144,5 +184,26 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
             trouble_percent: (30, 150),
             ..Scenario::restarting()
         },
+        LateRenewalIgnored => Scenario::without_scripts(),
+        RenameDeletesKeys => Scenario {
+            unfenced: 1000,
+            ..Scenario::renaming()
+        },
+        OldConnectionNotKilled | UnansweredCountsAsUnsent | ShortWriteDropsRest => {
+            Scenario::late_bytes()
+        }
+        KillWithoutEvidence => Scenario::reused_connection_ids(),
+        ReplacedServerNotRechecked => Scenario {
+            unfenced: 1000,
+            ..Scenario::failing_over().over_sockets()
+        },
+        SentinelFailoverIgnored => Scenario {
+            unfenced: 1000,
+            ..Scenario::sentinel_failovers()
+        },
+        SplitReplyDropsStart
+        | EagerStartOvertakes
+        | CallOvertakesRelease
+        | BlockedCallNotReclaimed => Scenario::concurrent_callers(),
     }
 }

@@ -19,10 +19,26 @@ pub struct Campaign {
     pub seeds: u64,
     /// On how many threads.
     pub jobs: usize,
-    /// What all seeds draw from; `None` lets the seed choose a preset.
-    pub scenario: Option<Scenario>,
+    /// The scenario of each seed.
+    pub scenarios: Scenarios,
     /// A bug injected in every client.
     pub bug: Option<InjectedBug>,
+}
+
+/// How a campaign chooses the scenario of a seed.
+pub enum Scenarios {
+    /// The seed chooses a preset of the message mode.
+    Messages,
+    /// The seed chooses a preset of the socket mode.
+    Sockets,
+    /// All seeds use this scenario.
+    One(Box<Scenario>),
+}
+
+impl From<Scenario> for Scenarios {
+    fn from(scenario: Scenario) -> Self {
+        Scenarios::One(Box::new(scenario))
+    }
 }
 
 /// What came of a campaign.
@@ -39,10 +55,13 @@ pub struct Summary {
 impl Campaign {
     /// The order of one seed.
     pub fn order(&self, seed: u64) -> Order {
-        let scenario = self.scenario.clone();
         Order {
             seed,
-            scenario: scenario.unwrap_or_else(|| Scenario::of_seed(seed)),
+            scenario: match &self.scenarios {
+                Scenarios::Messages => Scenario::of_seed(seed),
+                Scenarios::Sockets => Scenario::over_sockets_of_seed(seed),
+                Scenarios::One(scenario) => Scenario::clone(scenario),
+            },
             bug: self.bug,
             verbose: false,
         }

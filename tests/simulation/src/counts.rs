@@ -58,6 +58,30 @@ counts! {
     AlreadyDone = "jobs found done",
     Left = "keys left by dead processes",
     Relisted = "changes of a client's list of servers",
+    Handshake = "handshakes",
+    Killed = "old connections killed",
+    Pipelined = "writes ahead of an earlier reply",
+    ShortWrite = "short writes",
+    SplitCommand = "commands split",
+    SplitReply = "replies split",
+    HalfWritten = "connections closed inside a command",
+    ScriptMissing = "scripts missing from the cache",
+    Renamed = "servers renamed",
+    Failover = "Sentinel failovers",
+    EagerStart = "calls started eagerly",
+    CallerPolled = "calls polled by their caller",
+    Reclaimed = "caller-polled calls moved to the engine",
+    CallerWrite = "writes on a caller's thread",
+    BatchFlushed = "batches flushed by a caller",
+    CallerBlocked = "callers blocked during a release",
+    CallOrderChecked = "checks of call order",
+}
+
+impl Count {
+    /// Returns true if only the socket mode counts this event. These counts are declared last.
+    pub fn is_socket_only(self) -> bool {
+        self as usize >= Count::Handshake as usize
+    }
 }
 
 /// One number per [`Count`].

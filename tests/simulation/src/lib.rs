@@ -14,6 +14,7 @@ mod rng;
 mod run;
 pub mod scenario;
 mod sharing;
+mod sockets;
 mod trace;
 mod user;
 mod wanted;

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::counts::Count;
 use crate::rng::Rng;
+use crate::sockets::url;
 use crate::user::{Stage, User};
 
 /// Fewer servers than this are left by nobody.
@@ -74,10 +75,7 @@ impl Operator {
     async fn tell_all(&mut self, wanted: &[usize]) -> bool {
         let plan = Arc::clone(&self.stage.world.plan);
         let (said, mut heard) = mpsc::unbounded_channel();
-        let nodes: Vec<String> = wanted
-            .iter()
-            .map(|node| format!("memory://node-{node}"))
-            .collect();
+        let nodes: Vec<String> = wanted.iter().map(|node| url(&plan, *node, 0)).collect();
         let ttl_ms = plan.ttl.as_millis() as u64;
         for client in 0..=plan.clients {
             let (said, nodes) = (said.clone(), nodes.clone());
@@ -106,7 +104,7 @@ impl Operator {
 }
 
 /// Changes the list of one client, however often it has to be asked; false where it refuses.
-async fn change(user: &User, nodes: &[String]) -> bool {
+pub(crate) async fn change(user: &User, nodes: &[String]) -> bool {
     let world = &user.stage.world;
     let wait = world.plan.ttl * 2;
     loop {

@@ -181,6 +181,9 @@ pub struct Plan {
 /// The time a connection may take in every run.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// The longest pause of the real connection layer between two attempts to connect.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
 impl Plan {
     /// Draws a run.
     pub fn draw(seed: u64, scenario: &Scenario) -> Self {
@@ -328,6 +331,14 @@ impl Plan {
     pub fn call_slack(&self) -> Duration {
         // The clock's tick rounds every timer up.
         CONNECT_TIMEOUT + self.node_timeout * 2 + Duration::from_millis(5)
+    }
+
+    /// Returns how much longer a reconnect can take than in the message mode: one backoff, a dial and a handshake.
+    pub fn reconnect_slack(&self) -> Duration {
+        match self.scenario.sockets {
+            Some(_) => BACKOFF_MAX + CONNECT_TIMEOUT * 2,
+            None => Duration::ZERO,
+        }
     }
 
     /// The longest anything may stay on a server after its last renewal: a ticket may be good for

@@ -85,6 +85,15 @@ impl Process {
         self.lock().frozen
     }
 
+    /// Returns true if the process is frozen, and then wakes `waker` when it continues.
+    pub fn park_if_frozen(&self, waker: &Waker) -> bool {
+        let mut inner = self.lock();
+        if inner.frozen {
+            inner.parked.push(waker.clone());
+        }
+        inner.frozen
+    }
+
     /// True once it was stopped for good.
     pub fn is_dead(&self) -> bool {
         self.lock().dead

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorlock::testing::Parts;
 use quorlock::testing::node::Node;
 use quorlock::testing::protocol::Capabilities;
+use quorlock::testing::quorum::Spawn;
 use quorlock::testing::types::{InjectedBugs, OwnerLabel, OwnerToken};
 use quorlock::{AcquireOptions, Client};
 use tokio::task::JoinHandle;
@@ -23,6 +24,8 @@ use crate::operator::Operator;
 use crate::plan::{Order, Plan, Version};
 use crate::process::ProcessSpawner;
 use crate::rng::{Rng, SeededEntropy};
+use crate::sockets;
+use crate::sockets::renaming::rename_servers;
 use crate::user::{Stage, User};
 use crate::wanted::{POOL, Wanted, places};
 use crate::world::World;
@@ -74,12 +77,17 @@ async fn play(order: &Order) -> Outcome {
         plan.scenario = crate::scenario::Scenario::peaceful();
         format!("{plan:?}")
     });
-    let clients = (0..=world.plan.clients)
+    let connect = match order.scenario.sockets {
+        Some(_) => sockets::client::connect,
+        None => connect,
+    };
+    let (clients, spawners) = (0..=world.plan.clients)
         .map(|client| connect(&world, order, client))
-        .collect();
+        .unzip();
     let stage = Arc::new(Stage {
         world: Arc::clone(&world),
         clients,
+        spawners,
         names,
     });
     drop(tokio::spawn(Arc::clone(&world).pump()));
@@ -93,8 +101,13 @@ async fn play(order: &Order) -> Outcome {
         user.start_calls(steps);
     }
     close_one(&stage);
-    let operating =
-        (world.plan.relists > 0).then(|| tokio::spawn(Operator::new(&stage, order.seed).work()));
+    let operating = match world.plan.relists {
+        0 => order
+            .scenario
+            .sockets
+            .map(|_| tokio::spawn(rename_servers(Arc::clone(&stage), order.seed))),
+        _ => Some(tokio::spawn(Operator::new(&stage, order.seed).work())),
+    };
     tokio::select! {
         biased;
         () = world.stopped.notified() => {}
@@ -123,7 +136,7 @@ async fn play(order: &Order) -> Outcome {
 }
 
 /// One client of the real engine over simulated parts.
-fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
+fn connect(world: &Arc<World>, order: &Order, client: usize) -> (Client, Arc<dyn Spawn>) {
     let bugs = order
         .bug
         .map_or_else(InjectedBugs::default, InjectedBugs::one);
@@ -135,7 +148,8 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
         )
     };
     let (nodes_world, more_world) = (Arc::clone(world), Arc::clone(world));
-    Client::from_parts(Parts {
+    let spawner: Arc<dyn Spawn> = Arc::new(ProcessSpawner(process));
+    let client = Client::from_parts(Parts {
         settings: world.plan.settings(client),
         nodes: Box::new(move |id, wake| {
             let world = nodes_world;
@@ -202,9 +216,10 @@ fn connect(world: &Arc<World>, order: &Order, client: usize) -> Client {
             order.seed,
             50_000 + client as u64,
         ))),
-        spawner: Arc::new(ProcessSpawner(process)),
+        spawner: Arc::clone(&spawner),
         bugs,
-    })
+    });
+    (client, spawner)
 }
 
 /// Closes one client in the middle, if the plan says so.
@@ -235,7 +250,8 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         let _ = operating.await;
     }
     let quiet = Duration::from_micros(world.plan.quiet_micros);
-    while !world.is_idle() || world.began.elapsed() < quiet {
+    while !world.is_idle() || world.began.elapsed() < quiet || world.net().sockets.is_failing_over()
+    {
         sleep(Duration::from_millis(20)).await;
     }
     world.judge().look_at_tickets(world.now());
@@ -260,14 +276,15 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
     };
     let clean_up = async {
         // Long enough for any clean-up, too short for what was forgotten to run out.
-        if world.plan.ttl > SETTLE * 3 / 2 {
-            sleep(SETTLE).await;
+        let settle = SETTLE + world.plan.reconnect_slack();
+        if world.plan.ttl > settle * 3 / 2 {
+            sleep(settle).await;
             leftover(stage, "after the clean-up", false);
         }
     };
     tokio::join!(biased; probes, clean_up);
     // What dead connections still deliver may bring keys back, for the last time.
-    while world.net().calendar.has_arrivals() {
+    while world.with_net(|net, _| net.calendar.has_arrivals(&net.sockets)) {
         sleep(Duration::from_millis(20)).await;
     }
     sleep(world.plan.longest_life()).await;
@@ -308,7 +325,10 @@ async fn forgotten(stage: &Arc<Stage>) {
 /// After the faults the lock can be had within a ttl and two rounds.
 async fn probe(stage: &Arc<Stage>, name: &str, wanted: &Wanted) {
     let world = &stage.world;
-    let bound = world.plan.longest_life() + world.plan.node_timeout * 2 + RETRY_SLACK;
+    let bound = world.plan.longest_life()
+        + world.plan.node_timeout * 2
+        + RETRY_SLACK
+        + world.plan.reconnect_slack();
     let options = AcquireOptions::new().wait(bound);
     let acquired = if world.plan.shared {
         let lock = stage.clients[world.plan.clients].rwlock(name);

@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 use crate::counts::Count;
 use crate::judge::Oracle;
 use crate::judge::order::Subject;
-use crate::process::ProcessSpawner;
 use crate::rng::Rng;
 use crate::wanted::{Wanted, places_of};
 use crate::world::World;
@@ -27,6 +26,8 @@ const RETENTION: Duration = Duration::from_secs(24 * 3600);
 pub(crate) struct Stage {
     pub(crate) world: Arc<World>,
     pub(crate) clients: Vec<Client>,
+    /// Starts the tasks of each client's users.
+    pub(crate) spawners: Vec<Arc<dyn Spawn>>,
     pub(crate) names: Vec<String>,
 }
 
@@ -45,16 +46,12 @@ impl User {
     /// Starts `work` of a user inside its client's process.
     pub(crate) fn start(self, work: impl FnOnce(User) -> Work + Send + 'static) {
         let world = Arc::clone(&self.stage.world);
-        let (client, process) = (self.client, self.process());
+        let (client, process) = (self.client, Arc::clone(&self.stage.spawners[self.client]));
         world.user_comes(client);
         process.spawn(Box::pin(async move {
             work(self).await;
             world.user_goes(client);
         }));
-    }
-
-    fn process(&self) -> ProcessSpawner {
-        ProcessSpawner(Arc::clone(&self.stage.world.net().processes[self.client]))
     }
 
     /// Starts a user that makes so many calls.
@@ -83,6 +80,12 @@ impl User {
         let stage = Arc::clone(&self.stage);
         let client = &stage.clients[self.client];
         let plan = &stage.world.plan;
+        if scenario
+            .sockets
+            .is_some_and(|sockets| self.rng.chance(sockets.private_steps))
+        {
+            return self.use_private_mutex().await;
+        }
         if plan.shared {
             return self.share().await;
         }
@@ -245,7 +248,7 @@ impl User {
         let now = world.now();
         let mut judge = world.judge();
         let Some(result) = &done else {
-            judge.cancelled(number);
+            judge.cancelled(now, number);
             judge.count(Count::Cancelled);
             return None;
         };

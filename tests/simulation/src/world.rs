@@ -76,6 +76,15 @@ impl World {
         self.tell(net);
     }
 
+    /// Calls `change` with the network and the current time, and wakes the pump for any earlier event that it schedules.
+    pub(crate) fn with_net<T>(&self, change: impl FnOnce(&mut Net, u64) -> T) -> T {
+        let now = self.now();
+        let mut net = self.net();
+        let result = change(&mut net, now);
+        self.tell(net);
+        result
+    }
+
     /// A client connects a server that was added to its list.
     pub(crate) fn dial(&self, wire: usize) {
         let now = self.now();
@@ -116,11 +125,16 @@ impl World {
                 }
                 let next = net.run_due(now).unwrap_or(now + 1000);
                 net.looks_at = next;
-                let objection = net.old_owners.objection.take();
+                let objection = net
+                    .old_owners
+                    .objection
+                    .take()
+                    .map(|what| (Oracle::Adoption, what))
+                    .or(net.sockets.violation.take());
                 self.tell(net);
                 let mut judge = self.judge();
-                if let Some(what) = objection {
-                    judge.object(now, Oracle::Adoption, what);
+                if let Some((oracle, what)) = objection {
+                    judge.object(now, oracle, what);
                 }
                 judge.look(now);
                 next

@@ -1,12 +1,14 @@
-//! Every injected bug is caught, by an oracle that the clean engine does not call up on the same
-//! seeds.
+//! The simulation catches every injected bug, and the engine without the bug passes the same seeds.
 
 use quorlock::testing::types::InjectedBug;
 use quorlock_simulation::bugs::{first_seed, scenario_of};
 use quorlock_simulation::campaign::{Campaign, cores};
 
-/// No bug may need more.
+/// The number of seeds within which each bug must be caught.
 const SEEDS_MAX: u64 = 3000;
+
+/// The engine without the bug runs at least this many seeds of the bug's scenario.
+const CLEAN_SEEDS_MIN: u64 = 6;
 
 #[test]
 fn every_injected_bug_is_caught() {
@@ -16,7 +18,7 @@ fn every_injected_bug_is_caught() {
             from: first_seed(bug),
             seeds: SEEDS_MAX,
             jobs: cores(),
-            scenario: Some(scenario_of(bug)),
+            scenarios: scenario_of(bug).into(),
             bug: Some(bug),
         };
         let name = bug.name();
@@ -25,16 +27,21 @@ fn every_injected_bug_is_caught() {
             continue;
         };
         let violation = caught.violation.expect("it was caught");
-        println!("{name:<24} seed {:>4}  {violation}", caught.seed);
+        println!("{name:<26} seed {:>4}  {violation}", caught.seed);
+        if caught.seed != injected.from {
+            println!(
+                "{name}: set first_seed to {} to skip this search",
+                caught.seed
+            );
+        }
         let clean = Campaign {
-            seeds: caught.seed - injected.from + 1,
+            seeds: CLEAN_SEEDS_MIN.max(caught.seed - injected.from + 1),
             bug: None,
             ..injected
         };
-        let summary = clean.run(&|_| {});
-        if let Some(false_alarm) = summary.caught {
+        if let Some(false_alarm) = clean.run(&|_| {}).caught {
             panic!(
-                "{name}: without it, seed {} gives {:?}",
+                "seed {} of the scenario of {name} fails without the bug: {:?}",
                 false_alarm.seed, false_alarm.violation
             );
         }

@@ -1,8 +1,8 @@
 //! The engine keeps its promises over many seeds, runs replay bit for bit, and broken assumptions
 //! are seen.
 
-use quorlock_simulation::campaign::{Campaign, cores};
-use quorlock_simulation::counts::Count;
+use quorlock_simulation::campaign::{Campaign, Scenarios, cores};
+use quorlock_simulation::counts::{Count, Counts};
 use quorlock_simulation::plan::{Breakage, Order};
 use quorlock_simulation::run;
 use quorlock_simulation::scenario::Scenario;
@@ -13,39 +13,72 @@ fn seeds() -> u64 {
     asked.and_then(|asked| asked.parse().ok()).unwrap_or(2000)
 }
 
-#[test]
-fn no_oracle_objects_to_the_engine() {
+/// Runs the first `seeds` seeds of a mode, and panics at the first violation.
+fn run_clean(scenarios: Scenarios, mode: &str, seeds: u64) -> Counts {
     let campaign = Campaign {
         from: 0,
-        seeds: seeds(),
+        seeds,
         jobs: cores(),
-        scenario: None,
+        scenarios,
         bug: None,
     };
     let summary = campaign.run(&|_| {});
     if let Some(caught) = &summary.caught {
         panic!(
             "seed {}: {}\nreplay: cargo run --release -p quorlock-simulation --bin simulate -- \
-             --seed {} --trace",
+             --mode {mode} --seed {} --trace",
             caught.seed,
             caught.violation.as_ref().expect("it was caught"),
             caught.seed
         );
     }
-    assert_eq!(summary.runs, seeds());
+    assert_eq!(summary.runs, seeds);
+    summary.counts
+}
+
+#[test]
+fn no_oracle_objects_to_the_engine() {
+    let counts = run_clean(Scenarios::Messages, "messages", seeds());
     if seeds() >= 500 {
-        for (count, name) in Count::ALL {
-            assert!(summary.counts.of(*count) > 0, "no {name} in all runs");
+        for (count, name) in Count::ALL
+            .iter()
+            .filter(|(count, _)| !count.is_socket_only())
+        {
+            assert!(counts.of(*count) > 0, "no {name} in all runs");
+        }
+    }
+}
+
+/// The counts prove that the handshake, reconnects, pipelining, eager start and caller polling really ran, and that
+/// each fault occurred. Every preset runs at least once.
+#[test]
+fn no_oracle_objects_to_the_connection_layer() {
+    let presets = Scenario::all_over_sockets().len() as u64;
+    let counts = run_clean(Scenarios::Sockets, "sockets", presets.max(seeds() / 10));
+    let shared = [
+        Count::Acquired,
+        Count::Broken,
+        Count::Late,
+        Count::Replaced,
+        Count::Woken,
+    ];
+    for (count, name) in Count::ALL {
+        if count.is_socket_only() || shared.contains(count) {
+            assert!(counts.of(*count) > 0, "no {name} in all runs");
         }
     }
 }
 
 #[test]
 fn a_seed_gives_the_same_run_bit_for_bit() {
-    for seed in 0..60 {
+    let messages = (0..60).map(|seed| (seed, Scenario::of_seed(seed)));
+    let sockets = Scenario::all_over_sockets()
+        .into_iter()
+        .map(|(_, scenario)| scenario);
+    for (seed, scenario) in messages.chain((60..).zip(sockets)) {
         let order = Order {
             seed,
-            scenario: Scenario::of_seed(seed),
+            scenario,
             bug: None,
             verbose: true,
         };
@@ -65,7 +98,7 @@ fn broken_assumptions_cost_what_rests_on_them() {
             from: 0,
             seeds: 300,
             jobs: cores(),
-            scenario: Some(breakage.scenario()),
+            scenarios: breakage.scenario().into(),
             bug: None,
         };
         let name = breakage.name();
@@ -85,7 +118,7 @@ fn readers_have_their_turn_before_a_writer_that_was_called() {
         from: 2198,
         seeds: 1,
         jobs: 1,
-        scenario: Some(Scenario::fair_sharing()),
+        scenarios: Scenario::fair_sharing().into(),
         bug: None,
     };
     let summary = campaign.run(&|_| {});

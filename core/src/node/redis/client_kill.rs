@@ -77,16 +77,19 @@ impl KillEvidence {
         previous.take_if(|_| is_open.is_none());
         match previous.as_ref().filter(|_| is_open == Some(true)) {
             // A server never kills the connection that sends this command.
-            Some(old) => {
-                let id = old.id.to_string();
-                Encoded::plain(&["CLIENT", "KILL", "ID", &id, "ADDR", &old.address])
-            }
+            Some(old) => old.kill_command(),
             None => Encoded::plain(&["CLIENT", "KILL", "ID", UNUSED_ID]),
         }
     }
 }
 
 impl ClientInfo {
+    /// Returns the command that closes this connection.
+    pub(super) fn kill_command(&self) -> Encoded {
+        let id = self.id.to_string();
+        Encoded::plain(&["CLIENT", "KILL", "ID", &id, "ADDR", &self.address])
+    }
+
     /// Parses the reply to `CLIENT INFO`. Returns `None` if the reply describes a connection of a proxy's pool: its id
     /// differs from the one in `hello`, or it is older than the client's connection can be.
     pub(super) fn read(

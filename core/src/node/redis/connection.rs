@@ -20,6 +20,7 @@ use crate::error::{Fault, FaultClass};
 use crate::node::redis::reply_limits::{Scanner, Violation};
 use crate::node::redis::transport::tls_error_message;
 use crate::protocol::{Encoded, Frame, RespValue, classify};
+use crate::types::{InjectedBug, InjectedBugs};
 
 /// A byte stream to a server: TCP, TLS or a Unix socket.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -56,6 +57,7 @@ pub(super) struct Connection {
     on_message: OnMessage,
     /// The error of a failed write. Replies that have already arrived can still be read.
     write_error: Option<Fault>,
+    pub(super) bugs: InjectedBugs,
 }
 
 impl Connection {
@@ -75,6 +77,7 @@ impl Connection {
             has_all_channels: false,
             on_message,
             write_error: None,
+            bugs: InjectedBugs::default(),
         }
     }
 
@@ -194,6 +197,9 @@ impl Connection {
                 let unsent = &self.out[self.written..];
                 match ready!(Pin::new(&mut self.stream).poll_write(cx, unsent))? {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    _ if self.bugs.has(InjectedBug::ShortWriteDropsRest) => {
+                        self.written = self.out.len()
+                    }
                     written => self.written += written,
                 }
             }
@@ -224,6 +230,9 @@ impl Connection {
 
     /// Processes received bytes and returns the number of values that they complete.
     fn consume(&mut self, mut bytes: &[u8]) -> Result<usize, Violation> {
+        if self.bugs.has(InjectedBug::SplitReplyDropsStart) {
+            self.partial_value.clear();
+        }
         let mut values = 0;
         while !bytes.is_empty() {
             let common = self

@@ -95,6 +95,15 @@ impl Dialer {
         tls: Option<&Tls>,
     ) -> Result<(Box<dyn Stream>, LocalAddr), Fault> {
         let limit = self.config.settings.connect_timeout;
+        #[cfg(feature = "testing")]
+        if let Some(network) = &self.config.settings.network {
+            let connected = timeout(limit, network.connect(at))
+                .await
+                .map_err(|_| connect_timed_out(at, limit))?;
+            let stream = connected.map_err(|error| unreachable(&error))?;
+            let local_addr = LocalAddr::Tcp(Some(stream.local_addr()));
+            return Ok((Box::new(stream), local_addr));
+        }
         let stream = self.connect_tcp(at).await?;
         let local_addr = LocalAddr::Tcp(stream.local_addr().ok());
         let Some(tls) = tls else {
@@ -141,6 +150,11 @@ impl Dialer {
     /// Resolves the host name and tries its addresses in order. The remaining time is split evenly among the remaining
     /// addresses, so that one unreachable address cannot use all of `connect_timeout`.
     pub(super) async fn connect_tcp(&self, at: &Endpoint) -> Result<TcpStream, Fault> {
+        #[cfg(feature = "testing")]
+        if self.config.settings.network.is_some() {
+            // The probe for a wrong URL scheme must not open a real socket to a simulated address.
+            return Err(unreachable(&io::ErrorKind::Unsupported.into()));
+        }
         let limit = self.config.settings.connect_timeout;
         let deadline = Instant::now() + limit;
         let unknown = |detail| Fault::refused(FaultClass::Unreachable, detail);
@@ -199,7 +213,9 @@ impl Dialer {
                 let _ = wake.send(number);
             }
         };
-        Connection::new(stream, channel, Box::new(on_message))
+        let mut connection = Connection::new(stream, channel, Box::new(on_message));
+        connection.bugs = self.config.settings.bugs.clone();
+        connection
     }
 
     /// Returns a fault that names the correct scheme if the port replies in plain text. Used if TLS fails or hangs.
@@ -428,6 +444,9 @@ mod tests {
             restart_guard: None,
             shard: None,
             entropy: Arc::new(Zeros),
+            bugs: Default::default(),
+            #[cfg(feature = "testing")]
+            network: None,
         };
         let address = NodeAddress::parse("node", "redis://localhost").expect("valid");
         let (at, wake) = (

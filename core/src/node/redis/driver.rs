@@ -46,6 +46,7 @@ use crate::node::{ConnectionState, Degradation, Node, Submission, VoteStatus};
 use crate::protocol::{
     Capabilities, Command, Marker, MarkerState, Redirect, Reply, RespValue, parse,
 };
+use crate::types::InjectedBug;
 
 /// The minimum time without a reply before a connection is closed, however short the node timeout is.
 const DISCONNECT_AFTER_MIN: Duration = Duration::from_secs(1);
@@ -388,7 +389,14 @@ impl Driver {
         loop {
             if let Some(primary) = &in_flight.primary {
                 // Replies that are still unread must not count, so the connection is not drained.
-                if let Err(fault) = self.dialer.sentinels.check(primary) {
+                if let Err(fault) = self.dialer.sentinels.check(primary)
+                    && !self
+                        .dialer
+                        .config
+                        .settings
+                        .bugs
+                        .has(InjectedBug::SentinelFailoverIgnored)
+                {
                     return Poll::Ready(Some(fault));
                 }
                 if self.dialer.sentinels.is_stale() {
@@ -524,7 +532,15 @@ impl Driver {
             .handshake
             .vote_status
             .filter_result(command, result);
-        self.late_renewals.discount(command, &mut result);
+        if !self
+            .dialer
+            .config
+            .settings
+            .bugs
+            .has(InjectedBug::LateRenewalIgnored)
+        {
+            self.late_renewals.discount(command, &mut result);
+        }
         let end = match &result {
             Ok(_) => {
                 self.backoff.reset();

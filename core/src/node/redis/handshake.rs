@@ -25,7 +25,7 @@ use crate::protocol::{
     Capabilities, Claim, Command, CompareDelete, DELETE, Encoded, MarkerOp, MarkerUpdate, PROBE,
     ROUTING, Reply, Request, RespValue, ServerInfo, classify, max_proposal, parse,
 };
-use crate::types::{FIRST_AND_LAST_SLOT_TAGS, fence_key};
+use crate::types::{FIRST_AND_LAST_SLOT_TAGS, InjectedBug, fence_key};
 
 /// What the handshake found at an address.
 pub(super) enum HandshakeOutcome {
@@ -214,7 +214,12 @@ pub(super) async fn run_handshake(
     // acquire does not check for a tombstone (the key that blocks a late acquire), so it is enabled only if the next
     // connection can kill this one.
     let peer = peer.and_then(|peer| peer.identified(&evidence, local_addr, capabilities.wake));
-    let kill_previous = evidence.kill_command(&mut previous);
+    let bugs = &config.settings.bugs;
+    previous.take_if(|_| bugs.has(InjectedBug::OldConnectionNotKilled));
+    let kill_previous = match &previous {
+        Some(old) if bugs.has(InjectedBug::KillWithoutEvidence) => old.kill_command(),
+        _ => evidence.kill_command(&mut previous),
+    };
     let mark = first_marker_check(config, &server_id, &capabilities);
     let fence = fence_key(&config.settings.key_prefix);
     let mut commands = Vec::new();

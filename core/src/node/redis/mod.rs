@@ -41,5 +41,7 @@ pub use send_queue::Batch;
 #[cfg(feature = "testing")]
 pub use settings::RedisPipeline;
 pub use settings::RedisSettings;
+#[cfg(feature = "testing")]
+pub use settings::simulated::{SimulatedNetwork, SimulatedStream};
 #[cfg(target_family = "wasm")]
 pub use transport::TlsFailure;

@@ -25,7 +25,7 @@ use crate::node::redis::settings::NodeConfig;
 use crate::node::submission::Completions;
 use crate::node::{CancelFlag, LastMarkerCheck, Listener, Responder, Response, Submission};
 use crate::protocol::{Capabilities, Command, Frame, RenewStatus, Reply, RespValue, release_batch};
-use crate::types::{OwnerToken, Ttl};
+use crate::types::{InjectedBug, OwnerToken, Ttl};
 
 /// The write buffer size above which commands stay in the send queue, where they can still be cancelled.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
@@ -89,6 +89,11 @@ impl InFlight {
     pub(super) fn new(session: Session, dialer: &Dialer) -> Self {
         let config = &*dialer.config;
         let (settings, server_id) = (&config.settings, &session.handshake.server_id);
+        let unknown = settings
+            .bugs
+            .has(InjectedBug::ReplacedServerNotRechecked)
+            .then(Default::default);
+        let server_id = unknown.as_ref().unwrap_or(server_id);
         let checked_at = session.handshake.started_at();
         let last_check = settings.restart_guard.as_ref();
         let last_check = last_check.map(|guard| LastMarkerCheck::new(guard, checked_at));
@@ -303,11 +308,13 @@ impl InFlight {
             retries,
             ..
         } = self;
+        let mut fault = in_flight(end);
+        fault.may_have_run &= !connection.bugs.has(InjectedBug::UnansweredCountsAsUnsent);
         // Close the socket first, so that no buffered command is sent after its caller has seen it fail.
         drop(connection);
-        confirmations.fail(&in_flight(end), completions);
+        confirmations.fail(&fault, completions);
         for entry in sent {
-            completions.add(entry.submission.responder, Err(in_flight(end)));
+            completions.add(entry.submission.responder, Err(fault.clone()));
         }
         for entry in retries.into_iter().rev() {
             queue.push_front(entry.submission);

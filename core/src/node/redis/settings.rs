@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::config::{NodeAddress, SecretSources, Target, TlsSettings};
 use crate::node::MarkerConfig;
-use crate::types::Entropy;
+use crate::types::{Entropy, InjectedBugs};
 
 /// The connection settings that all Redis nodes of a client share.
 #[derive(Clone)]
@@ -38,6 +38,38 @@ pub struct RedisSettings {
     pub shard: Option<ShardSettings>,
     /// The source of randomness for reconnect jitter and marker ids.
     pub entropy: Arc<dyn Entropy>,
+    /// The rule that the simulation breaks on purpose, if any.
+    pub bugs: InjectedBugs,
+    /// Replaces DNS, TCP and TLS in the simulation.
+    #[cfg(feature = "testing")]
+    pub network: Option<Arc<dyn simulated::SimulatedNetwork>>,
+}
+
+/// The interface through which the simulation supplies connections.
+#[cfg(feature = "testing")]
+pub(super) mod simulated {
+    use std::io;
+    use std::net::SocketAddr;
+
+    use futures_util::future::BoxFuture;
+    use tokio::io::{AsyncRead, AsyncWrite};
+
+    use crate::config::Endpoint;
+
+    /// Opens in-memory connections instead of TCP connections.
+    pub trait SimulatedNetwork: Send + Sync {
+        /// Connects to `to`. Dropping the future cancels the attempt.
+        fn connect(
+            &self,
+            to: &Endpoint,
+        ) -> BoxFuture<'static, io::Result<Box<dyn SimulatedStream>>>;
+    }
+
+    /// The client's end of an in-memory connection.
+    pub trait SimulatedStream: AsyncRead + AsyncWrite + Send + Unpin {
+        /// Returns the address of this end.
+        fn local_addr(&self) -> SocketAddr;
+    }
 }
 
 /// The additional settings of a server that is one shard of a cluster.

@@ -85,6 +85,8 @@ impl Driven {
             wake_channel: format!("{}quorlock:wake:{CLIENT}", options.prefix),
             key_prefix: options.prefix.to_owned(),
             entropy: Arc::new(Dice),
+            bugs: Default::default(),
+            network: None,
             plain_claims: options.plain_claims,
             restart_guard: None,
             shard: None,

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use quorlock::testing::types::InjectedBug;
-use quorlock_simulation::campaign::{Campaign, Summary, cores};
+use quorlock_simulation::campaign::{Campaign, Scenarios, Summary, cores};
 use quorlock_simulation::counts::Count;
 use quorlock_simulation::plan::{Breakage, Order};
 use quorlock_simulation::scenario::Scenario;
@@ -17,6 +17,8 @@ simulate: runs the engine in a simulated world, each seed a run of its own
   --seeds N        how many seeds (2000)
   --from S         the first seed (0)
   --jobs N         threads (number of cores)
+  --mode MODE      messages (default): replaces the nodes, fast;
+                   sockets: runs the real connection layer
   --scenario NAME  what every seed draws from (the seed chooses)
   --bug NAME       injects a bug into every client
   --break WHAT     breaks an assumption: data-loss, clock-step, drift,
@@ -63,7 +65,7 @@ fn read(arguments: &[String]) -> Result<Request, String> {
             from: 0,
             seeds: 2000,
             jobs: cores(),
-            scenario: None,
+            scenarios: Scenarios::Messages,
             bug: None,
         },
         one: None,
@@ -89,37 +91,52 @@ fn read(arguments: &[String]) -> Result<Request, String> {
             "--from" => request.campaign.from = number()?,
             "--seed" => request.one = Some(number()?),
             "--jobs" => request.campaign.jobs = usize::try_from(number()?).unwrap_or(1),
+            "--mode" => {
+                request.campaign.scenarios = match value.as_str() {
+                    "messages" => Scenarios::Messages,
+                    "sockets" => Scenarios::Sockets,
+                    _ => return Err(format!("--mode must be messages or sockets, got {value}")),
+                }
+            }
             "--scenario" => {
-                let found = Scenario::all().into_iter().find(|(name, _)| name == value);
+                let found = presets().find(|(name, _)| name == value);
                 let (_, scenario) = found.ok_or_else(|| format!("no scenario {value}"))?;
-                request.campaign.scenario = Some(scenario);
+                request.campaign.scenarios = scenario.into();
             }
             "--bug" => {
                 let found = InjectedBug::ALL.iter().find(|bug| bug.name() == value);
                 let bug = *found.ok_or_else(|| format!("no bug {value}"))?;
                 request.campaign.bug = Some(bug);
-                request
-                    .campaign
-                    .scenario
-                    .get_or_insert_with(|| bugs::scenario_of(bug));
+                if request.extra.is_empty() {
+                    request.campaign.scenarios = bugs::scenario_of(bug).into();
+                }
             }
             "--break" => {
                 let found = Breakage::ALL.iter().find(|one| one.name() == value);
                 let breakage = found.ok_or_else(|| format!("cannot break {value}"))?;
-                request.campaign.scenario = Some(breakage.scenario());
+                request.campaign.scenarios = breakage.scenario().into();
             }
             _ => return Err(format!("{option} is unknown")),
         }
-        if matches!(option.as_str(), "--scenario" | "--bug" | "--break") {
+        if matches!(
+            option.as_str(),
+            "--mode" | "--scenario" | "--bug" | "--break"
+        ) {
             request.extra += &format!(" {option} {value}");
         }
     }
     Ok(request)
 }
 
+fn presets() -> impl Iterator<Item = (&'static str, Scenario)> {
+    Scenario::all()
+        .into_iter()
+        .chain(Scenario::all_over_sockets())
+}
+
 fn list() {
     println!("scenarios:");
-    for (name, _) in Scenario::all() {
+    for (name, _) in presets() {
         println!("  {name}");
     }
     println!("bugs:");

@@ -80,9 +80,13 @@ impl Judge {
     }
 
     /// A call was dropped.
-    pub(crate) fn cancelled(&mut self, number: u64) {
+    pub(crate) fn cancelled(&mut self, now: u64, number: u64) {
         if let Some(call) = self.calls.remove(&number) {
-            self.gave_up(call.client);
+            self.trace
+                .note(now, "cancel", &[call.client as u64, number], || {
+                    call.what.to_owned()
+                });
+            self.gave_up(now, call.client);
         }
     }
 

@@ -56,6 +56,10 @@ pub enum Oracle {
     Return,
     /// A server that lost its data waits no longer than leases in use can live.
     Wait,
+    /// A call never overtakes an earlier release or cancellation of the same caller.
+    CallOrder,
+    /// A client sends only well-formed commands, and kills only its own connections.
+    Protocol,
 }
 
 /// What an oracle saw.
@@ -104,6 +108,8 @@ pub(crate) struct Judge {
     pub(crate) arrivals: Arrivals,
     pub(crate) tickets: BTreeMap<String, TicketLog>,
     pub(crate) returns: Vec<Return>,
+    /// When each client last cancelled a call.
+    pub(crate) cancelled_at: BTreeMap<usize, u64>,
     /// Clients that close: their guards end whenever the engine comes to it.
     pub(crate) closing: BTreeSet<usize>,
     /// Clients whose closing came to its end within its limit: they left nothing.
@@ -136,6 +142,7 @@ impl Judge {
             arrivals: Arrivals::default(),
             tickets: BTreeMap::new(),
             returns: Vec::new(),
+            cancelled_at: BTreeMap::new(),
             closing: BTreeSet::new(),
             drained: BTreeSet::new(),
             counts: Counts::default(),

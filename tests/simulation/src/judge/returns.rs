@@ -17,6 +17,10 @@ pub(crate) struct Return {
 impl Judge {
     /// A client was told that the lock of `owner` is released, and it is still there: somebody must have it.
     pub(crate) fn still_there(&mut self, now: u64, client: usize, owner: OwnerToken) {
+        // The engine has not seen a cancellation from this same instant yet, and may hand the lock to that caller.
+        if self.cancelled_at.get(&client) == Some(&now) {
+            return;
+        }
         self.returns.push(Return {
             client,
             owner,
@@ -30,7 +34,8 @@ impl Judge {
     }
 
     /// A caller of `client` gave up: the lock may have been passed on to it.
-    pub(crate) fn gave_up(&mut self, client: usize) {
+    pub(crate) fn gave_up(&mut self, now: u64, client: usize) {
+        self.cancelled_at.insert(client, now);
         self.returns.retain(|one| one.client != client);
     }
 

@@ -8,6 +8,7 @@ use quorlock::testing::protocol::{Capabilities, Encoded, Reply, Request};
 use quorlock::{Fault, FaultClass};
 
 use crate::net::faults::Trouble;
+use crate::sockets::{SocketEvent, Sockets};
 
 /// Something that happens in the network, at a server or to a process.
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub(crate) enum Event {
     Trouble(Trouble),
     /// The judge looks at everything that goes by time.
     Look,
+    /// An event of the socket mode.
+    Socket(SocketEvent),
 }
 
 /// A command on its way.
@@ -117,9 +120,12 @@ impl Calendar {
     }
 
     /// True while a command is on its way.
-    pub(crate) fn has_arrivals(&self) -> bool {
+    pub(crate) fn has_arrivals(&self, sockets: &Sockets) -> bool {
         let mut events = self.entries.iter().map(|entry| &entry.event);
-        events.any(|event| matches!(event, Event::Arrive(_)))
+        events.any(|event| match event {
+            Event::Socket(event) => event.may_deliver_late(sockets),
+            event => matches!(event, Event::Arrive(_)),
+        })
     }
 
     pub(crate) fn next(&self) -> Option<u64> {

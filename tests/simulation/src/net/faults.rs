@@ -191,7 +191,10 @@ impl Net {
             return;
         }
         match *trouble {
-            Trouble::Break { wire } => self.break_wire(at, wire, FaultClass::Disconnected),
+            Trouble::Break { wire } => {
+                self.break_wire(at, wire, FaultClass::Disconnected);
+                self.reset_route(at, wire);
+            }
             Trouble::Hang { node, until } => {
                 if self.servers[node].health == Health::Up {
                     self.counts.add(Count::Hung);
@@ -207,6 +210,7 @@ impl Net {
                 if is_up && self.is_survived(at, node, Kept::Saved) {
                     self.counts.add(Count::Replaced);
                     self.servers[node].restart(Kept::Saved);
+                    self.move_sessions(node);
                 }
             }
             Trouble::Crash { node, until, kept } => {
@@ -276,6 +280,7 @@ impl Net {
         for arrival in std::mem::take(&mut server.inbox) {
             self.arrive(at, arrival);
         }
+        self.resume_host(at, node);
     }
 
     /// True where another server remembers what this one is about to forget: where the last one forgets, only
@@ -304,6 +309,7 @@ impl Net {
                 self.break_by_crash(at, wire);
             }
         }
+        self.crash_host(at, node);
     }
 
     /// Wipes a server once no lock is held anywhere and nothing is on its way, which costs mutual
@@ -339,6 +345,7 @@ impl Net {
 
     fn quiet(&mut self, at: u64) {
         self.is_quiet = true;
+        self.reset_black_holes(at);
         for client in 0..self.processes.len() {
             if Arc::clone(&self.processes[client]).thaw_now() {
                 self.flush(at, client);

@@ -31,6 +31,7 @@ use crate::net::words::{filled_in, owner_of, sum_of, word_of};
 use crate::plan::Plan;
 use crate::process::Process;
 use crate::rng::{Rng, Span};
+use crate::sockets::Sockets;
 use crate::trace::Trace;
 
 /// However short the node timeout, a silent server is given this long, as the real node does.
@@ -42,6 +43,8 @@ pub(crate) struct Net {
     pub(crate) servers: Vec<Server>,
     /// One per client and server: client times servers plus server.
     pub(crate) wires: Vec<Wire>,
+    /// The connections of the socket mode, which uses only the latency and the partitions of `wires`.
+    pub(crate) sockets: Sockets,
     pub(crate) processes: Vec<Arc<Process>>,
     pub(crate) paces: Vec<Arc<Pace>>,
     pub(crate) clients: BTreeMap<ClientId, usize>,
@@ -68,9 +71,9 @@ pub(crate) struct Net {
     /// Connections that their servers were told to end: nothing of them arrives any more.
     ended: BTreeSet<u64>,
     bug: Option<InjectedBug>,
-    plan: Arc<Plan>,
+    pub(crate) plan: Arc<Plan>,
     stall_after: u64,
-    stale_after: u64,
+    pub(crate) stale_after: u64,
     requests: u64,
     connections: u64,
 }
@@ -85,12 +88,14 @@ impl Net {
         let rng = Rng::stream(seed, 4);
         let mut paces = Rng::stream(seed, 5);
         let servers = (0..plan.servers()).map(|_| Server::new(pace(&mut paces, plan), plan, bug));
+        let mut calendar = Calendar::default();
         Net {
+            sockets: Sockets::new(plan, seed, &mut calendar),
             servers: servers.collect(),
             // One more client looks after the run at its end.
             paces: (0..=plan.clients).map(|_| pace(&mut paces, plan)).collect(),
             rng,
-            calendar: Calendar::default(),
+            calendar,
             wires: Vec::new(),
             processes: Vec::new(),
             clients: BTreeMap::new(),
@@ -177,6 +182,7 @@ impl Net {
                 Event::Refuse { wire } => self.refuse_late(wire),
                 Event::Silence { wire, connection } => self.look_for_silence(at, wire, connection),
                 Event::Trouble(trouble) => self.trouble(at, &trouble),
+                Event::Socket(event) => self.socket_event(at, event),
                 Event::Look => self.calendar.enter(at + 20_000, Event::Look),
             }
         }

@@ -24,13 +24,7 @@ impl Net {
             return self.told.push((submission.responder, Err(fault)));
         }
         let client = wire.client;
-        let risk = self.plan.freeze_at_send_per_myriad;
-        if !self.is_quiet && self.rng.rarely(risk) && client < self.plan.clients {
-            // Between reading the clock and sending.
-            let span = self.rng.within(self.plan.scenario.trouble_percent);
-            let until = now + 1000 + micros(self.plan.ttl) * span / 100;
-            self.freeze(client, until);
-        }
+        self.maybe_freeze_at_send(now, client);
         let wire = &mut self.wires[index];
         if self.processes[client].is_frozen() {
             wire.waiting.push_back(submission);
@@ -44,6 +38,17 @@ impl Net {
             wire.waiting.push_back(submission);
             self.calendar
                 .enter(now + micros(left), Event::Refuse { wire: index });
+        }
+    }
+
+    /// Freezes `client`, with the chance that the plan specifies, just before it sends.
+    pub(crate) fn maybe_freeze_at_send(&mut self, now: u64, client: usize) {
+        let risk = self.plan.freeze_at_send_per_myriad;
+        if !self.is_quiet && self.rng.rarely(risk) && client < self.plan.clients {
+            // Between reading the clock and sending.
+            let span = self.rng.within(self.plan.scenario.trouble_percent);
+            let until = now + 1000 + micros(self.plan.ttl) * span / 100;
+            self.freeze(client, until);
         }
     }
 

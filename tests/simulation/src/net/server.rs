@@ -39,6 +39,7 @@ pub(crate) enum Kept {
     Nothing,
 }
 
+#[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) pace: Arc<Pace>,
     pub(crate) health: Health,

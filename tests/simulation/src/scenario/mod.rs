@@ -5,9 +5,11 @@ mod lock_types;
 mod ordering;
 mod renewals;
 mod restarts;
+mod sockets;
 mod tickets;
 
 use crate::rng::Span;
+pub use sockets::SocketScenario;
 
 /// Ranges and chances; a seed draws a [`crate::plan::Plan`] from them. Chances are in thousandths
 /// of runs or of a user's steps unless their name says otherwise.
@@ -144,6 +146,8 @@ pub struct Scenario {
     pub once: u64,
     /// Locks that are a leadership.
     pub elect: u64,
+    /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
+    pub sockets: Option<SocketScenario>,
 }
 
 impl Scenario {
@@ -215,6 +219,7 @@ impl Scenario {
             shared: 0,
             once: 0,
             elect: 0,
+            sockets: None,
         }
     }
 

@@ -1,0 +1,213 @@
+//! Scenarios of the socket mode, in which the real connection layer runs over simulated TCP.
+
+use crate::rng::Span;
+use crate::scenario::Scenario;
+
+/// The ranges and chances that only the socket mode has. Chances are in thousandths.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SocketScenario {
+    /// The chance that data is split at a random byte. The rest may be split again.
+    pub splits: u64,
+    /// The chance that a write accepts only some of its bytes.
+    pub short_writes: u64,
+    /// The chance that a node is behind a proxy.
+    pub proxied: u64,
+    /// The chance that a node's ACL denies `CLIENT`, so that old connections cannot be killed.
+    pub denies_client: u64,
+    /// Whether the ACL of every node denies scripts.
+    pub denies_scripts: bool,
+    /// The chance that a node reports no `run_id`.
+    pub hides_run_id: u64,
+    /// The chance that a node accepts only Pub/Sub commands on a subscribed connection.
+    pub restricts_subscribers: u64,
+    /// The number of times that a script cache is emptied.
+    pub script_flushes: Span,
+    /// The number of times that all clients switch to another address of one server.
+    pub renames: Span,
+    /// The number of planned Sentinel failovers. If it can be positive, every node is a Sentinel group.
+    pub failovers: Span,
+    /// The chance that a user's step checks the order of its calls on a private mutex.
+    pub private_steps: u64,
+}
+
+impl SocketScenario {
+    /// A little of every fault that needs no special setup.
+    const MIXED: SocketScenario = SocketScenario {
+        splits: 150,
+        short_writes: 30,
+        proxied: 250,
+        denies_client: 200,
+        denies_scripts: false,
+        hides_run_id: 150,
+        restricts_subscribers: 100,
+        script_flushes: (0, 3),
+        renames: (0, 0),
+        failovers: (0, 0),
+        private_steps: 100,
+    };
+
+    /// Returns true if clients find their servers through sentinels.
+    pub fn has_sentinels(&self) -> bool {
+        self.failovers.1 > 0
+    }
+}
+
+impl Scenario {
+    /// Converts a scenario of the message mode to the socket mode.
+    pub fn over_sockets(self) -> Self {
+        self.with_sockets(SocketScenario::MIXED)
+    }
+
+    fn with_sockets(self, sockets: SocketScenario) -> Self {
+        Scenario {
+            sockets: Some(sockets),
+            // TCP neither reorders nor duplicates commands.
+            hostile: 0,
+            // Each client performs a handshake with each node, which is most of the cost of a run.
+            clients: (self.clients.0.min(6), self.clients.1.min(6)),
+            // The three round trips of a handshake must fit into the connect timeout.
+            delay_micros: (self.delay_micros.0, self.delay_micros.1.min(4000)),
+            ..self
+        }
+    }
+
+    /// Connections break while commands are in flight. Leases are long, so that a key that is left behind is noticed.
+    pub fn late_bytes() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            ttl_ms: (10_000, 14_000),
+            wait_ms: (0, 200),
+            hold_ms: (0, 50),
+            steps: (2, 3),
+            overstay: 0,
+            drop_per_myriad: (200, 800),
+            ..Scenario::impatient()
+        }
+        .over_sockets()
+    }
+
+    /// The ACL denies scripts and `CLIENT`. Holders change their TTL, while renewals arrive late on old connections.
+    pub fn without_scripts() -> Self {
+        Scenario {
+            nodes: (1, 2),
+            clients: (2, 4),
+            users: (3, 6),
+            unfenced: 1000,
+            unguarded: 1000,
+            extend: 3000,
+            retime: 1000,
+            renew: 200,
+            hold_ms: (0, 150),
+            overstay: 800,
+            try_share: 0,
+            drop_per_myriad: (300, 1000),
+            ..Scenario::retiming()
+        }
+        .with_sockets(SocketScenario {
+            denies_scripts: true,
+            denies_client: 800,
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// Servers behind proxies restart often, so that connection ids and addresses are reused by other clients.
+    pub fn reused_connection_ids() -> Self {
+        Scenario {
+            crashes: (3, 8),
+            trouble_percent: (1, 20),
+            ..Scenario::crowd()
+        }
+        .with_sockets(SocketScenario {
+            proxied: 1000,
+            denies_client: 0,
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// Clients switch to other addresses of the same servers while they hold locks.
+    pub fn renaming() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            relists: (0, 0),
+            cuts: (0, 3),
+            ..Scenario::relisting()
+        }
+        .with_sockets(SocketScenario {
+            renames: (1, 4),
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// Every node is a Sentinel group with planned failovers.
+    pub fn sentinel_failovers() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            clients: (2, 4),
+            users: (3, 6),
+            steps: (4, 8),
+            ttl_ms: (500, 2000),
+            hold_ms: (50, 800),
+            wait_ms: (500, 2000),
+            hangs: (0, 0),
+            crashes: (0, 0),
+            unguarded: 500,
+            ..Scenario::crowd()
+        }
+        .with_sockets(SocketScenario {
+            failovers: (1, 4),
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// Nothing fails, and a few clients have many concurrent callers that check the order of their own calls.
+    pub fn concurrent_callers() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            calm: 1000,
+            users: (3, 10),
+            ttl_ms: (200, 3000),
+            ..Scenario::cohorts()
+        }
+        .with_sockets(SocketScenario {
+            private_steps: 700,
+            ..SocketScenario::MIXED
+        })
+    }
+
+    /// Returns every preset of the socket mode with its name.
+    pub fn all_over_sockets() -> Vec<(&'static str, Scenario)> {
+        let converted = [
+            ("sockets-mixed", Scenario::mixed()),
+            ("sockets-breaking", Scenario::breaking()),
+            ("sockets-frozen", Scenario::frozen_multi()),
+            ("sockets-cohorts", Scenario::cohorts()),
+            ("sockets-retiming", Scenario::retiming()),
+            ("sockets-stalling", Scenario::stalling()),
+            ("sockets-sharing", Scenario::sharing()),
+            ("sockets-jobs", Scenario::jobs()),
+            ("sockets-relocking", Scenario::relocking()),
+            ("sockets-restarting", Scenario::restarting()),
+            ("sockets-failing-over", Scenario::failing_over()),
+            ("sockets-guarded-renewals", Scenario::guarded_renewals()),
+            ("sockets-relisting", Scenario::relisting()),
+            ("sockets-queueing", Scenario::queueing()),
+        ];
+        let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
+        all.extend([
+            ("late-bytes", Scenario::late_bytes()),
+            ("without-scripts", Scenario::without_scripts()),
+            ("reused-connection-ids", Scenario::reused_connection_ids()),
+            ("renaming", Scenario::renaming()),
+            ("sentinel-failovers", Scenario::sentinel_failovers()),
+            ("concurrent-callers", Scenario::concurrent_callers()),
+        ]);
+        all
+    }
+
+    /// Returns the preset of the socket mode that a general campaign uses for `seed`.
+    pub fn over_sockets_of_seed(seed: u64) -> Scenario {
+        let mut all = Scenario::all_over_sockets();
+        let index = usize::try_from(seed % all.len() as u64).unwrap_or(0);
+        all.swap_remove(index).1
+    }
+}

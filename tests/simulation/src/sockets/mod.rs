@@ -1,0 +1,172 @@
+//! The socket mode: clients run the real connection layer over simulated TCP, and the servers speak RESP.
+//!
+//! The message mode (`crate::net`) replaces the engine's nodes and passes whole commands. This mode replaces only the
+//! sockets and the engine's thread, so the handshake, reconnects, pipelining, eager start and caller polling all run.
+//! Both modes share the servers' data, the fault schedule, the users and the oracles.
+//!
+//! * [`tcp`] moves bytes, and delays, splits and loses them. [`stream`] is the client's end of a connection.
+//! * [`server`] runs commands. [`resp`] is its codec, [`profile`] its version and ACL, [`sentinel`] its failovers.
+//! * [`client`] builds a client. [`threads`] stands in for the engine's thread.
+//! * [`callers`] and [`renaming`] add the user and operator actions that only this mode can test.
+//!
+//! Addresses are in 192.0.2.0/24, which is reserved for documentation. No real socket is ever opened.
+
+mod callers;
+pub(crate) mod client;
+mod profile;
+pub(crate) mod renaming;
+mod resp;
+mod sentinel;
+mod server;
+mod stream;
+mod tcp;
+mod threads;
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::judge::Oracle;
+use crate::net::Net;
+use crate::net::calendar::{Calendar, Event};
+use crate::plan::Plan;
+use crate::rng::Rng;
+use crate::scenario::SocketScenario;
+use profile::Profile;
+use sentinel::{FailoverStep, Group};
+use server::{Host, Role, Session};
+use tcp::{Direction, Socket};
+
+/// The first port of every server. Its other addresses, and the replicas that Sentinel promotes, use the next ports.
+const SERVER_PORT: u16 = 6379;
+
+/// The number of addresses under which a server can be reached, in runs without Sentinel.
+const ADDRESSES_PER_SERVER: u16 = 4;
+
+/// The state of the socket mode. Empty in the message mode.
+#[derive(Default)]
+pub(crate) struct Sockets {
+    scenario: SocketScenario,
+    /// Every connection of the run, including closed ones. The index is the socket's id.
+    sockets: Vec<Socket>,
+    /// The connections that a server has accepted and not yet closed, by socket id.
+    sessions: BTreeMap<usize, Session>,
+    /// Every process that accepts connections.
+    hosts: Vec<Host>,
+    /// The index in `hosts` of the process that listens on each address.
+    listeners: BTreeMap<SocketAddr, usize>,
+    /// The version and ACL of each node.
+    profiles: Vec<Profile>,
+    /// The Sentinel group of each node. Empty in runs without Sentinel.
+    groups: Vec<Group>,
+    /// A violation that a server has seen and that the judge has not received yet.
+    pub(crate) violation: Option<(Oracle, String)>,
+}
+
+/// A scheduled event of the socket mode.
+#[derive(Debug)]
+pub(crate) enum SocketEvent {
+    /// Packets may be due at one end of a connection.
+    Deliver(usize, Direction),
+    /// The send buffer of a socket has free space again.
+    Writable(usize),
+    /// The client notices that a connection is dead.
+    Reset(usize),
+    /// An operator runs `SCRIPT FLUSH` on a node.
+    FlushScripts(usize),
+    /// The Sentinel failover of a node takes its next step.
+    Failover(usize, FailoverStep),
+}
+
+impl Sockets {
+    /// Draws the servers of a run, and schedules the faults that only this mode has.
+    pub(crate) fn new(plan: &Plan, seed: u64, calendar: &mut Calendar) -> Self {
+        let Some(scenario) = plan.scenario.sockets else {
+            return Sockets::default();
+        };
+        let rng = &mut Rng::stream(seed, 40);
+        let mut sockets = Sockets {
+            scenario,
+            ..Sockets::default()
+        };
+        for node in 0..plan.servers() {
+            sockets.profiles.push(Profile::draw(rng, plan, &scenario));
+            if scenario.has_sentinels() {
+                sockets.add_sentinel_group(node);
+            } else {
+                sockets.listen(node, Role::Primary, SERVER_PORT, ADDRESSES_PER_SERVER);
+            }
+        }
+        let mut schedule = |times, event: &dyn Fn(usize) -> SocketEvent| {
+            for _ in 0..rng.within(times) {
+                let event = Event::Socket(event(rng.index(plan.nodes)));
+                calendar.enter(rng.below(plan.quiet_micros), event);
+            }
+        };
+        if !plan.calm {
+            schedule(scenario.script_flushes, &SocketEvent::FlushScripts);
+            schedule(scenario.failovers, &|node| {
+                SocketEvent::Failover(node, FailoverStep::Start)
+            });
+        }
+        sockets
+    }
+
+    /// Starts a process on the machine of `node`. It listens on `count` consecutive ports.
+    fn listen(&mut self, node: usize, role: Role, first_port: u16, count: u16) {
+        for port in first_port..first_port + count {
+            self.listeners.insert(address(node, port), self.hosts.len());
+        }
+        self.hosts.push(Host::new(node, role));
+    }
+
+    /// Returns the index in `hosts` of the current primary of `node`.
+    fn primary(&self, node: usize) -> usize {
+        let is_primary = |host: &Host| host.node == node && matches!(host.role, Role::Primary);
+        let found = self.hosts.iter().position(is_primary);
+        found.expect("every node has a primary")
+    }
+
+    /// Returns the socket ids of the open sessions of `host`.
+    fn sessions_of(&self, host: usize) -> Vec<usize> {
+        let sessions = self.sessions.iter();
+        let of_host = sessions.filter(|(_, session)| session.host == host);
+        of_host.map(|(socket, _)| *socket).collect()
+    }
+}
+
+impl Net {
+    /// Handles an event that is due.
+    pub(crate) fn socket_event(&mut self, at: u64, event: SocketEvent) {
+        match event {
+            SocketEvent::Deliver(socket, Direction::ToServer) => self.deliver_to_server(at, socket),
+            SocketEvent::Deliver(socket, Direction::ToClient) => self.deliver_to_client(at, socket),
+            SocketEvent::Writable(socket) => self.sockets.sockets[socket].unblock_writes(),
+            SocketEvent::Reset(socket) => self.reset_socket(at, socket),
+            SocketEvent::FlushScripts(node) => self.flush_scripts(node),
+            SocketEvent::Failover(node, step) => self.fail_over(at, node, step),
+        }
+    }
+}
+
+/// Returns the address of `port` on the machine of `node`.
+fn address(node: usize, port: u16) -> SocketAddr {
+    let host = u8::try_from(node + 1).expect("a run has few nodes");
+    SocketAddr::from((Ipv4Addr::new(192, 0, 2, host), port))
+}
+
+/// Returns the node on whose machine `address` is.
+fn node_at(address: SocketAddr) -> usize {
+    match address {
+        SocketAddr::V4(address) => usize::from(address.ip().octets()[3]) - 1,
+        SocketAddr::V6(_) => unreachable!("all simulated addresses are IPv4"),
+    }
+}
+
+/// Returns the URL of `node`. `alias` selects one of the server's addresses.
+pub(crate) fn url(plan: &Plan, node: usize, alias: u16) -> String {
+    match plan.scenario.sockets {
+        Some(scenario) if scenario.has_sentinels() => sentinel::url(node),
+        Some(_) => format!("redis://{}", address(node, SERVER_PORT + alias)),
+        None => format!("memory://node-{node}"),
+    }
+}
