@@ -41,8 +41,9 @@ enum Placement {
 pub(crate) struct Calls {
     nodes: Arc<Membership>,
     epoch: ProcessEpoch,
-    /// Counts the running calls that were not left to the engine thread from the start.
-    on_caller_thread: Arc<TaskTracker>,
+    /// Counts the running calls that [`Calls::choose_placement`] has placed, on any thread. A call starts eagerly only
+    /// if there is none. Otherwise it could overtake a release or a cancellation that the engine has not run yet.
+    running: Arc<TaskTracker>,
     closed: Arc<AtomicBool>,
     closing: Notify,
 }
@@ -53,7 +54,7 @@ impl Calls {
         Calls {
             nodes,
             epoch: current_epoch(),
-            on_caller_thread: Arc::default(),
+            running: Arc::default(),
             closed,
             closing: Notify::new(),
         }
@@ -162,7 +163,7 @@ impl Calls {
         pending
     }
 
-    /// Chooses the thread for `operation`, and wraps it so that `on_caller_thread` counts it while it runs.
+    /// Chooses the thread for `operation`, and wraps it so that `running` counts it while it runs.
     fn choose_placement<O: Future>(
         &self,
         style: CallStyle,
@@ -171,12 +172,13 @@ impl Calls {
     ) -> (impl Future<Output = O::Output> + use<O>, Placement) {
         let timeout_allows_it = || self.nodes.env.settings.node_timeout(ttl) >= NODE_TIMEOUT_MIN;
         let placement = match style {
-            _ if self.on_caller_thread.is_idle() => Placement::EagerStart,
-            _ if self.nodes.env.bugs.has(InjectedBug::EagerStartOvertakes) => Placement::EagerStart,
+            _ if self.running.is_idle() => Placement::EagerStart,
             CallStyle::Await if timeout_allows_it() => Placement::CallerPoll,
             _ => Placement::Engine,
         };
-        let token = (placement != Placement::Engine).then(|| self.on_caller_thread.token());
+        let is_hidden = placement == Placement::Engine
+            && self.nodes.env.bugs.has(InjectedBug::EagerStartOvertakes);
+        let token = (!is_hidden).then(|| self.running.token());
         // Stop counting the call before its result is delivered: the caller may start the next call immediately.
         (operation.inspect(move |_| drop(token)), placement)
     }
@@ -238,7 +240,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(())
         });
-        drop(call.deliver(move |_| sender.send(calls.on_caller_thread.is_idle()).expect("open")));
+        drop(call.deliver(move |_| sender.send(calls.running.is_idle()).expect("open")));
         assert_eq!(receiver.recv(), Ok(true), "the next call can start eagerly");
     }
 }

@@ -194,7 +194,7 @@ injected_bugs! {
     SplitReplyDropsStart,
     /// A connected node keeps using its primary during a Sentinel failover.
     SentinelFailoverIgnored,
-    /// A call starts on its caller's thread while other calls are running, so it can overtake a cancellation.
+    /// A call starts on its caller's thread although an earlier call is still on the engine thread.
     EagerStartOvertakes,
     /// A caller polls its own call while an earlier release is still queued for the engine thread.
     CallOvertakesRelease,
