@@ -66,6 +66,14 @@ impl Aliases {
         })
     }
 
+    /// Returns true if `node` may be the same server as another node of the list.
+    pub fn may_be_alias(&self, node: &dyn Node) -> bool {
+        self.unverified.iter().any(|pair| {
+            let is_node = |one: &Arc<dyn Node>| std::ptr::addr_eq(Arc::as_ptr(one), node);
+            (is_node(&pair.old) || is_node(&pair.new)) && !pair.is_distinct.load(Ordering::Acquire)
+        })
+    }
+
     /// Returns the pairs that still matter for a list of `nodes`.
     pub fn unverified_among(&self, nodes: &[Arc<dyn Node>]) -> Vec<Arc<UnverifiedPair>> {
         let has = |node| nodes.iter().any(|other| Arc::ptr_eq(other, node));

@@ -326,13 +326,25 @@ impl<'a> Round<'a> {
             return RoundEvent::Finished;
         }
         self.start_grace();
-        let reply = tokio::select! {
+        let mut reply = tokio::select! {
             biased;
             reply = self.replies.mailbox.next(), if self.pending > 0 => reply,
             () = self.timer.as_mut() => return RoundEvent::Finished,
             Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => return RoundEvent::Timer,
         };
         let progress = &mut self.progress[reply.node];
+        // Both addresses of a server are asked if the newer one reconnects during the round. That is not a mistake in
+        // the node list, but the server must still have only one vote.
+        if matches!(&reply.result, Ok(Reply::Granted(grant)) if grant.already_owned)
+            && progress.requests == 1
+            && self
+                .nodes
+                .aliases
+                .may_be_alias(&*self.nodes.all[reply.node])
+        {
+            let reason = "the same server has already voted through another address";
+            reply.result = Err(Fault::unresolved(FaultClass::Transient, reason));
+        }
         progress.pending -= 1;
         progress.answered = !matches!(&reply.result, Err(fault) if fault.may_have_run);
         progress.lost |= !progress.answered;
