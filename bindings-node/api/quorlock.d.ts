@@ -2275,7 +2275,7 @@ export interface HealthWarning {
 export interface Stats {
     /** The number of locks that were acquired. Adopted locks are counted in `adopted`. */
     readonly acquired: number;
-    /** The number of calls that did not wait because the lock was already held. */
+    /** The number of non-waiting calls that found the lock already held. */
     readonly contended: number;
     /** The number of acquire, adopt and run-once calls that failed with an error. */
     readonly failed: number;

@@ -328,7 +328,7 @@ class Stats:
     acquired: int
     """The number of locks that were acquired. Adopted locks are counted in ``adopted``."""
     contended: int
-    """The number of calls that did not wait because the lock was already held."""
+    """The number of non-waiting calls that found the lock already held."""
     failed: int
     """The number of acquire, adopt and run-once calls that failed with an error."""
     renewed: int

@@ -4,6 +4,9 @@
 //! also poll, which keeps their position alive and covers lost notifications. If the queue node fails, waiters move to
 //! the next node and keep their order through their score (arrival time).
 //!
+//! Waiters also set a *waiting flag* on some other nodes. A *newcomer* (a caller without a queue position) that sees
+//! the flag waits for the queue node's reply, and so does not overtake the queue.
+//!
 //! The queue only provides fairness. Safety never depends on it, because every acquisition needs a majority.
 //!
 //! A waiter normally polls only the queue node. If that node missed a release, it reports the lock as held until the
@@ -30,15 +33,17 @@ use crate::types::{Keys, Mode, RwState};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between polls, for a waiter near the front that cannot receive notifications.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// If the queue does not move, such a waiter polls after the time without progress divided by this number.
+/// Slows down fast polling while the queue does not move. The interval is the time without progress divided by this
+/// number, for example 100 ms after one second.
 const IDLE_BACKOFF_DIVISOR: u32 = 10;
 /// The number of missed polls after which a waiter counts as dead and loses its position.
 const MISSED_POLLS_MAX: u32 = 3;
-/// How long a waiter keeps its position without polling.
+/// How long a waiter keeps its position without polling. Requests send it as `heartbeat_ms`.
 const POSITION_TTL: Duration = POLL_INTERVAL.saturating_mul(MISSED_POLLS_MAX);
 /// The minimum time between two updates of a lock's waiting flag by one client.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(150);
-/// If the first waiters die, the flag lasts until their positions have expired and the next waiter has polled.
+/// The TTL of the waiting flag. If the first waiters die, the flag lasts until their positions have expired and the
+/// next waiter has polled.
 const FLAG_LIFETIME: Duration = ANNOUNCE_INTERVAL
     .saturating_add(POSITION_TTL)
     .saturating_add(POLL_INTERVAL);
@@ -60,9 +65,11 @@ pub(crate) struct Waiter {
     /// The requested mode of a read/write lock. `None` for other lock types.
     rw_state: Option<RwState>,
     listener: WakeListener,
+    /// The waiter's sort key in the queue, lowest first. `None` until a queue node assigns one, except for an upgrade.
     score: Option<u64>,
     /// The nodes on which it may have a queue position.
     queued_on: BTreeSet<usize>,
+    /// For each node, the time until which the waiter does not use it as the queue node.
     avoided_until: Vec<Option<Instant>>,
     /// The number of consecutive attempts that the queue node granted but the majority did not.
     minority_grants: u32,
@@ -89,8 +96,10 @@ impl Waiter {
         keys: &Keys,
         rw_state: Option<RwState>,
     ) -> Self {
-        // An upgrade goes before every other writer, so it gets the lowest score.
+        // An upgrade goes before every other writer, so it gets the lowest score. Operation 1 is the acquisition, so a
+        // higher `op` is a mode change of a lock that is already held.
         let upgrades = rw_state.is_some_and(|rw_state| rw_state.op > 1);
+        // If this client recently had to bypass the lock's queue node, the stale key is probably still there.
         let recheck = match engine.bypassed_queue_nodes.contains(&keys.queue_key()) {
             true => StaleKeyCheck::immediate(),
             false => StaleKeyCheck::default(),
@@ -136,7 +145,7 @@ impl Waiter {
 
     /// Returns true if it is time to check the other nodes for a stale key on the queue node.
     pub(crate) fn is_recheck_due(&self) -> bool {
-        // A semaphore's waiter then asks another node instead of the queue node, so it must know that it is first.
+        // For a semaphore, the check replaces the poll of the queue node, so only the first waiter may run it.
         let may_ask = self.is_first || !self.keys.is_semaphore();
         may_ask
             && self
@@ -145,19 +154,21 @@ impl Waiter {
                 .is_some_and(|next| next <= Instant::now())
     }
 
-    /// Makes the next request go to the queue node. Asking another node does not refresh the position.
+    /// Makes a semaphore's waiter poll the queue node before its next stale-key check, which requires `is_first`. The
+    /// check asks another node, so it does not refresh the position.
     pub(crate) fn require_poll(&mut self) {
         self.is_first = false;
     }
 
     /// Returns true if a notified waiter can acquire without polling. Otherwise its position may have expired, or would
-    /// expire during a series of notifications.
+    /// expire during a series of notifications. Always true for a read/write lock, whose queue node also decides on the
+    /// attempt after a notification.
     pub(crate) fn may_skip_poll(&self) -> bool {
         self.rw_state.is_some() || self.confirmed_at.elapsed() < POSITION_TTL / 2
     }
 
     /// Sets the lock's waiting flag on some other nodes, which makes newcomers yield to the queue on `queue_node`. A
-    /// waiter that knows of two others ahead of it leaves that to them.
+    /// waiter with two or more waiters ahead of it does nothing, unless it was just `notified`.
     pub(crate) fn announce(&self, queue_node: usize, notified: bool) {
         if !notified && self.last_progress.0 > Some(1) {
             return;
@@ -257,7 +268,8 @@ impl Waiter {
         }
     }
 
-    /// Leaves the queue on `queue_node` after acquiring the lock. Returns the position if the release has to remove it.
+    /// Leaves the queue on `queue_node` after acquiring the lock. If the removal is deferred to save a request, returns
+    /// the position, which the release must then remove.
     pub(crate) fn depart(&mut self, queue_node: usize) -> Option<Arc<HolderPosition>> {
         if self.rw_state.is_some() || self.keys.has_multiple_queues() {
             // Dropping the waiter leaves the queue.
@@ -281,7 +293,7 @@ impl Waiter {
         // For a read/write lock, only the queue node knows who goes next after a release.
         self.is_first = match failure.refusals.waiters_ahead {
             Some(0) => self.rw_state.is_none(),
-            // The only position ahead belongs to this client's holder of the mutex.
+            // The only position ahead belongs to this client's holder of the mutex, whose `depart` was deferred.
             Some(1) => !self.keys.is_semaphore() && self.engine.departures.is_pending(&self.keys),
             _ => false,
         };
@@ -293,9 +305,9 @@ impl Waiter {
         }
         let reply = queue_node.and_then(|queue_node| failure.outcomes.get(queue_node));
         // A node that does not know the read lock cannot upgrade it.
-        let unknown = reply.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
-        if let Some(queue_node) =
-            queue_node.filter(|_| unknown || matches!(failure.reason, FailReason::QueueNodeFailed))
+        let lacks_read_lock = reply.is_some_and(|outcome| outcome.status == NodeStatus::Missing);
+        if let Some(queue_node) = queue_node
+            .filter(|_| lacks_read_lock || matches!(failure.reason, FailReason::QueueNodeFailed))
         {
             self.avoided_until[queue_node] = Some(Instant::now() + QUEUE_NODE_COOLDOWN);
         }
@@ -339,7 +351,7 @@ impl Waiter {
     }
 
     /// Returns `wanted`, or an earlier time if the position would expire by then. An attempt that waited for a slow
-    /// node has already used part of the heartbeat.
+    /// node has already used part of [`POSITION_TTL`].
     pub(crate) fn poll_by(&self, wanted: Instant) -> Instant {
         match self.queued_on.is_empty() {
             true => wanted,
@@ -404,19 +416,19 @@ impl Waiter {
     /// Sleeps until `until`, the next stale-key check or a notification. Returns true for a notification.
     ///
     /// Notifications come from the queue node. The first waiter is also notified when a holder in the same client
-    /// releases, which changes the release count from `seen`.
+    /// releases. `releases_seen` is the value of `local_waiter.releases()` before the last attempt.
     pub(crate) async fn sleep(
         &self,
         until: Instant,
         local_waiter: &LocalWaiter,
-        seen: u64,
+        releases_seen: u64,
     ) -> bool {
         let until = self.recheck.next().map_or(until, |next| next.min(until));
         tokio::select! {
             biased;
             // Outside a queue, any notification is a side effect of the waiter's own requests.
             () = self.listener.notified(), if !self.queued_on.is_empty() => true,
-            () = local_waiter.released_since(seen), if self.is_first => true,
+            () = local_waiter.released_since(releases_seen), if self.is_first => true,
             () = sleep_until(until) => false,
         }
     }
@@ -474,6 +486,7 @@ impl WriteIntents {
         self.send(&others, position.heartbeat_ms);
     }
 
+    /// Sets the intent on `nodes` for `heartbeat_ms` milliseconds. 0 removes the intent.
     fn send(&self, nodes: &[usize], heartbeat_ms: u64) {
         let Some(waiter) = &self.waiter else {
             return;
@@ -517,7 +530,7 @@ pub(super) struct StaleKeyCheck {
     next: Option<Instant>,
     /// The number of checks that found the lock held, which determines the backoff.
     failed_checks: u32,
-    /// The queue node's index and connection epoch at the last poll.
+    /// The queue node's index and connection epoch at the last poll. The epoch changes with each reconnect.
     queue_node: Option<(usize, Option<u64>)>,
     /// When the key on the queue node expires. A change shows a renewal or a new holder, so the key is not stale.
     expiry: Option<Instant>,

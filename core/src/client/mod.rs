@@ -56,8 +56,10 @@ struct Shared {
     /// The current node list. A child that is forked after `change_nodes` starts with this list.
     nodes: Arc<ArcSwap<Vec<NodeAddress>>>,
     settings: Settings,
-    /// The application's runtime, if it supplied one, and the epoch in which that runtime's threads exist.
+    /// The application's runtime, if it supplied one, and the epoch in which it did. The runtime is not used in a later
+    /// epoch, because a forked child does not have its threads.
     runtime: Option<(ProcessEpoch, tokio::runtime::Handle)>,
+    /// The hooks from the application or language binding, such as the event observer.
     host: HostHooks,
     /// Set permanently by `close`. A child that is forked later inherits it.
     closed: Arc<AtomicBool>,
@@ -168,7 +170,7 @@ impl Client {
     pub fn stats(&self) -> Result<Stats> {
         let engine = match self.engine() {
             Ok(engine) => Some(engine),
-            // The child of a closed client has no engine, so its counters are zero.
+            // A closed client starts no engine in a forked child, so the counters there are zero.
             Err(error) if error.kind() == ErrorKind::Closed => self.shared.engine.get(),
             Err(error) => return Err(error.with_operation("stats")),
         };
@@ -300,12 +302,13 @@ impl Client {
         wait: impl Into<Option<Duration>>,
     ) -> Pending<()> {
         let ready = self.validate_node_change(nodes, wait.into());
-        let listed = Arc::clone(&self.shared.nodes);
+        let stored_nodes = Arc::clone(&self.shared.nodes);
         self.start_call(("change_nodes", None), ready, |engine, (wanted, wait)| {
             let changing = Arc::clone(&engine);
             engine.calls.run(async move {
-                let keep = |nodes: &[NodeAddress]| listed.store(Arc::new(nodes.to_vec()));
-                changing.change_nodes(wanted, wait, keep).await
+                let on_switch =
+                    |nodes: &[NodeAddress]| stored_nodes.store(Arc::new(nodes.to_vec()));
+                changing.change_nodes(wanted, wait, on_switch).await
             })
         })
     }
@@ -348,6 +351,7 @@ impl Client {
     fn resolve_node(&self, node: &str) -> Result<(Arc<NodeSet>, usize)> {
         // Use the newest list, which includes a node that `change_nodes` is still adding.
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
+        // `markers` is the restart guard's configuration.
         if nodes.env.markers.is_none() {
             let message = "does not need to be admitted, because restart_guard is off \
                            (auto is off with fewer than three nodes)";
@@ -425,6 +429,7 @@ impl Client {
     pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         let shared = &self.shared;
         crate::runtime::check_open(&shared.closed)?;
+        // If the program has closed the engine's file descriptors, this starts a new epoch and so a new engine.
         crate::runtime::check_descriptors();
         shared.engine.get_or_try_init(|| {
             crate::engine::start_engine(
@@ -460,11 +465,11 @@ impl fmt::Debug for Client {
 async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
     let timeout = nodes.env.settings.connect_timeout;
     nodes.wait_connected(Instant::now() + timeout).await;
-    let Some(lease_options) = &nodes.env.markers else {
+    let Some(marker_config) = &nodes.env.markers else {
         return Ok(());
     };
     let mut round = Round::new(nodes, timeout);
-    let mark = lease_options.mark(MarkerOp::Admit, &*nodes.env.entropy);
+    let mark = marker_config.mark(MarkerOp::Admit, &*nodes.env.entropy);
     round.send(index, &Command::Marker(mark).into());
     match round.next().await.map(|answered| answered.result) {
         Some(Ok(Reply::Marker(_))) => Ok(()),

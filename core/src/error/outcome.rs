@@ -43,7 +43,7 @@ pub enum NodeStatus {
     Queued,
     /// The key does not exist.
     Missing,
-    /// The ticket's job has already completed.
+    /// The ticket is spent (consumed), because its job has already completed.
     Spent,
     /// The node could not run the command.
     Faulted(Fault),
@@ -120,7 +120,8 @@ pub enum FaultClass {
     Operator,
     /// Authentication failed, or the user lacks an ACL permission.
     Permission,
-    /// The server's cluster role does not fit the request, for example because it does not own the key's slot.
+    /// The server's role does not fit the URL or the request. For example, a cluster node does not own the key's slot,
+    /// or a sentinel does not monitor the named primary.
     Topology,
     /// A required command is missing or disabled on the server.
     Unsupported,

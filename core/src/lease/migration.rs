@@ -20,12 +20,13 @@ use crate::types::{Ttl, ttl_covering};
 /// Methods take `claimed`, the requests of the original acquisition, so that most leases need no copy of them.
 pub(super) struct LeaseNodes {
     nodes: Arc<NodeSet>,
-    /// A list with every node that may have a key. It becomes the new list as soon as a key is set on an added node.
+    /// The list to which a release is sent. It equals `nodes`, except during a migration that has already set a key on
+    /// an added node. Then it is the new list.
     reached: Arc<NodeSet>,
     /// The requests that may have set keys, indexed by `reached`. `None` if they are the same as `claimed`.
     sent: Option<Vec<Sent>>,
     /// Later requests that restored missing keys.
-    refilled: Vec<Sent>,
+    restored: Vec<Sent>,
     /// Whether the last renewal was a failed migration. The next renewal then uses the old list.
     last_migration_failed: bool,
 }
@@ -37,7 +38,7 @@ impl LeaseNodes {
             reached: Arc::clone(&nodes),
             nodes,
             sent: None,
-            refilled: Vec::new(),
+            restored: Vec::new(),
             last_migration_failed: false,
         }
     }
@@ -71,11 +72,11 @@ impl LeaseNodes {
 
     /// Returns the requests that may have set keys, or `None` if they are the same as `claimed`.
     pub(super) fn sent(&self, claimed: &[Sent]) -> Option<Vec<Sent>> {
-        if self.refilled.is_empty() {
+        if self.restored.is_empty() {
             return self.sent.clone();
         }
         let mut sent = self.sent.clone().unwrap_or_else(|| claimed.to_vec());
-        record_restored(&mut sent, &self.reached, &self.refilled);
+        record_restored(&mut sent, &self.reached, &self.restored);
         Some(sent)
     }
 
@@ -84,20 +85,20 @@ impl LeaseNodes {
         &mut self,
         claimed: &[Sent],
         nodes: &Arc<NodeSet>,
-        refilled: &[Sent],
+        restored: &[Sent],
     ) {
         let is_new = |sent: &Sent| sent.reindexed(nodes, &self.reached).is_none();
-        if refilled.iter().any(is_new) {
+        if restored.iter().any(is_new) {
             // A key was set on the node that the new list adds.
             self.reindex(claimed, nodes);
         }
-        let refilled = refilled.iter();
-        let refilled: Vec<Sent> = refilled
+        let restored = restored.iter();
+        let restored: Vec<Sent> = restored
             .filter_map(|sent| sent.reindexed(nodes, &self.reached))
             .collect();
-        let is_old = |old: &Sent| refilled.iter().all(|new| new.node != old.node);
-        self.refilled.retain(is_old);
-        self.refilled.extend(refilled);
+        let is_old = |old: &Sent| restored.iter().all(|new| new.node != old.node);
+        self.restored.retain(is_old);
+        self.restored.extend(restored);
     }
 
     /// Switches to `nodes`. Returns the previous list, and the entries for keys on nodes that were removed.
@@ -109,6 +110,7 @@ impl LeaseNodes {
         let previous = Arc::clone(&self.reached);
         let mut removed = self.reindex(claimed, nodes);
         if nodes.aliases.keeps_removed_keys {
+            // The removed address may reach the same server as a remaining node, which still needs its keys.
             removed.clear();
         }
         self.nodes = Arc::clone(nodes);
@@ -126,11 +128,12 @@ impl LeaseNodes {
             }
         }
         let is_new = |added: &usize| kept.iter().all(|sent| sent.node != *added);
+        // The added address may reach a server that already has the keys, so the release must go there too.
         let inherited = nodes.aliases.added.filter(is_new).map(Sent::inherited);
         kept.extend(inherited);
         self.reached = Arc::clone(nodes);
         self.sent = Some(kept);
-        self.refilled.clear();
+        self.restored.clear();
         removed
     }
 }
@@ -169,6 +172,7 @@ impl Lease {
         state: &mut State,
         nodes: &Arc<NodeSet>,
     ) -> (Arc<NodeSet>, Vec<Sent>) {
+        // The fencing tokens for local handovers were reserved on a majority of the old list only.
         state.handover.discard_reserved_tokens();
         state.nodes.migrate(&self.held.sent, nodes)
     }
@@ -178,9 +182,10 @@ impl Lease {
         // Skip disconnected nodes. A removed server is usually gone, and its keys expire anyway.
         removed.retain(|sent| previous.epoch(sent.node).is_some());
         if !removed.is_empty() {
+            let (_, held) = self.snapshot();
             let held = HeldLock {
                 sent: removed,
-                ..self.snapshot().1.into_owned()
+                ..held.into_owned()
             };
             undo_claim(previous, &held, None, None);
         }
@@ -213,7 +218,8 @@ impl Lease {
 }
 
 /// Adjusts the votes of a migrating renewal. Missing keys on the new list do not mean that the lease is lost. If the
-/// lock was handed over meanwhile, the renewal does not count, because it carried the previous holder's fencing token.
+/// lock was handed over to another caller of this client meanwhile, the renewal does not count, because it carried the
+/// previous holder's fencing token.
 pub(super) fn migration_votes(votes: LeaseVotes, is_same_holder: bool) -> LeaseVotes {
     LeaseVotes {
         gone: 0,

@@ -9,16 +9,16 @@
 //!
 //! | Files | Purpose |
 //! |---|---|
-//! | `environment`, `node_set`, `aliases` | The state of a client and its node list |
+//! | `environment`, `node_set`, `aliases` | Client state, the node list, and addresses that reach the same server |
 //! | `round`, `ballot`, `fencing`, `failure` | Sending requests, counting votes, and handling a missing majority |
 //! | `claim`, `adopt`, `queue_node` | Acquiring a lock or adopting a ticket, in a fair order |
 //! | `lease`, `renewal` | Tracking and extending the validity of a held lock |
-//! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt |
+//! | `release`, `cleanup`, `backlog` | Removing keys after a release or a failed attempt, and resending missed writes |
 //! | `once` | Checking whether a run-once job is done |
 //! | `restart_guard` | Keeping a node that lost its data from voting |
 //!
-//! Branches on `env.bugs` break a safety rule on purpose. The simulation enables them one at a time to prove that it
-//! detects each bug. They are never taken in production.
+//! Branches on `env.bugs` (a field of [`Environment`]) break a safety rule on purpose. The simulation enables them one
+//! at a time to prove that it detects each bug. They are never taken in production.
 
 mod adopt;
 mod aliases;

@@ -41,7 +41,7 @@ stats! {
     pub struct Stats {
         /// The number of locks that were acquired. Adopted locks are counted in `adopted`.
         pub acquired: u64,
-        /// The number of calls that did not wait because the lock was already held.
+        /// The number of non-waiting calls that found the lock already held.
         pub contended: u64,
         /// The number of acquire, adopt and run-once calls that failed with an error.
         pub failed: u64,

@@ -2,7 +2,8 @@
 //!
 //! A child inherits the engine's memory but none of its threads. Any inherited mutex may be locked forever, and the
 //! sockets are shared with the parent. So engine state is stamped with a [`ProcessEpoch`], and state from an earlier
-//! epoch is leaked instead of used or dropped. Losing the engine thread also starts a new epoch.
+//! epoch is leaked instead of used or dropped. A new epoch also starts if the engine thread and its runtime are *lost*:
+//! the thread panicked, or the program closed the runtime's file descriptors.
 //!
 //! This file takes no lock, because a fork could happen while another thread holds it.
 
@@ -11,18 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use arc_swap::ArcSwapOption;
-use forkguard::Guard;
+use forkguard::Guard as ForkGuard;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::platform::process_number;
 
 thread_local! {
     /// This thread's cached process identity, and the guard that detects a fork since it was cached.
-    static CACHED: RefCell<Option<(Guard, Process)>> = const { RefCell::new(None) };
+    static CACHED: RefCell<Option<(ForkGuard, Process)>> = const { RefCell::new(None) };
 }
 
 /// The most recently identified process: this process or one of its ancestors.
-static LATEST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
+static LATEST: ArcSwapOption<(ForkGuard, Process)> = ArcSwapOption::const_empty();
 
 /// A process identity that differs from the identity of every process that it was forked from.
 ///
@@ -36,7 +37,7 @@ static LATEST: ArcSwapOption<(Guard, Process)> = ArcSwapOption::const_empty();
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Process {
     id: u32,
-    /// The number of ancestors that identified themselves before forking.
+    /// The number of ancestor processes that called [`Process::current`] before they forked.
     forks: u32,
 }
 
@@ -73,8 +74,10 @@ impl Process {
     }
 }
 
-fn identify_current() -> Option<(Guard, Process)> {
-    identify(&LATEST, Guard::detected_fork, || Guard::try_new().ok())
+fn identify_current() -> Option<(ForkGuard, Process)> {
+    identify(&LATEST, ForkGuard::detected_fork, || {
+        ForkGuard::try_new().ok()
+    })
 }
 
 /// Returns the current process and a fork guard for it, or `None` if no fork guard can be created. All threads get the
@@ -100,7 +103,7 @@ fn identify<G: Clone>(
     }
 }
 
-/// The number of times that this process has lost its engine thread.
+/// The number of times that this process has lost its engine thread, and with it the runtime.
 static RUNTIMES_LOST: AtomicU32 = AtomicU32::new(0);
 
 /// Starts a new epoch after the engine thread was lost. Every [`ProcessLocal`] is recreated on its next use.
@@ -163,6 +166,7 @@ impl<T: Clone> ProcessLocal<T> {
             _ => false,
         };
         if won_race {
+            // Leak the replaced value, which belongs to an earlier epoch.
             std::mem::forget(stored);
             return Ok(fresh.1.clone());
         }
@@ -187,6 +191,7 @@ impl<T: Clone> ProcessLocal<T> {
         if stored.0 == current_epoch() {
             return Some(stored.1.clone());
         }
+        // Another thread may replace the value, and dropping the last reference would then run its destructor.
         std::mem::forget(stored);
         None
     }

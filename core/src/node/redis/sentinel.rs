@@ -70,7 +70,7 @@ impl Sentinels {
     }
 
     /// Returns true if a poll is overdue because this process was paused. Replies from the primary must wait until the
-    /// watchers have caught up. The watchers wake the task when they have.
+    /// watchers have caught up. The watchers then wake the connection's driver task.
     pub(super) fn is_stale(&self) -> bool {
         self.view.borrow().is_stale(Instant::now())
     }
@@ -93,7 +93,7 @@ pub(super) struct Primary {
 }
 
 impl Primary {
-    /// Returns true if the sentinels deny the command that shows a failover in progress.
+    /// Returns true if the sentinels deny `SENTINEL MASTER`, which shows a failover in progress.
     pub(super) fn hides_failovers(&self) -> bool {
         self.epoch.is_none()
     }
@@ -106,7 +106,8 @@ pub(super) struct Sentinel {
     named: Option<Result<Primary, Fault>>,
     /// The primary that this sentinel has started to replace, and when that report expires.
     replacing: Option<(Primary, Instant)>,
-    /// When the last report becomes stale. `None` if the sentinel is slow or unreachable, so that it delays no lock.
+    /// When the last report becomes stale. `None` if the sentinel is slow or unreachable, so that replies from
+    /// the primary do not wait for its next report.
     pub(super) fresh_until: Option<Instant>,
 }
 
@@ -121,6 +122,8 @@ impl Sentinel {
     ) {
         let epoch = progress.map(|progress| progress.epoch);
         let primary = Primary { at, epoch };
+        // Used only if the sentinel reports no promotion in progress. Without `progress` (`SENTINEL MASTER` is denied),
+        // only a new address shows that the failover is over.
         let is_over = |(old, _): &(Primary, Instant)| progress.is_some() || old.at != primary.at;
         if progress.is_some_and(|progress| progress.is_promoting) {
             self.replacing = Some((primary.clone(), now + FAILOVER_REMEMBERED));
@@ -260,10 +263,12 @@ impl Event {
     pub(super) fn read(payload: &[u8], name: &str) -> Option<Event> {
         let fields: Vec<&[u8]> = payload.split(|byte| *byte == b' ').collect();
         match fields[..] {
-            [_, of, host, port] if of == name.as_bytes() => {
+            // +try-failover: master <name> <host> <port>
+            [_, primary, host, port] if primary == name.as_bytes() => {
                 parse_endpoint(host, port).map(Event::Started)
             }
-            [of, _, _, host, port] if of == name.as_bytes() => {
+            // +switch-master: <name> <old host> <old port> <new host> <new port>
+            [primary, _, _, host, port] if primary == name.as_bytes() => {
                 parse_endpoint(host, port).map(Event::Switched)
             }
             _ => None,
@@ -280,7 +285,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Returns `None` if the sentinel rejected the command.
+    /// Parses the reply. Returns `None` if the sentinel rejected the command, or a field is missing or invalid.
     pub(super) fn read(reply: &RespValue) -> Option<Progress> {
         let mut flags = config_value(reply, "flags")?.split(',');
         let state = config_value(reply, "failover-state");

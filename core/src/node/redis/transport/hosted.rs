@@ -27,9 +27,9 @@ impl Resolver {
     /// Returns the endpoint unchanged, for the host runtime to resolve.
     pub(in crate::node::redis) async fn addresses(
         &self,
-        of: &Endpoint,
+        endpoint: &Endpoint,
     ) -> Result<Vec<Endpoint>, &'static str> {
-        Ok(vec![of.clone()])
+        Ok(vec![endpoint.clone()])
     }
 }
 

@@ -1,4 +1,4 @@
-//! Native TCP connections and DNS lookups.
+//! TCP connections and DNS lookups for every platform except WebAssembly.
 //!
 //! Host names are resolved again for every connection, because a failover often changes a DNS record. The system
 //! resolver blocks, so it runs on a separate thread.
@@ -27,11 +27,12 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
 /// Opens a TCP connection with `TCP_NODELAY` and keepalive.
 pub(in crate::node::redis) async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
+    // The socket must not get descriptor 0, 1 or 2, or the program's output could be sent to the server.
     let socket = off_standard_streams(|| match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     })?;
-    // Keepalive detects a dead peer on an idle connection. The driver's timeouts cover a busy one.
+    // Keepalive detects a dead peer on an idle connection. Command timeouts cover a busy one.
     SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
     socket.set_nodelay(true)?;
     socket.connect(*address).await
@@ -50,38 +51,41 @@ const STACK_BYTES: usize = 1024 * 1024;
 pub(in crate::node::redis) struct Resolver(Mutex<HashMap<Endpoint, Lookup>>);
 
 impl Resolver {
-    /// Resolves `of`. Results are not cached.
-    pub(in crate::node::redis) async fn addresses(&self, of: &Endpoint) -> Addresses {
-        if let Ok(ip) = of.host.parse() {
-            return Ok(vec![SocketAddr::new(ip, of.port)]);
+    /// Resolves `endpoint`. Results are not cached.
+    pub(in crate::node::redis) async fn addresses(&self, endpoint: &Endpoint) -> Addresses {
+        if let Ok(ip) = endpoint.host.parse() {
+            return Ok(vec![SocketAddr::new(ip, endpoint.port)]);
         }
-        self.shared_lookup(of, system_lookup(of.clone(), STACK_BYTES))
+        self.shared_lookup(endpoint, system_lookup(endpoint.clone(), STACK_BYTES))
             .await
     }
 
-    /// Returns true while a lookup has not returned.
+    /// Returns true if a lookup has started and no caller has received its result yet.
     pub(in crate::node::redis) fn is_busy(&self) -> bool {
         let lookups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         !lookups.is_empty()
     }
 
-    /// Waits for the running lookup of `of`, or starts `lookup` if there is none.
+    /// Waits for the running lookup of `endpoint`, or starts `lookup` if there is none.
     pub(in crate::node::redis) async fn shared_lookup(
         &self,
-        of: &Endpoint,
+        endpoint: &Endpoint,
         lookup: impl Future<Output = Addresses> + Send + 'static,
     ) -> Addresses {
         let running = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let begin = || lookup.boxed().shared();
-        let lookup = running().entry(of.clone()).or_insert_with(begin).clone();
+        let lookup = running()
+            .entry(endpoint.clone())
+            .or_insert_with(begin)
+            .clone();
         let addresses = lookup.await;
-        running().remove(of);
+        running().remove(endpoint);
         addresses
     }
 }
 
-async fn system_lookup(of: Endpoint, stack_bytes: usize) -> Addresses {
-    let resolve = move || (&*of.host, of.port).to_socket_addrs();
+async fn system_lookup(endpoint: Endpoint, stack_bytes: usize) -> Addresses {
+    let resolve = move || (&*endpoint.host, endpoint.port).to_socket_addrs();
     match run_on_thread("quorlock-names", stack_bytes, resolve).await {
         Some(Ok(found)) => Ok(found.collect()),
         Some(Err(error)) => Err(describe_lookup_error(&error)),
