@@ -1,12 +1,16 @@
 #!/usr/bin/env bash
-# Puts the header, the libraries, quorlock.pc, the CMake package and the rules for valgrind in place.
+# Installs the header, the libraries, quorlock.pc, the CMake package and the Valgrind suppressions.
 #
 #     install.sh SHARED_LIBRARY [STATIC_LIBRARY]
 #
-# A .dylib is installed as macOS wants it, and a .dll, with its import library from beside it, as Windows does.
-# PREFIX (/usr/local) is where it will be used from; LIBDIR (PREFIX/lib), INCLUDEDIR (PREFIX/include) and
-# DATADIR (PREFIX/share) where distributions want them elsewhere; DESTDIR is put before all of them, for packages.
-# The static library is put together by the GNU binutils: LD, OBJCOPY, AR, NM and STRIP name others.
+# The extension of SHARED_LIBRARY selects the layout: .dylib for macOS, .dll for Windows, otherwise Linux.
+# For a .dll, the import library libquorlock.dll.a must be in the same directory.
+#
+# Environment variables:
+#     PREFIX                        installation prefix (default: /usr/local)
+#     LIBDIR, INCLUDEDIR, DATADIR   override PREFIX/lib, PREFIX/include and PREFIX/share
+#     DESTDIR                       staging directory that is prepended to all paths, for packaging
+#     LD, OBJCOPY, AR, NM, STRIP    override the GNU binutils programs
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -20,32 +24,34 @@ datadir=${DATADIR:-$prefix/share}
 root=${DESTDIR:-}
 version=$(sed -n 's/^#define QUORLOCK_VERSION "\(.*\)"$/\1/p' "$header")
 
-for place in "$prefix" "$libdir" "$includedir" "$datadir"; do
-    if [[ $place != /* || $place =~ [[:space:]] ]]; then
-        echo "install.sh: $place must be a whole path without spaces" >&2
+for path in "$prefix" "$libdir" "$includedir" "$datadir"; do
+    if [[ $path != /* || $path =~ [[:space:]] ]]; then
+        echo "install.sh: $path must be a whole path without spaces" >&2
         exit 2
     fi
 done
 
-fill() { # template place
+# Usage: render_template TEMPLATE DESTINATION
+render_template() {
     sed -e "s|@PREFIX@|$prefix|" -e "s|@LIBDIR@|$libdir|" -e "s|@INCLUDEDIR@|$includedir|" \
         -e "s|@DATADIR@|$datadir|" -e "s|@VERSION@|$version|g" "$here/$1" >"$2"
     chmod 644 "$2"
 }
 
-# The static library as one object that shows the functions of quorlock.h alone and has only what they need. As Rust
-# makes it, it also shows Rust's standard library, as every other static library written in Rust does: two of them
-# could not be linked into one program.
-single() { # static library, functions' names, place
+# Usage: prelink_static STATIC_LIBRARY FUNCTION_NAMES DESTINATION
+#
+# Links the static library into one object that exports only the functions of quorlock.h, and drops unused code.
+# Cargo's archive also exports Rust's standard library, which would clash with any other static Rust library.
+prelink_static() {
     local work roots=()
     work=$(mktemp -d)
     for name in $2; do
         roots+=(-u "$name")
     done
-    # What is left of a group of sections would be thrown away where another library has the same group.
+    # Dissolve section groups. Otherwise the final link would discard a group that another library also contains.
     "${LD:-ld}" -r --gc-sections --force-group-allocation "${roots[@]}" "$1" -o "$work/quorlock.o"
-    # What is left of the code that went still asks for functions that the C library may lack. Rust's own names stay, for
-    # debuggers and profilers. Two of the sections hold code for an optimizer that wants to see each of them whole.
+    # Strip the undefined symbols of dropped code, because the C library may not provide them. Keep Rust's symbols for
+    # debuggers and profilers. Remove the LLVM bitcode sections, which are invalid after being concatenated.
     "${OBJCOPY:-objcopy}" --wildcard --keep-global-symbol='quorlock_*' \
         --strip-unneeded --keep-symbol='_ZN*' --keep-symbol='_R*' \
         --remove-section=.llvmbc --remove-section=.llvmcmd "$work/quorlock.o"
@@ -57,12 +63,12 @@ single() { # static library, functions' names, place
 
 install -d "$root$includedir" "$root$libdir/pkgconfig" "$root$libdir/cmake/quorlock"
 install -m 644 "$header" "$root$includedir/quorlock.h"
-fill quorlock.pc.in "$root$libdir/pkgconfig/quorlock.pc"
-fill quorlock-config.cmake.in "$root$libdir/cmake/quorlock/quorlock-config.cmake"
-fill quorlock-config-version.cmake.in "$root$libdir/cmake/quorlock/quorlock-config-version.cmake"
+render_template quorlock.pc.in "$root$libdir/pkgconfig/quorlock.pc"
+render_template quorlock-config.cmake.in "$root$libdir/cmake/quorlock/quorlock-config.cmake"
+render_template quorlock-config-version.cmake.in "$root$libdir/cmake/quorlock/quorlock-config-version.cmake"
 case $shared in
 *.dylib)
-    # By the name that programs are linked with.
+    # The file name must match the install name that build.rs sets.
     install -m 755 "$shared" "$root$libdir/libquorlock.0.dylib"
     ln -sf libquorlock.0.dylib "$root$libdir/libquorlock.dylib"
     if [[ -n $static ]]; then install -m 644 "$static" "$root$libdir/libquorlock.a"; fi
@@ -70,7 +76,7 @@ case $shared in
 *.dll)
     install -d "$root$prefix/bin"
     install -m 755 "$shared" "$root$prefix/bin/quorlock.dll"
-    # GCC looks for the first of these names, and others for the second.
+    # GCC searches for the first name, and other toolchains for the second.
     for name in libquorlock.dll.a quorlock.lib; do
         install -m 644 "${shared%/*}/libquorlock.dll.a" "$root$libdir/$name"
     done
@@ -82,14 +88,14 @@ case $shared in
     ln -sf libquorlock.so.0 "$root$libdir/libquorlock.so"
     if [[ -n $static ]]; then
         functions=$("${NM:-nm}" -D --defined-only "$shared" | awk '$3 ~ /^quorlock_/ { print $3 }')
-        single "$static" "$functions" "$root$libdir/libquorlock.a"
+        prelink_static "$static" "$functions" "$root$libdir/libquorlock.a"
     fi
     install -d "$root$datadir/quorlock"
     install -m 644 "$here/quorlock.supp" "$root$datadir/quorlock/quorlock.supp"
     ;;
 esac
 if [[ $shared == *.dylib || $shared == *.dll ]]; then
-    # These lines are for Linux alone.
+    # Remove the lines that apply only to Linux.
     sed -i '/^suppressions=/d; /^Libs.private:/d' "$root$libdir/pkgconfig/quorlock.pc"
 fi
 echo "quorlock $version is in $root$prefix"

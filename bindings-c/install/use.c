@@ -1,11 +1,11 @@
-/* What a user's first program does, built against an installed library. */
+/* A minimal program that use.sh builds against an installed library. */
 #include <stdio.h>
 #include <string.h>
 
 #include <quorlock.h>
 
 #ifdef WITH_OTHER
-/* Of another static library; it panics inside and says how many digits its number has. */
+/* Defined in other.rs, a second static Rust library. Returns the number of digits. */
 uint64_t other_digits(uint64_t number);
 #else
 #define other_digits(number) UINT64_C(4)

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Uses an installed copy as a user would, from a clean folder: with the compiler alone, with pkg-config and
-# with CMake. `use.sh PREFIX`
+# Tests an installed copy of the library. Builds and runs use.c in a temporary directory with the compiler alone,
+# with pkg-config and with CMake.
+#
+#     use.sh PREFIX
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -12,11 +14,12 @@ cp "$here"/{use.c,other.rs,CMakeLists.txt} "$work"
 cd "$work"
 unset LD_LIBRARY_PATH
 
-expect() { # what it is, program…
-    local said
-    said=$("${@:2}")
-    [[ $said == *'held with token yes'* ]] || { echo "$1: said $said" >&2 && exit 1; }
-    echo "$1: $said"
+# Usage: expect LABEL COMMAND...
+expect() {
+    local output
+    output=$("${@:2}")
+    [[ $output == *'held with token yes'* ]] || { echo "$1: unexpected output: $output" >&2 && exit 1; }
+    echo "$1: $output"
 }
 
 "$cc" -Wall -Wextra -Werror use.c -o plain -I"$prefix/include" -L"$prefix/lib" -lquorlock -Wl,-rpath,"$prefix/lib"
@@ -39,7 +42,7 @@ if command -v pkg-config >/dev/null; then
         "$cc" use.c -o static $(pkg-config --cflags --libs --static quorlock | sed 's/-lquorlock/-l:libquorlock.a/')
         expect 'static library' ./static
         if [[ -e $("$cc" -print-file-name=libc.a) ]]; then
-            # The linker warns of what the C library itself still loads: names of hosts and of users.
+            # Hide the linker's warnings that glibc still loads modules at run time for host and user lookups.
             # shellcheck disable=SC2046
             "$cc" -static use.c -o all-static $(pkg-config --cflags --libs --static quorlock) 2>static.log ||
                 { cat static.log >&2 && exit 1; }
@@ -50,7 +53,7 @@ else
     echo 'pkg-config is not installed here: not tried'
 fi
 
-# Beside another static library that is written in Rust, whichever comes first.
+# Link together with another static Rust library, in both orders.
 if [[ -e $prefix/lib/libquorlock.a ]] && command -v rustc >/dev/null; then
     rustc --edition 2024 -O --crate-type staticlib other.rs -o libother.a
     for order in 'libother.a libquorlock.a' 'libquorlock.a libother.a'; do

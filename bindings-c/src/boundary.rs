@@ -1,4 +1,7 @@
-//! The border itself: no panic crosses it, and out-parameters are written on every path.
+//! Wraps the body of each exported function.
+//!
+//! A panic must not unwind into C, and out-parameters must have a defined value even if the call fails.
+//! The wrappers here guarantee both.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,8 +11,8 @@ use crate::call_error::CallError;
 use crate::out_params::OutParams;
 use crate::status::Status;
 
-/// Blanks the out-parameters, then runs the body of an exported function; what goes wrong in it
-/// becomes the thread's last error.
+/// Clears the out-parameters, runs `body` and returns its status. An error or a panic becomes the
+/// calling thread's last error.
 pub(crate) fn boundary<O: OutParams>(
     mut outs: O,
     body: impl FnOnce(O) -> Result<(), Box<CallError>>,
@@ -27,7 +30,7 @@ pub(crate) fn boundary<O: OutParams>(
     }
 }
 
-/// The body of an exported function that cannot fail; `fallback` where it panics.
+/// Runs the body of an exported function that returns no status. Returns `fallback` if `body` panics.
 pub(crate) fn boundary_or<T>(fallback: T, body: impl FnOnce() -> T) -> T {
     let result = catch_unwind(AssertUnwindSafe(|| {
         injection::panic_if_requested();
@@ -36,6 +39,7 @@ pub(crate) fn boundary_or<T>(fallback: T, body: impl FnOnce() -> T) -> T {
     result.unwrap_or(fallback)
 }
 
+/// Stores a caught panic as the last error, and returns `QUORLOCK_INTERNAL`.
 fn panic_status() -> Status {
     let error = || CallError::new(ErrorKind::Internal, "a bug in Quorlock: it panicked").set_last();
     catch_unwind(error).unwrap_or(Status::QUORLOCK_INTERNAL)
@@ -58,7 +62,7 @@ mod injection {
         assert!(!PANIC_NEXT.replace(false), "a test asked for it");
     }
 
-    /// Test door: the calling thread's next call panics inside.
+    /// Makes the calling thread's next Quorlock call panic. Exists only in test builds.
     #[unsafe(no_mangle)]
     pub extern "C" fn quorlock_test_panic_next() {
         PANIC_NEXT.set(true);

@@ -1,4 +1,8 @@
-//! Why a call failed, kept per thread in the form C reads it.
+//! The error type of this crate, and the thread-local slot for each thread's last error.
+//!
+//! Exported functions return only a status code. The details are converted to C strings and stored here
+//! until the thread's next failure, much like `errno`. C reads them through the functions in
+//! `last_error.rs`.
 
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -13,11 +17,13 @@ thread_local! {
     static LAST: RefCell<Option<Box<CallError>>> = const { RefCell::new(None) };
 }
 
-/// An error as C reads it.
+/// The error of one failed call. It owns the strings that `quorlock_error` points to.
 #[derive(Debug)]
 pub(crate) struct CallError {
     pub(crate) status: Status,
+    /// The complete one-line description, which `quorlock_last_error_message` returns.
     pub(crate) text: CString,
+    /// The reason alone, without the operation, resource or node outcomes.
     pub(crate) message: CString,
     pub(crate) field: Option<CString>,
     pub(crate) resource: Option<CString>,
@@ -28,7 +34,7 @@ pub(crate) struct CallError {
     pub(crate) outcomes: Vec<OwnedOutcome>,
 }
 
-/// What one node said, as C reads it.
+/// The result of a request on one node. It owns the strings that `quorlock_outcome` points to.
 #[derive(Debug)]
 pub(crate) struct OwnedOutcome {
     pub(crate) node: CString,
@@ -39,7 +45,7 @@ pub(crate) struct OwnedOutcome {
 }
 
 impl CallError {
-    /// An error of `kind` that the engine did not see.
+    /// Creates an error that originates in the binding instead of the engine.
     pub(crate) fn new(kind: ErrorKind, message: &str) -> Box<Self> {
         Box::new(CallError {
             status: Status::of(kind),
@@ -55,7 +61,7 @@ impl CallError {
         })
     }
 
-    /// An argument that only C lets through.
+    /// Creates a `QUORLOCK_INVALID_ARGUMENT` error, for example for a NULL pointer or a freed handle.
     pub(crate) fn invalid_argument(
         argument: impl Into<String>,
         message: &'static str,
@@ -63,23 +69,23 @@ impl CallError {
         Error::invalid(argument, message).into()
     }
 
-    /// The error of a call that its canceller cancelled.
+    /// Creates the error for a call that was cancelled through its canceller.
     pub(crate) fn cancelled() -> Box<Self> {
         CallError::new(ErrorKind::Cancelled, "the call was cancelled")
     }
 
-    /// The error of a `try_acquire` that found the lock held.
+    /// Creates the error for a `try_acquire` that found the lock held.
     pub(crate) fn contended() -> Box<Self> {
         CallError::new(ErrorKind::Contended, "the lock is already held")
     }
 
-    /// A handle of the parent of this forked process.
+    /// Creates the error for a handle that a forked child inherited from its parent.
     pub(crate) fn forked() -> Box<Self> {
         let message = "belongs to the parent of this forked process; make a new one here";
         CallError::new(ErrorKind::Forked, message)
     }
 
-    /// The same, about `resource`, unless it says already what it is about.
+    /// Adds the operation and resource, unless the error already names a resource or a field.
     pub(crate) fn with_subject(mut self: Box<Self>, operation: &str, resource: &str) -> Box<Self> {
         if self.resource.is_none() && self.field.is_none() {
             let text = format!(
@@ -93,14 +99,15 @@ impl CallError {
         self
     }
 
-    /// Makes this the calling thread's last error. A thread that ends has none any more.
+    /// Stores this as the calling thread's last error, and returns its status. Stores nothing if the thread
+    /// is exiting and its thread-local storage is already destroyed.
     pub(crate) fn set_last(self: Box<Self>) -> Status {
         let status = self.status;
         let _ = LAST.try_with(|last| last.replace(Some(self)));
         status
     }
 
-    /// Reads the calling thread's last error, if it has one.
+    /// Calls `read` with the calling thread's last error, or with `None` if no call has failed.
     pub(crate) fn with_last<T>(read: impl FnOnce(Option<&CallError>) -> T) -> T {
         let last = LAST.try_with(RefCell::take).ok().flatten();
         let result = read(last.as_deref());
@@ -109,8 +116,8 @@ impl CallError {
     }
 }
 
-/// What the engine says outside of errors. The members of the option structs are called as the engine calls its
-/// options, with their units.
+/// Converts an engine message, such as a warning, to a C string. Option names in the message become the
+/// field names of the C option structs, for example `node_timeout_ms` for `node_timeout`.
 pub(crate) fn to_c_message(text: &str) -> CString {
     let none = Error::invalid("", "");
     to_c_string(&none.renamed(str::to_owned).rename(text))

@@ -1,4 +1,9 @@
-//! Calling back into C: which thread is inside, and how a callback is stopped for good.
+//! Runs the program's callbacks safely.
+//!
+//! - A callback may run on the engine thread, so a blocking call inside it would deadlock. A
+//!   thread-local counter lets blocking functions detect this and return an error.
+//! - The program may free a callback's `user_data` as soon as the owning handle is freed.
+//!   [`CallbackGate`] guarantees that the callback is no longer running by then.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,10 +14,11 @@ use engine::{Error, Process};
 use crate::call_error::CallError;
 
 thread_local! {
+    /// The number of callbacks on this thread's stack.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
-/// An error where the calling thread is inside a callback: a call that waits would wait for itself.
+/// Returns an error if this thread is inside a callback, in which a blocking call could deadlock.
 pub(crate) fn ensure_may_block() -> Result<(), Box<CallError>> {
     if is_in_callback() {
         return Err(
@@ -26,7 +32,7 @@ fn is_in_callback() -> bool {
     DEPTH.get() > 0
 }
 
-/// Runs a callback of the user.
+/// Runs `callback`, and marks this thread as inside a callback for the duration.
 pub(crate) fn run_callback(callback: impl FnOnce()) {
     struct DepthGuard;
     impl Drop for DepthGuard {
@@ -39,9 +45,12 @@ pub(crate) fn run_callback(callback: impl FnOnce()) {
     callback();
 }
 
-/// Lets callbacks through until it is shut. Atomics only, since a forked child inherits it.
+/// A switch that permanently disables a callback and waits for its running invocations.
+///
+/// It uses only atomics, because a forked child could inherit a mutex in the locked state.
 pub(crate) struct CallbackGate {
     open: AtomicBool,
+    /// The number of threads that are currently in [`CallbackGate::run`].
     running: AtomicUsize,
     process: Process,
 }
@@ -55,7 +64,7 @@ impl CallbackGate {
         }
     }
 
-    /// Runs a callback unless the door is shut.
+    /// Runs `callback` unless the gate is closed.
     pub(crate) fn run(&self, callback: impl FnOnce()) {
         struct RunningGuard<'a>(&'a AtomicUsize);
         impl Drop for RunningGuard<'_> {
@@ -70,9 +79,10 @@ impl CallbackGate {
         }
     }
 
-    /// Lets no further callback through and waits for those under way, so that what they use can be
-    /// freed. Inside a callback it does not wait, which would be for itself; nor in a forked child,
-    /// where the threads of the parent do not exist.
+    /// Disables the callback and waits for running invocations, so that the caller can free their data.
+    ///
+    /// Does not wait inside a callback, because the thread could be waiting for itself. Does not wait in a
+    /// forked child either, because the parent's threads do not exist there.
     pub(crate) fn close(&self) {
         self.open.store(false, Ordering::SeqCst);
         if is_in_callback() || self.process != Process::current() {

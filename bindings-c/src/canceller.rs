@@ -1,4 +1,7 @@
-//! Cancellers: giving up a call that waits, from another thread.
+//! Cancellers, which let one thread cancel calls that are waiting on other threads or in a queue.
+//!
+//! Each call subscribes to its canceller for as long as it runs. Cancellation is permanent, so a call
+//! that starts later is cancelled too.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -13,20 +16,26 @@ use crate::handle::{Live, Table};
 use crate::out_params::Out;
 use crate::status::Status;
 
-/// How often a waiting thread checks whether the engine was lost.
+/// How often a blocked thread checks whether the engine thread has stopped. That happens if the program
+/// closes the library's descriptors, and the call would then never complete.
 pub(crate) const ENGINE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Gives up calls that wait: put it into `quorlock_acquire_options` and cancel it from any thread.
+/// A token for cancelling calls that wait for a lock. Create it with `quorlock_canceller_new`, set it
+/// in `quorlock_acquire_options`, and call `quorlock_canceller_cancel` from any thread.
+///
+/// Threads: any number of threads may use it concurrently. Fork: in the child, using it returns
+/// `QUORLOCK_FORKED`.
 pub struct CancellerHandle {
     _opaque: [u8; 0],
 }
 
 static CANCELLERS: Table<Canceller> = Table::new(3);
 
-/// Whether it was cancelled, and the calls under way that it would end.
+/// The object behind a [`CancellerHandle`].
 pub(crate) struct Canceller {
     state: Mutex<State>,
-    /// A forked child must not wait for the lock: the thread that has it may not exist there.
+    /// The process that created the canceller. A forked child must not lock `state`, because a thread of
+    /// the parent may have held it during the fork.
     process: Process,
 }
 
@@ -34,11 +43,12 @@ pub(crate) struct Canceller {
 struct State {
     cancelled: bool,
     last_id: u64,
+    /// The function that cancels each subscribed call, oldest first.
     calls: BTreeMap<u64, Box<dyn FnOnce() + Send>>,
 }
 
 impl Canceller {
-    /// The canceller of this handle; `None` for NULL.
+    /// Looks up an optional canceller. Returns `None` for NULL, and an error in a forked child.
     pub(crate) fn of(
         handle: *const CancellerHandle,
     ) -> Result<Option<Arc<Live<Canceller>>>, Box<CallError>> {
@@ -70,7 +80,7 @@ impl Canceller {
     }
 }
 
-/// Registers one call with a canceller until it is dropped.
+/// The registration of one call with a canceller. Dropping it unregisters the call.
 pub(crate) struct Subscription {
     canceller: Arc<Live<Canceller>>,
     id: u64,
@@ -132,15 +142,16 @@ pub(crate) fn wait_cancellable<T: Send + 'static>(
     }
 }
 
-/// Makes a canceller. One canceller may serve any number of calls, at once and one after another;
-/// once cancelled it stays so, and calls begun with it end at once.
+/// Creates a canceller. Any number of calls can share it, concurrently or in sequence.
 ///
-/// Ownership: free it with `quorlock_canceller_free`. Threads: any.
+/// A canceller cannot be reset. After it is cancelled, new calls that use it are cancelled immediately.
+///
+/// Ownership: free the canceller with `quorlock_canceller_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_canceller_new(
     canceller_out: *mut *mut CancellerHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("canceller_out", canceller_out) };
     boundary(out, |out| {
         let canceller = Canceller {
@@ -152,19 +163,22 @@ pub unsafe extern "C" fn quorlock_canceller_new(
     })
 }
 
-/// Ends every call that waits with this canceller: each returns `QUORLOCK_CANCELLED` and leaves no
-/// lock behind, unless it had its result already. May be called again.
+/// Cancels every call that uses this canceller. Each call returns `QUORLOCK_CANCELLED` and holds no
+/// lock afterwards, unless it had already finished. Calling this again has no further effect.
 ///
 /// This includes `_async` calls. If such a call has acquired its lock but its completion has not been
 /// collected, the lock is released and the completion has `QUORLOCK_CANCELLED`.
 ///
-/// Threads: any, also while the calls wait; not from a signal handler.
+/// Returns `QUORLOCK_FORKED` if the canceller was inherited from the parent process.
+///
+/// Threads: any, but not from a signal handler.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_canceller_cancel(canceller: *const CancellerHandle) -> Status {
     boundary((), |()| CANCELLERS.get("canceller", canceller)?.cancel())
 }
 
-/// Frees a canceller; calls that wait with it go on and can no longer be cancelled. NULL is fine.
+/// Frees a canceller without cancelling it. Calls that use it keep waiting, and can no longer be
+/// cancelled. Does nothing if `canceller` is NULL.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]

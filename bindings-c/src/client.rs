@@ -1,4 +1,4 @@
-//! The client: connecting, closing, and being told of events.
+//! The C functions that create, reconfigure, close and free a client, and the client's event callback.
 
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
@@ -21,23 +21,24 @@ use crate::report_structs::CEvent;
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};
 
-/// A client of N independent servers.
+/// A client for a set of independent Redis or Valkey servers (nodes). A lock is held when a majority of
+/// the nodes has granted it. Create a client with `quorlock_client_connect`.
 ///
-/// Threads: may be used by any number of threads at once. Fork: in a child it works on, with
-/// connections of its own.
+/// Threads: any number of threads may use it concurrently. Fork: it keeps working in the child, which
+/// opens new connections.
 pub struct ClientHandle {
     _opaque: [u8; 0],
 }
 
 static CLIENTS: Table<ClientEntry> = Table::new(1);
 
-/// What a client handle stands for.
+/// The object behind a [`ClientHandle`].
 pub(crate) struct ClientEntry {
     pub(crate) client: engine::Client,
     pub(crate) callbacks: Callbacks,
 }
 
-/// What a client calls back.
+/// The callbacks from the client's options. `quorlock_client_free` disables them.
 #[derive(Default)]
 pub(crate) struct Callbacks {
     pub(crate) events: Option<Arc<EventSink>>,
@@ -45,29 +46,30 @@ pub(crate) struct Callbacks {
     pub(crate) credentials: Option<Arc<CredentialsProvider>>,
 }
 
-/// The client of this handle.
+/// Looks up a client. Returns an error if the handle is NULL or invalid.
 pub(crate) fn client_of(
     handle: *const ClientHandle,
 ) -> Result<Arc<Live<ClientEntry>>, Box<CallError>> {
     CLIENTS.get("client", handle)
 }
 
-/// Told of everything that happens to a client's locks.
+/// The type of `on_event`, which the library calls for each event of a client's locks and nodes.
+/// `event` and its strings are valid until the callback returns.
 ///
-/// It runs on the engine's thread or on a caller's, possibly on several at once; it must be short,
-/// must not wait, must not throw or `longjmp`. Functions that do not wait may be called; those that
-/// wait return `QUORLOCK_INVALID_ARGUMENT`.
+/// It runs on the library's thread or inside a Quorlock call, possibly on several threads concurrently.
+/// It must return quickly, and must not block, throw or `longjmp`. It may call Quorlock functions that
+/// do not block. Blocking functions return `QUORLOCK_INVALID_ARGUMENT`.
 pub type EventCallback = Option<unsafe extern "C" fn(event: *const CEvent, user_data: *mut c_void)>;
 
-/// Where a client's events go.
+/// The program's `on_event` callback.
 pub(crate) struct EventSink {
     function: unsafe extern "C" fn(*const CEvent, *mut c_void),
     user_data: *mut c_void,
     gate: CallbackGate,
 }
 
-// SAFETY: the header says that the callback and its user data are used on other threads, also at
-// the same time.
+// SAFETY: `quorlock.h` states that the callback and its user data are used on other threads, possibly
+// concurrently.
 unsafe impl Send for EventSink {}
 // SAFETY: as above.
 unsafe impl Sync for EventSink {}
@@ -88,18 +90,27 @@ impl EventSink {
         let owner = OwnedReport::<CEvent>::new(event);
         let event = owner.get();
         self.gate.run(|| {
-            // SAFETY: the function and its data are good until the client is freed, which shuts the
-            // door and waits for this to end.
+            // SAFETY: the function and its data are valid until the client is freed. Freeing the client closes the
+            // gate, which waits for this call.
             unsafe { (self.function)(&raw const event, self.user_data) };
         });
     }
 }
 
-/// Makes a client over `node_count` nodes: `redis://`, `rediss://`, `unix://` or `memory://name`
-/// URLs. Connections are made in the background; nothing here waits.
+/// Creates a client. Returns immediately and connects in the background, so an unreachable server does
+/// not make this call fail.
 ///
-/// `QUORLOCK_INVALID_CONFIG` names a wrong node as `nodes[i]`, `QUORLOCK_INVALID_ARGUMENT` a wrong
-/// option. Ownership: free the client with `quorlock_client_free`. Threads: any.
+/// `nodes` is an array of `node_count` URLs with the scheme `redis://`, `rediss://` (TLS),
+/// `redis+sentinel://`, `redis+cluster://`, `unix://` or `memory://`. A `memory://name` node exists
+/// only inside this process and does not exclude other processes, so use it only for tests. Pass NULL
+/// as `options` for the defaults.
+///
+/// Errors:
+/// - `QUORLOCK_INVALID_CONFIG`: the node list is invalid. The last error identifies an invalid URL as
+///   `nodes[i]`.
+/// - `QUORLOCK_INVALID_ARGUMENT`: an option is invalid. The last error names the option.
+///
+/// Ownership: free the client with `quorlock_client_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_connect(
     nodes: *const *const c_char,
@@ -107,12 +118,13 @@ pub unsafe extern "C" fn quorlock_client_connect(
     options: *const ClientOptions,
     client_out: *mut *mut ClientHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("client_out", client_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
+        // SAFETY: the caller passes `node_count` pointers, each NULL or a NUL-terminated string.
         let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
-        // SAFETY: the caller's promise: a struct of the size it says, with texts in it.
+        // SAFETY: the caller passes NULL or a struct that is as large as its `size` member, and each
+        // string in it is NULL or NUL-terminated.
         let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
         // C programs may close the library's descriptors. See "Closed descriptors" in the README.
@@ -123,9 +135,13 @@ pub unsafe extern "C" fn quorlock_client_connect(
     })
 }
 
-/// Closes a client: later calls fail with `QUORLOCK_CLOSED`, every lock of it is released, and what
-/// is under way may finish within `limit_ms`. `finished_out` (may be NULL) tells whether all of it
-/// did. The handle stays valid until it is freed. Waits.
+/// Closes a client and releases all its locks. Waiting calls and later calls fail with
+/// `QUORLOCK_CLOSED`.
+///
+/// Blocks for up to `limit_ms` while running calls and releases finish. `finished_out` receives true if
+/// all of them finished in time, and may be NULL.
+///
+/// Ownership: you must still free the client with `quorlock_client_free`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -134,7 +150,7 @@ pub unsafe extern "C" fn quorlock_client_close(
     limit_ms: u64,
     finished_out: *mut bool,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::optional("finished_out", finished_out) };
     boundary(out, |out| {
         let limit = span_from_ms("limit_ms", limit_ms as f64)?;
@@ -144,17 +160,24 @@ pub unsafe extern "C" fn quorlock_client_close(
     })
 }
 
-/// Goes on to another list of nodes, while locks are held and waited for: `nodes` is the whole new list, with one
-/// node more or one less than before, in any order. Waits until every lock of this client stands on it, for `wait_ms` at
-/// most or, with `QUORLOCK_UNSET`, for as long as the client's options say. `canceller` gives the call up and may be NULL.
+/// Adds or removes one node while the client is in use. `nodes` is the complete new list, in any order.
 ///
-/// Only when it has returned `QUORLOCK_OK` in every process may any of them take the next step: a lock could have two
-/// holders otherwise. A node that is added has no vote for the longest ttl in use, as after a restart; the client goes on
-/// with its old list until then.
+/// Blocks for up to `wait_ms`, until the new list has confirmed every lock of this client. With
+/// `QUORLOCK_UNSET`, the client's `wait_ms` applies. `canceller` may be NULL.
 ///
-/// `QUORLOCK_INVALID_CONFIG`: the list is wrong, or differs by more than one node, or another change is under way;
-/// nothing was sent. `QUORLOCK_QUORUM_UNAVAILABLE`: the new list cannot serve in time, and the client keeps the old one.
-/// `QUORLOCK_TIMEOUT`: the new list is in use, and some locks do not stand on it yet; call this again with the same list.
+/// Wait until this call has returned `QUORLOCK_OK` in every process before you make the next change.
+/// Otherwise two clients could hold the same lock.
+///
+/// An added node cannot vote until the largest TTL in use has passed, as after a restart. The client
+/// uses the old list until then.
+///
+/// Errors:
+/// - `QUORLOCK_INVALID_CONFIG`: the list is invalid or differs by more than one node, or another change
+///   is in progress. The old list stays in use.
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: the new list was not ready in time. The old list stays in use.
+/// - `QUORLOCK_TIMEOUT`: the new list is in use but has not confirmed every lock yet. Call again with
+///   the same list.
+/// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -166,7 +189,7 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
     canceller: *const CancellerHandle,
 ) -> Status {
     boundary((), |()| {
-        // SAFETY: the caller's promise: `node_count` pointers, each NULL or to a string.
+        // SAFETY: the caller passes `node_count` pointers, each NULL or a NUL-terminated string.
         let urls = unsafe { read_str_array("nodes", nodes, node_count) }?;
         let wait_max = optional_span("wait_ms", wait_ms)?;
         let client = client_of(client)?.client.clone();
@@ -176,12 +199,16 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
     })
 }
 
-/// Frees a client. Its guards stay held until each is freed or released; close the client first to
-/// release all of them. When this returns, `on_event`, `on_pulse` and `credentials` are not running and
-/// never will again, unless this is called inside a callback: then they may run until that callback returns. NULL
-/// is fine.
+/// Frees a client. Does nothing if `client` is NULL.
 ///
-/// Threads: any; calls of other threads that are under way end as if nothing happened.
+/// The client's locks stay held until their guards are released or freed. To release all of them, call
+/// `quorlock_client_close` first.
+///
+/// Waits for running `on_event`, `on_pulse` and `credentials` callbacks, and prevents further ones. You
+/// can free their user data afterwards. Exception: inside a callback this function does not wait, so
+/// callbacks may still be running when it returns.
+///
+/// Threads: any. Calls that are running on other threads finish normally.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_free(client: *mut ClientHandle) -> Status {
     boundary((), |()| {

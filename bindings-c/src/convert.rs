@@ -1,4 +1,4 @@
-//! Text across the border: NUL-terminated UTF-8.
+//! Converts strings and durations between Rust and C. C strings are NUL-terminated UTF-8.
 
 use std::ffi::{CStr, CString, c_char};
 use std::ptr;
@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use crate::call_error::CallError;
 
-/// What stands in C for a NUL inside a text, which other languages allow in a name.
+/// The replacement for a NUL inside a string. The other bindings allow NUL in lock names.
 const NUL_REPLACEMENT: &str = "\u{fffd}";
 
-/// The most texts read from an array: one more than the engine takes of anything, so that it sees that
-/// there are too many.
+/// The maximum number of strings that are read from an array. It is one more than the engine accepts in
+/// any list, so the engine still rejects a list that is too long.
 const ARRAY_READ_MAX: usize = 65;
 
-/// The text as C reads it.
+/// Copies `text` into a C string, and replaces each NUL with U+FFFD.
 pub(crate) fn to_c_string(text: &str) -> CString {
     CString::new(text)
         .unwrap_or_else(|_| CString::new(text.replace('\0', NUL_REPLACEMENT)).unwrap_or_default())
 }
 
-/// Several texts as an array that C reads.
+/// An array of C string pointers, together with the strings that they point to.
 pub(crate) struct CStringArray {
     pointers: Vec<*const c_char>,
     _strings: Vec<CString>,
 }
 
-// SAFETY: the pointers lead to the texts beside them, and neither changes.
+// SAFETY: the pointers refer to `_strings`, which this value owns and never changes.
 unsafe impl Send for CStringArray {}
 // SAFETY: as above.
 unsafe impl Sync for CStringArray {}
@@ -44,15 +44,15 @@ impl CStringArray {
     }
 }
 
-/// The pointer to an optional text: NULL where there is none.
+/// Returns a pointer to the string, or NULL for `None`.
 pub(crate) fn ptr_or_null(text: Option<&CString>) -> *const c_char {
     text.map_or(ptr::null(), |text| text.as_ptr())
 }
 
-/// The text that C gave, or an error naming `argument`.
+/// Borrows a C string. Returns an error that names `argument` if `text` is NULL or not UTF-8.
 ///
 /// # Safety
-/// `text` is NULL or points to a NUL-terminated string that lives for `'a`.
+/// `text` must be NULL, or point to a NUL-terminated string that is valid for `'a`.
 pub(crate) unsafe fn read_str<'a>(
     argument: impl Into<String>,
     text: *const c_char,
@@ -60,16 +60,16 @@ pub(crate) unsafe fn read_str<'a>(
     if text.is_null() {
         return Err(CallError::invalid_argument(argument, "must not be NULL"));
     }
-    // SAFETY: not NULL, and the rest is the caller's promise.
+    // SAFETY: `text` is not NULL, so this function's contract makes it a valid C string.
     let text = unsafe { CStr::from_ptr(text) };
     text.to_str()
         .map_err(|_| CallError::invalid_argument(argument, "is not UTF-8"))
 }
 
-/// Like [`given`], with `None` for NULL.
+/// Borrows a C string like [`read_str`], but returns `None` for NULL.
 ///
 /// # Safety
-/// As [`given`].
+/// Same as [`read_str`].
 pub(crate) unsafe fn read_optional_str<'a>(
     argument: &'static str,
     text: *const c_char,
@@ -77,14 +77,15 @@ pub(crate) unsafe fn read_optional_str<'a>(
     if text.is_null() {
         return Ok(None);
     }
-    // SAFETY: the caller's promise, handed on.
+    // SAFETY: this function's contract covers the pointer.
     unsafe { read_str(argument, text) }.map(Some)
 }
 
-/// The texts of an array; one that is wrong is named by its index.
+/// Borrows an array of C strings. An error names the invalid element, for example `nodes[2]`.
 ///
 /// # Safety
-/// `texts` is NULL or points to `count` pointers, aligned or not, each as [`given`] wants it.
+/// `strings` must be NULL, or point to `count` pointers that each satisfy the contract of [`read_str`].
+/// The array may be misaligned.
 pub(crate) unsafe fn read_str_array<'a>(
     argument: &'static str,
     strings: *const *const c_char,
@@ -94,7 +95,7 @@ pub(crate) unsafe fn read_str_array<'a>(
         return Err(CallError::invalid_argument(argument, "must not be NULL"));
     }
     let text = |index: usize| {
-        // SAFETY: the caller's promise, and the index is below `count`.
+        // SAFETY: `index` is less than `count`, so this function's contract covers the element.
         unsafe {
             let text = strings.byte_add(index * size_of::<*const c_char>());
             read_str(format!("{argument}[{index}]"), text.read_unaligned())
@@ -103,12 +104,12 @@ pub(crate) unsafe fn read_str_array<'a>(
     (0..count.min(ARRAY_READ_MAX)).map(text).collect()
 }
 
-/// Whole microseconds, as C reads a measured time.
+/// Returns whole microseconds, rounded down. Saturates at `u64::MAX`.
 pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Whole milliseconds, rounded down.
+/// Returns whole milliseconds, rounded down. Saturates at `u64::MAX`.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

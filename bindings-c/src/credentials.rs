@@ -1,4 +1,8 @@
-//! Credentials that the program is asked for.
+//! The `credentials` callback, through which a program supplies short-lived passwords or certificates.
+//!
+//! The callback receives a pointer to a local variable of [`CredentialsProvider::fetch`], and
+//! `quorlock_credentials_give` writes to that variable. The library copies the strings, so no memory
+//! changes owner. Unlike a handle, this pointer is dereferenced, and is valid only during the callback.
 
 use std::ffi::{c_char, c_void};
 
@@ -11,17 +15,23 @@ use crate::convert::{read_optional_str, to_c_string};
 use crate::options::UNSET;
 use crate::status::Status;
 
-/// A connection that is to get its credentials. It is there until the callback returns.
+/// A request for the credentials of one connection. Pass it to `quorlock_credentials_give`. It is valid
+/// only until the `credentials` callback returns.
 pub struct CredentialsRequestHandle {
     _opaque: [u8; 0],
 }
 
-/// Asked for the credentials of a connection to the server at `node`, an address without any: for each connection,
-/// in time before they run out, and with `was_refused` 1 where the server refused the last ones. It gives them by
-/// `quorlock_credentials_give`; where it does not, there are none for now, and it is asked again soon.
+/// The type of `credentials`, which the library calls to get the credentials for a server.
 ///
-/// It runs on a thread of its own, possibly on several at once, and may take up to ten seconds; it must not throw or
-/// `longjmp`. `quorlock_client_free` waits until it has returned.
+/// It is called for each new connection, before the current credentials expire, and after the server
+/// rejects them. In the last case `was_refused` is 1. `node` is the server's address without user or
+/// password.
+///
+/// Supply the credentials by calling `quorlock_credentials_give` with `asked`. If the callback returns
+/// without doing so, the library calls it again after a short delay.
+///
+/// It runs on a separate thread, possibly on several concurrently, and may block for up to 10 seconds.
+/// It must not throw or `longjmp`. `quorlock_client_free` waits for it to return.
 pub type CredentialsCallback = Option<
     unsafe extern "C" fn(
         node: *const c_char,
@@ -31,14 +41,15 @@ pub type CredentialsCallback = Option<
     ),
 >;
 
-/// Who asks the program.
+/// The program's `credentials` callback.
 pub(crate) struct CredentialsProvider {
     function: unsafe extern "C" fn(*const c_char, i32, *mut CredentialsRequestHandle, *mut c_void),
     user_data: *mut c_void,
     pub(crate) gate: CallbackGate,
 }
 
-// SAFETY: the header says that the callback and its user data are used on other threads, also at the same time.
+// SAFETY: `quorlock.h` states that the callback and its user data are used on other threads, possibly
+// concurrently.
 unsafe impl Send for CredentialsProvider {}
 // SAFETY: as above.
 unsafe impl Sync for CredentialsProvider {}
@@ -61,13 +72,14 @@ impl CredentialsProvider {
         }
     }
 
+    /// Runs the callback. Returns `None` if it supplied no credentials or the client was freed.
     pub(crate) fn fetch(&self, request: &CredentialsRequest) -> Option<Credentials> {
         let node = to_c_string(request.node());
         let mut credentials: Option<Credentials> = None;
         let asked = (&raw mut credentials).cast::<CredentialsRequestHandle>();
         self.gate.run(|| {
-            // SAFETY: the function and its data are good until the client is freed, which shuts the door and waits
-            // for this to end; `given` outlives the call.
+            // SAFETY: the function and its data are valid until the client is freed. Freeing the client closes the
+            // gate, which waits for this call. `credentials` outlives the call.
             unsafe {
                 (self.function)(
                     node.as_ptr(),
@@ -81,11 +93,17 @@ impl CredentialsProvider {
     }
 }
 
-/// Gives a connection its credentials, inside the callback that was asked for them, and on its thread.
+/// Supplies the credentials that a `credentials` callback was asked for.
 ///
-/// `user` is NULL where it is the URL's, `valid_for_ms` is `QUORLOCK_UNSET` where they do not run out, and
-/// `cert_pem` and `key_pem`, a certificate to show and its private key, are NULL where there is none. Ownership: all
-/// texts are copied and stay the program's, which may wipe them at once.
+/// - `asked`: the request that the callback received.
+/// - `user`: the user name, or NULL to use the name in the node's URL.
+/// - `password`: the password or token. May be NULL.
+/// - `valid_for_ms`: the time until the credentials expire, or `QUORLOCK_UNSET` if they do not expire.
+/// - `cert_pem`, `key_pem`: a TLS client certificate and its private key in PEM format, or NULL.
+///
+/// Ownership: the strings are copied, so you can wipe them as soon as this returns.
+///
+/// Threads: call it only inside the callback, on the callback's thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_credentials_give(
     asked: *mut CredentialsRequestHandle,
@@ -99,7 +117,7 @@ pub unsafe extern "C" fn quorlock_credentials_give(
         if asked.is_null() {
             return Err(CallError::invalid_argument("asked", "must not be NULL"));
         }
-        // SAFETY: the caller's promise: NULL or NUL-terminated.
+        // SAFETY: the caller passes NULL or NUL-terminated strings.
         let (user, password, cert, key) = unsafe {
             (
                 read_optional_str("user", user)?,
@@ -122,7 +140,8 @@ pub unsafe extern "C" fn quorlock_credentials_give(
             credentials =
                 credentials.certificate(cert.unwrap_or_default(), key.unwrap_or_default());
         }
-        // SAFETY: the caller's promise: what its callback was given, and it has not returned.
+        // SAFETY: the caller passes the pointer that its running callback received, which refers to the local
+        // variable in `CredentialsProvider::fetch`.
         unsafe { *asked.cast::<Option<Credentials>>() = Some(credentials) };
         Ok(())
     })

@@ -1,4 +1,7 @@
-//! Leaders: candidates that campaign in the background and lead for as long as they live.
+//! The C functions for leader election.
+//!
+//! A candidate waits in the background for the mutex that has the election's name. The holder of that
+//! mutex is the leader, and one period of holding it is a term.
 
 use std::collections::HashSet;
 use std::ffi::{CString, c_char};
@@ -22,25 +25,29 @@ use crate::release::{ReleaseResult, UnconfirmedNodes};
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};
 
-/// A candidate for the leadership of one name. It campaigns in the background from when it is made
-/// until it is resigned, freed or its client is closed, and campaigns again where the lead was lost.
+/// A candidate in a leader election. Create it with `quorlock_client_elect`.
 ///
-/// Threads: may be used by any number of threads at once. Fork: in a child it does not lead, and its
-/// functions return `QUORLOCK_FORKED`; nothing there campaigns or resigns for the parent.
+/// The candidate runs in the background until it resigns, is freed, or its client is closed. If it
+/// loses the leadership, it tries to become the leader again.
+///
+/// Threads: any number of threads may use it concurrently. Fork: in the child, it is never the leader
+/// and its functions return `QUORLOCK_FORKED`. The child does not affect the parent's candidate.
 pub struct ElectionHandle {
     _opaque: [u8; 0],
 }
 
 static ELECTIONS: Table<ElectionEntry> = Table::new(7);
 
+/// The object behind an [`ElectionHandle`].
 pub(crate) struct ElectionEntry {
     pub(crate) election: engine::Election,
     process: Process,
-    /// Every leader that was told of: C may still read it.
+    /// Every leader label that was returned to C. The strings must stay valid until the election is freed.
     leaders: Mutex<HashSet<CString>>,
     pub(crate) unconfirmed: UnconfirmedNodes,
 }
 
+/// Looks up an election. Returns an error if the handle is NULL, invalid or inherited through `fork`.
 pub(crate) fn election_of(
     handle: *const ElectionHandle,
 ) -> Result<Arc<Live<ElectionEntry>>, Box<CallError>> {
@@ -51,15 +58,20 @@ pub(crate) fn election_of(
     Ok(entry)
 }
 
-/// Campaigns for the leadership of `name` from now on, in the background: the candidate waits in the
-/// queue of the mutex of that name and holds it for as long as it lives. Nothing here waits.
+/// Joins the leader election `name` as a candidate, and returns immediately. Call
+/// `quorlock_election_wait_until_leader` to wait for the leadership.
 ///
-/// The client's limits on hold time and renewals do not end a leadership. Of the options `ttl_ms` says
-/// how soon the others take over from a leader that died, and `hold_max_ms` how long one tenure may
-/// last, where leaders are to take turns; `wait_ms` and `permits` are refused.
+/// In the background, the candidate waits for the mutex `name` and then keeps it. The client's
+/// `hold_max_ms` and `renewals_max` do not apply to a leader.
 ///
-/// `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`. Ownership: free the election with
-/// `quorlock_election_free`. Threads: any.
+/// `options` may be NULL. Its fields have these meanings:
+/// - `ttl_ms`: how soon another candidate takes over after the leader crashes.
+/// - `hold_max_ms`: the maximum length of one term. Set it to make leaders take turns.
+/// - `wait_ms`, `permits`: must not be set.
+///
+/// Errors: `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`.
+///
+/// Ownership: free the election with `quorlock_election_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_elect(
     client: *const ClientHandle,
@@ -67,11 +79,11 @@ pub unsafe extern "C" fn quorlock_client_elect(
     options: *const AcquireOptionsGiven,
     election_out: *mut *mut ElectionHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("election_out", election_out) };
     boundary(out, |out| {
         let entry = client_of(client)?;
-        // SAFETY: the caller's promises: NULL or a string, NULL or a struct of the size it says.
+        // SAFETY: the caller guarantees that `name` and `options` are each NULL or valid.
         let (name, options) = unsafe {
             (
                 read_str("name", name)?,
@@ -88,17 +100,22 @@ pub unsafe extern "C" fn quorlock_client_elect(
     })
 }
 
-/// Waits until this candidate leads, for `within_ms` at most or, with `QUORLOCK_UNSET`, for as long as
-/// it takes, and gives a guard of the tenure. `canceller` gives the call up and may be NULL.
+/// Blocks until this candidate is the leader, and creates a guard for its term. Waits for up to
+/// `within_ms`, or without a limit for `QUORLOCK_UNSET`. `canceller` may be NULL.
 ///
-/// The guard tells whether the tenure lasts, has its fencing token, and hears of its end
-/// (`quorlock_guard_on_lost`). Releasing or freeing it does not end the tenure, and it cannot be handed
-/// over. Called again in the same tenure, this gives one more guard of it.
+/// Use the guard to check that the term continues (`quorlock_guard_check`), to get its fencing token,
+/// and to be notified when it ends (`quorlock_guard_on_lost`). Releasing or freeing the guard does not
+/// end the term, and the guard cannot be handed over. Each call creates a new guard.
 ///
-/// `QUORLOCK_TIMEOUT`, `QUORLOCK_CANCELLED`, `QUORLOCK_NOT_HELD` once it was resigned or freed,
-/// `QUORLOCK_CLOSED`, `QUORLOCK_FORKED`. Servers out of reach are no error here: the candidate goes on,
-/// and `quorlock_election_trouble` tells. Ownership: free the guard with `quorlock_guard_free`.
-/// Threads: any.
+/// Unreachable nodes do not make this call fail. The candidate keeps retrying, and
+/// `quorlock_election_trouble` returns the last failure.
+///
+/// Errors:
+/// - `QUORLOCK_TIMEOUT`: the candidate was not the leader after `within_ms`. It remains a candidate.
+/// - `QUORLOCK_NOT_HELD`: the candidate resigned or was freed.
+/// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`, `QUORLOCK_FORKED`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     election: *const ElectionHandle,
@@ -106,13 +123,14 @@ pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     canceller: *const CancellerHandle,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let entry = election_of(election)?;
         let within = optional_span("won.limit_ms", within_ms)?;
         let canceller = Canceller::of(canceller)?;
-        // Moved in: an election that is freed meanwhile must not live on because of this.
+        // The closure drops the entry once the call has started, so that freeing the election during the wait
+        // still ends the candidacy.
         let guard = wait_or_cancel(canceller, move || {
             entry.election.start_wait_until_leader(within)
         })?;
@@ -121,7 +139,7 @@ pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     })
 }
 
-/// The older name of `quorlock_election_wait_until_leader`.
+/// Deprecated alias of `quorlock_election_wait_until_leader`.
 ///
 /// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
@@ -131,13 +149,16 @@ pub unsafe extern "C" fn quorlock_election_won(
     canceller: *const CancellerHandle,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises, handed on.
+    // SAFETY: the called function has the same contract as this one.
     unsafe { quorlock_election_wait_until_leader(election, within_ms, canceller, guard_out) }
 }
 
-/// True where this candidate leads at this moment: ask before each step that only a leader may do.
-/// Local, no I/O, and true also right after the process was paused. False for a handle that is not
-/// live, and in a forked child. Leaves the last error alone.
+/// Returns true if this candidate is the leader now. Call it before each step that only the leader may
+/// perform.
+///
+/// Reads the local clock, with no I/O. If the term expired while the process was paused, the result is
+/// false immediately. It is also false for an invalid handle and in a forked child. Does not change the
+/// last error.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -149,8 +170,11 @@ pub extern "C" fn quorlock_election_is_leader(election: *const ElectionHandle) -
     })
 }
 
-/// The fencing token of the present tenure, larger than that of every earlier one. 0 where this
-/// candidate does not lead, where fencing is off or a majority of the nodes cannot count. Local.
+/// Gets the fencing token of the current term, which is larger than the token of every earlier term.
+/// Does no I/O.
+///
+/// The token is 0 if this candidate is not the leader, or if no tokens are available (see
+/// `quorlock_guard_fencing_token`).
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -158,7 +182,7 @@ pub unsafe extern "C" fn quorlock_election_fencing_token(
     election: *const ElectionHandle,
     token_out: *mut u64,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("token_out", token_out) };
     boundary(out, |out| {
         let token = election_of(election)?.election.fencing_token();
@@ -167,18 +191,19 @@ pub unsafe extern "C" fn quorlock_election_fencing_token(
     })
 }
 
-/// Who leads, as it labelled itself (`host/pid/language/text`); NULL where nobody does. Asks the nodes
-/// and waits for their answers; the answer is one about the past. The text lives until the election is
-/// freed.
+/// Gets the current leader's label, in the form `host/pid/language/text`, or NULL if there is no
+/// leader. Blocks until the nodes reply. The leader may have changed by the time this returns.
 ///
-/// `QUORLOCK_QUORUM_UNAVAILABLE` where too few nodes answered, `QUORLOCK_CLOSED`, `QUORLOCK_FORKED`.
-/// Threads: any.
+/// Errors: `QUORLOCK_QUORUM_UNAVAILABLE` if too few nodes responded, `QUORLOCK_CLOSED`,
+/// `QUORLOCK_FORKED`.
+///
+/// Ownership: the string is valid until the election is freed. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_leader(
     election: *const ElectionHandle,
     leader_out: *mut *const c_char,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("leader_out", leader_out) };
     boundary(out, |out| {
         let entry = election_of(election)?;
@@ -190,7 +215,8 @@ pub unsafe extern "C" fn quorlock_election_leader(
 }
 
 impl ElectionEntry {
-    /// The text, which lives as long as this does.
+    /// Returns `leader` as a C string that is valid for as long as this entry. Each distinct label is
+    /// stored once.
     pub(crate) fn intern_leader(&self, leader: &str) -> *const c_char {
         let leader = to_c_string(leader);
         let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -203,9 +229,11 @@ impl ElectionEntry {
     }
 }
 
-/// `QUORLOCK_OK` where nothing keeps this candidate from being elected but others who lead; else the
-/// reason why its last attempt failed, such as `QUORLOCK_QUORUM_UNAVAILABLE`, with what each node said
-/// in the thread's last error. The candidate goes on by itself. Local.
+/// Returns the error of this candidate's last attempt to become the leader, such as
+/// `QUORLOCK_QUORUM_UNAVAILABLE`. The details become this thread's last error. Does no I/O.
+///
+/// Returns `QUORLOCK_OK` if the candidate is the leader or is only waiting for another leader. The
+/// candidate retries automatically after an error.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -216,18 +244,21 @@ pub extern "C" fn quorlock_election_trouble(election: *const ElectionHandle) -> 
     })
 }
 
-/// Stops being a candidate, and hands over at once where this one leads: the tenure's guards are lost
-/// with `QUORLOCK_LOSS_RESIGNED`. It may be called again. Waits for one node timeout at most.
-/// `result_out` (may be NULL) is `QUORLOCK_RELEASE_RESULT_ALREADY_EXPIRED` where there was nothing to
-/// give back.
+/// Leaves the election permanently. Blocks for up to `node_timeout_ms`. It is safe to call this again.
 ///
-/// `QUORLOCK_FORKED`. Threads: any.
+/// If this candidate is the leader, the next candidate can take over immediately, and the term's guards
+/// report `QUORLOCK_LOSS_RESIGNED`. Otherwise `result_out` receives
+/// `QUORLOCK_RELEASE_RESULT_ALREADY_EXPIRED`. `result_out` may be NULL.
+///
+/// Returns `QUORLOCK_FORKED` if the election was inherited from the parent process.
+///
+/// Ownership: you must still free the election with `quorlock_election_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_resign(
     election: *const ElectionHandle,
     result_out: *mut ReleaseResult,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::optional("result_out", result_out) };
     boundary(out, |out| {
         let entry = election_of(election)?;
@@ -237,8 +268,12 @@ pub unsafe extern "C" fn quorlock_election_resign(
     })
 }
 
-/// The nodes that a resignation of unknown result still has to reach, one by one from index 0.
-/// `QUORLOCK_INVALID_ARGUMENT` beyond the last. The texts live until the election is freed. Local.
+/// Reads one of the nodes that had not confirmed a resignation with the result
+/// `QUORLOCK_RELEASE_RESULT_UNKNOWN`. Does no I/O.
+///
+/// Start with `index` 0. Returns `QUORLOCK_INVALID_ARGUMENT` if there are no more nodes.
+///
+/// Ownership: the strings are valid until the election is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -247,7 +282,7 @@ pub unsafe extern "C" fn quorlock_election_resign_outcome(
     index: usize,
     outcome_out: *mut COutcome,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
     boundary(out, |out| {
         out.set(election_of(election)?.unconfirmed.get(index)?);
@@ -255,10 +290,11 @@ pub unsafe extern "C" fn quorlock_election_resign_outcome(
     })
 }
 
-/// Frees an election; a candidate that leads hands over in the background. NULL is fine. In a forked
-/// child it frees nothing of the parent's.
+/// Frees an election. If this candidate is the leader, it resigns in the background. Does nothing if
+/// `election` is NULL. In a forked child, the parent's candidate is not affected.
 ///
-/// Threads: any; calls of other threads that wait for its lead end with `QUORLOCK_NOT_HELD`.
+/// Threads: any. Calls that are waiting in `quorlock_election_wait_until_leader` return
+/// `QUORLOCK_NOT_HELD`.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_free(election: *mut ElectionHandle) -> Status {
     boundary((), |()| ELECTIONS.remove("election", election).map(drop))

@@ -1,4 +1,7 @@
-//! The guard: a held lock.
+//! The C functions of a guard, the handle that represents a held lock.
+//!
+//! Guard functions that belong to one feature are in that feature's file: `rwlock.rs` (upgrade and
+//! downgrade), `once.rs` (complete and abandon) and `ticket.rs` (detach).
 
 use std::ffi::{CString, c_char, c_void};
 use std::sync::{Arc, OnceLock};
@@ -17,11 +20,14 @@ use crate::release::{ReleaseResult, UnconfirmedNodes};
 use crate::status::Status;
 use crate::wait::wait;
 
-/// A held lock. The engine renews it in the background until it is released, handed over or lost,
-/// or the cap on its total hold time is reached.
+/// A held lock. By default the library renews the lock in the background until it is released, handed
+/// over with `quorlock_guard_detach`, or lost. Reaching `hold_max_ms` (default: 1 hour) counts as a
+/// loss.
 ///
-/// Threads: may be used by any number of threads at once. Fork: in a child it is not held, and its
-/// functions return `QUORLOCK_FORKED`; nothing there extends or releases what the parent holds.
+/// A lock can be lost at any time, so call `quorlock_guard_check` before each step that needs it.
+///
+/// Threads: any number of threads may use it concurrently. Fork: in the child, the guard is not held
+/// and its functions return `QUORLOCK_FORKED`. The child cannot extend or release the parent's lock.
 pub struct GuardHandle {
     _opaque: [u8; 0],
 }
@@ -32,7 +38,7 @@ impl EmptyValue for Loss {
 
 static GUARDS: Table<GuardEntry> = Table::new(2);
 
-/// What a guard handle stands for.
+/// The object behind a [`GuardHandle`]. It also owns the strings that the guard's functions return.
 pub(crate) struct GuardEntry {
     pub(crate) guard: engine::Guard,
     /// The client that acquired the lock. `None` for a leader's guard, which cannot be handed over.
@@ -40,12 +46,14 @@ pub(crate) struct GuardEntry {
     process: Process,
     resource: OnceLock<CString>,
     resources: OnceLock<CStringArray>,
+    /// Created on first use, so that guards without loss callbacks or waiters do not need it.
     watch: OnceLock<Arc<LossWatch>>,
     pub(crate) unconfirmed: UnconfirmedNodes,
 }
 
 impl GuardEntry {
-    /// An error in a forked child: the locks below may be held by threads that do not exist there.
+    /// Returns an error in a forked child. The child must not use the entry's mutexes and `OnceLock`s,
+    /// because a thread of the parent may have held them during the fork.
     fn check_not_forked(&self) -> Result<(), Box<CallError>> {
         if self.process != Process::current() {
             return Err(CallError::forked());
@@ -58,7 +66,7 @@ impl GuardEntry {
     }
 }
 
-/// A handle for a lock just won.
+/// Stores a guard and returns a new handle for it.
 pub(crate) fn guard_handle(
     guard: engine::Guard,
     client: Option<engine::Client>,
@@ -74,7 +82,7 @@ pub(crate) fn guard_handle(
     })
 }
 
-/// The guard of this handle.
+/// Looks up a guard. Returns an error if the handle is NULL, invalid or inherited through `fork`.
 pub(crate) fn guard_of(
     handle: *const GuardHandle,
 ) -> Result<Arc<Live<GuardEntry>>, Box<CallError>> {
@@ -83,9 +91,11 @@ pub(crate) fn guard_of(
     Ok(entry)
 }
 
-/// True where the lock may be used at this moment: ask before each step that needs it. Local, no
-/// I/O, and true also right after the process was paused. False for a handle that is not live, and
-/// in a forked child. Leaves the last error alone.
+/// Returns true if the lock is held now. Call it before each step that needs the lock.
+///
+/// Reads the local clock, with no I/O. If the lock expired while the process was paused, the result is
+/// false immediately. It is also false for an invalid handle and in a forked child. Does not change the
+/// last error.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -97,7 +107,8 @@ pub extern "C" fn quorlock_guard_is_held(guard: *const GuardHandle) -> bool {
     })
 }
 
-/// How long the lock may still be used unless it is renewed; 0 once it may not. Local.
+/// Gets the number of milliseconds for which the lock stays valid without another renewal, or 0 if the
+/// lock is not held. Does no I/O.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -105,7 +116,7 @@ pub unsafe extern "C" fn quorlock_guard_remaining(
     guard: *const GuardHandle,
     remaining_ms_out: *mut u64,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("remaining_ms_out", remaining_ms_out) };
     boundary(out, |out| {
         out.set(millis(guard_of(guard)?.guard.remaining()));
@@ -113,8 +124,12 @@ pub unsafe extern "C" fn quorlock_guard_remaining(
     })
 }
 
-/// The fencing token: a number that grows with every holder of the resource. Hand it to every store
-/// you write to. 0 where fencing is off or a majority of the nodes cannot count. Local.
+/// Gets the fencing token, a number that is larger than the token of every earlier holder of the lock.
+/// Pass it with every write, so that your data store can reject writes with an older token. Does no
+/// I/O.
+///
+/// The token is 0 if fencing is off, or if the ACL on a majority of nodes denies the commands that
+/// fencing needs.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -122,7 +137,7 @@ pub unsafe extern "C" fn quorlock_guard_fencing_token(
     guard: *const GuardHandle,
     token_out: *mut u64,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("token_out", token_out) };
     boundary(out, |out| {
         let token = guard_of(guard)?.guard.fencing_token();
@@ -131,7 +146,9 @@ pub unsafe extern "C" fn quorlock_guard_fencing_token(
     })
 }
 
-/// Whether this lock came by a ticket, without a gap since the publisher acquired it. Local.
+/// Gets whether the lock was adopted from a ticket, and so has been held continuously since the
+/// ticket's creator acquired it. The result is false if `relock` had to acquire the lock again. Does no
+/// I/O.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -139,7 +156,7 @@ pub unsafe extern "C" fn quorlock_guard_is_adopted(
     guard: *const GuardHandle,
     adopted_out: *mut bool,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("adopted_out", adopted_out) };
     boundary(out, |out| {
         out.set(guard_of(guard)?.guard.is_adopted());
@@ -147,8 +164,10 @@ pub unsafe extern "C" fn quorlock_guard_is_adopted(
     })
 }
 
-/// The resource this lock is for; of several, all of them in one text. The text lives until the guard
-/// is freed. Local.
+/// Gets the lock's name. For a lock from `quorlock_multi_acquire`, gets all names in one string. Does
+/// no I/O.
+///
+/// Ownership: the string is valid until the guard is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -156,7 +175,7 @@ pub unsafe extern "C" fn quorlock_guard_resource(
     guard: *const GuardHandle,
     resource_out: *mut *const c_char,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("resource_out", resource_out) };
     boundary(out, |out| {
         let entry = guard_of(guard)?;
@@ -168,8 +187,10 @@ pub unsafe extern "C" fn quorlock_guard_resource(
     })
 }
 
-/// The resources this lock is for: one, or those of a multi-resource lock in the order of their names.
-/// The array and its texts live until the guard is freed. Local.
+/// Gets the names of the locked resources as a sorted array. Only a lock from `quorlock_multi_acquire`
+/// can have more than one name. Does no I/O.
+///
+/// Ownership: the array and its strings are valid until the guard is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -178,7 +199,7 @@ pub unsafe extern "C" fn quorlock_guard_resources(
     resources_out: *mut *const *const c_char,
     count_out: *mut usize,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let outs = unsafe {
         (
             Out::new("resources_out", resources_out),
@@ -195,9 +216,11 @@ pub unsafe extern "C" fn quorlock_guard_resources(
     })
 }
 
-/// The slots of a semaphore that this guard holds, one for each permit: numbers below the limit that
-/// nobody else has meanwhile. None (NULL and 0) for every other lock. The array lives until the guard
-/// is freed. Local.
+/// Gets the semaphore slots that this guard holds, one for each permit. A slot is a number below the
+/// semaphore's limit, and has one holder at a time. For other lock types, the results are NULL and 0.
+/// Does no I/O.
+///
+/// Ownership: the array is valid until the guard is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -206,7 +229,7 @@ pub unsafe extern "C" fn quorlock_guard_slots(
     slots_out: *mut *const u32,
     count_out: *mut usize,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let outs = unsafe {
         (
             Out::new("slots_out", slots_out),
@@ -223,18 +246,21 @@ pub unsafe extern "C" fn quorlock_guard_slots(
     })
 }
 
-/// One more guard of the same lock, for a part of the work that locks for itself: whoever has the lock
-/// gives it one. Each guard is released and freed by itself; the lock is given back with the last, and
-/// the others' release is `QUORLOCK_RELEASE_RESULT_STILL_HELD`. A loss reaches all. Local.
+/// Creates another guard for the same lock, for nested code that needs its own guard. Use it instead of
+/// acquiring a lock that you already hold, which would wait for yourself. Does no I/O.
 ///
-/// Errors as `quorlock_guard_check`. Ownership: free the new guard with `quorlock_guard_free`.
-/// Threads: any.
+/// The lock is released with its last guard. Releasing any other guard has the result
+/// `QUORLOCK_RELEASE_RESULT_STILL_HELD`. If the lock is lost, all its guards report the loss.
+///
+/// Errors: the same as `quorlock_guard_check`.
+///
+/// Ownership: free the new guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_reenter(
     guard: *const GuardHandle,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let entry = guard_of(guard)?;
@@ -243,8 +269,13 @@ pub unsafe extern "C" fn quorlock_guard_reenter(
     })
 }
 
-/// `QUORLOCK_OK` where the lock may be used now, else the reason: `QUORLOCK_LEASE_LOST`,
-/// `QUORLOCK_NOT_HELD` (released or handed over), `QUORLOCK_FORKED`. Local.
+/// Returns `QUORLOCK_OK` if the lock is held now. Call it before each step that needs the lock. Does no
+/// I/O.
+///
+/// Errors:
+/// - `QUORLOCK_LEASE_LOST`: the lock was lost. `quorlock_guard_loss` returns the reason.
+/// - `QUORLOCK_NOT_HELD`: the guard was released or handed over.
+/// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -252,10 +283,15 @@ pub extern "C" fn quorlock_guard_check(guard: *const GuardHandle) -> Status {
     boundary((), |()| Ok(guard_of(guard)?.guard.check()?))
 }
 
-/// Renews the lock now, beside the background renewal. Waits for one node timeout at most.
+/// Renews the lock now for its TTL, independently of background renewal. Blocks for up to
+/// `node_timeout_ms`.
 ///
-/// `QUORLOCK_LEASE_LOST`, `QUORLOCK_QUORUM_UNAVAILABLE` where too few nodes confirmed in time (the
-/// old validity stands), `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`. Threads: any.
+/// Errors:
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes confirmed in time. The lock stays valid until its
+///   previous deadline.
+/// - The errors of `quorlock_guard_check`.
+///
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
@@ -264,20 +300,25 @@ pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
     })
 }
 
-/// Gives the lock back: on every node, in one round. Waits for one node timeout at most. It may be
-/// called again and tells the same each time. `result_out` may be NULL.
+/// Releases the lock on all nodes. Blocks for up to `node_timeout_ms`. Calling it again returns the
+/// same result.
 ///
-/// It says that the work is done, also where the lock was lost before: the ticket that the lock came by
-/// is used up, and a job that is done once is done. Where work failed, call `quorlock_guard_abandon`.
+/// For a guard from `quorlock_client_adopt` or `quorlock_once_begin`, releasing also marks the job as
+/// done, even if the lock was already lost. If the work failed, call `quorlock_guard_abandon` instead.
 ///
-/// That the lease had expired, or that too few nodes answered, is a result and not an error.
-/// `QUORLOCK_NOT_HELD` where the lock was handed over, `QUORLOCK_FORKED`. Threads: any.
+/// `result_out` may be NULL. An expired lock or too few replies is reported there, and is not an error.
+///
+/// Errors:
+/// - `QUORLOCK_NOT_HELD`: the lock was handed over with `quorlock_guard_detach`.
+/// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.
+///
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_release(
     guard: *const GuardHandle,
     result_out: *mut ReleaseResult,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::optional("result_out", result_out) };
     boundary(out, |out| {
         let entry = guard_of(guard)?;
@@ -287,8 +328,12 @@ pub unsafe extern "C" fn quorlock_guard_release(
     })
 }
 
-/// The nodes that an unknown release still has to hear of, one by one from index 0.
-/// `QUORLOCK_INVALID_ARGUMENT` beyond the last. The texts live until the guard is freed. Local.
+/// Reads one of the nodes that had not confirmed a release with the result
+/// `QUORLOCK_RELEASE_RESULT_UNKNOWN`. Does no I/O.
+///
+/// Start with `index` 0. Returns `QUORLOCK_INVALID_ARGUMENT` if there are no more nodes.
+///
+/// Ownership: the strings are valid until the guard is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -297,7 +342,7 @@ pub unsafe extern "C" fn quorlock_guard_release_outcome(
     index: usize,
     outcome_out: *mut COutcome,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
     boundary(out, |out| {
         out.set(guard_of(guard)?.unconfirmed.get(index)?);
@@ -305,7 +350,7 @@ pub unsafe extern "C" fn quorlock_guard_release_outcome(
     })
 }
 
-/// Why the lock was lost; `QUORLOCK_LOSS_NONE` where it was not. Local.
+/// Gets the reason why the lock was lost, or `QUORLOCK_LOSS_NONE` if it was not lost. Does no I/O.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -313,7 +358,7 @@ pub unsafe extern "C" fn quorlock_guard_loss(
     guard: *const GuardHandle,
     loss_out: *mut Loss,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("loss_out", loss_out) };
     boundary(out, |out| {
         out.set(Loss::of(guard_of(guard)?.guard.loss()));
@@ -321,22 +366,24 @@ pub unsafe extern "C" fn quorlock_guard_loss(
     })
 }
 
-/// Waits until the lock is lost and tells why; `QUORLOCK_LOSS_NONE` where that has not happened
-/// within `within_ms`. `QUORLOCK_NOT_HELD` as soon as the lock is released or handed over instead.
+/// Blocks for up to `within_ms` until the lock is lost, and gets the reason. If the time passes without
+/// a loss, returns `QUORLOCK_OK` and sets `loss_out` to `QUORLOCK_LOSS_NONE`.
 ///
-/// Threads: any, also while other threads use the guard.
+/// Returns `QUORLOCK_NOT_HELD` as soon as the lock is released or handed over.
+///
+/// Threads: any. Other threads may use the guard during the wait.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_wait_lost(
     guard: *const GuardHandle,
     within_ms: u64,
     loss_out: *mut Loss,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("loss_out", loss_out) };
     boundary(out, |out| {
         ensure_may_block()?;
         let within = span_from_ms("within_ms", within_ms as f64)?;
-        // Only the watch: a guard that is freed meanwhile must not live on because of this.
+        // Keep only the watch, so that freeing the guard during the wait still releases the lock.
         let watch = Arc::clone(guard_of(guard)?.watch());
         match watch.wait(within) {
             None => Ok(()),
@@ -352,13 +399,13 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
     })
 }
 
-/// Calls `callback` with `user_data` once if the lock is lost; never if it is released or handed
-/// over. Any number of callbacks may be registered. Where the lock is lost already, the callback
-/// runs here and now.
+/// Registers `callback` to be called once with `user_data` if the lock is lost. It is not called if the
+/// lock is released or handed over. You can register any number of callbacks.
 ///
-/// Lifetime: `user_data` must stay good until `quorlock_guard_free` returns: from then on the
-/// callback neither runs nor ever will. Threads: any; see `quorlock_loss_callback` for the one it
-/// runs on.
+/// If the lock is already lost, the callback runs on this thread before the function returns. See
+/// `quorlock_loss_callback` for what a callback may do.
+///
+/// Ownership: `user_data` must stay valid until `quorlock_guard_free` returns. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_on_lost(
     guard: *const GuardHandle,
@@ -375,20 +422,23 @@ pub unsafe extern "C" fn quorlock_guard_on_lost(
     })
 }
 
-/// Frees a guard; a lock that is still held is released in the background. When this returns, no
-/// loss callback of the guard is running or ever will, unless this is called inside a callback:
-/// then one may run until that callback returns. NULL is fine. In a forked child it frees nothing
-/// of the parent's.
+/// Frees a guard. Does nothing if `guard` is NULL.
 ///
-/// Threads: any; calls of other threads on this guard end with their result or with
-/// `QUORLOCK_INVALID_ARGUMENT`.
+/// If the lock is still held, it is released in the background, without marking its job as done. In a
+/// forked child, the parent's lock is not affected.
+///
+/// Waits for the guard's running loss callbacks, and prevents further ones. You can free their user
+/// data afterwards. Exception: inside a callback this function does not wait, so a loss callback may
+/// still be running when it returns.
+///
+/// Threads: any. Concurrent calls on this guard finish normally or return `QUORLOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_free(guard: *mut GuardHandle) -> Status {
     boundary((), |()| {
         let Some(entry) = GUARDS.remove("guard", guard)? else {
             return Ok(());
         };
-        // A watch of the parent's has callbacks that a child never runs.
+        // A forked child never runs the parent's callbacks, so it has nothing to disable.
         if let Some(watch) = entry
             .watch
             .get()

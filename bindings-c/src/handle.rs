@@ -1,9 +1,12 @@
-//! Handles: what C holds instead of objects. A handle is a number in a pointer's clothes (kind,
-//! generation, slot) and is never followed, only looked up, so a stale, forged or wrong one is
-//! found out and not undefined behaviour.
+//! Maps the opaque pointers that C holds (handles) to Rust objects.
 //!
-//! No lock is taken anywhere: one held by another thread during a `fork` would never be freed in
-//! the child, where inherited handles still have to be told apart.
+//! A handle is an integer cast to a pointer, and is never dereferenced. From the highest bits down, it
+//! contains a type tag (4 bits), a generation (36 bits) and a slot number (24 bits). A slot's
+//! generation increases each time the slot is reused. A freed, forged or wrongly typed handle therefore
+//! fails the lookup instead of causing undefined behaviour.
+//!
+//! The table is lock-free. If another thread held a mutex during `fork`, the mutex would stay locked in
+//! the child, which must still be able to look up and free inherited handles.
 
 use std::ops::Deref;
 use std::ptr::{self, NonNull};
@@ -17,35 +20,38 @@ use crate::call_error::CallError;
 #[cfg(not(target_pointer_width = "64"))]
 compile_error!("handles keep 60 bits in a pointer: a 64-bit target is needed");
 
-/// Bits of the slot's number; as many objects of one kind can live at once.
+/// The width of the slot number, which limits how many objects of one type can exist at a time.
 const SLOT_BITS: u32 = 24;
-/// Bits of the generation; a slot used up so often is not used again.
+/// The width of the generation. A slot is retired when its generation reaches the maximum.
 const GENERATION_BITS: u32 = 36;
-/// Slots in the first segment; each further segment is as large as all before it.
+/// The number of slots in the first segment. Each later segment doubles the table's capacity.
 const FIRST_SLOTS: usize = 256;
-/// Enough segments for every slot number.
+/// The number of segments that is needed for all slot numbers.
 const SEGMENTS: usize = 17;
 
-/// The objects of one kind that C has handles of.
+/// The objects of one type for which C has handles.
 pub(crate) struct Table<T: 'static> {
-    /// 1 to 15, in the highest four bits: no address of a user's memory looks like that.
+    /// The type tag, from 1 to 15. User-space addresses have 0 in these bits, so they never match.
     kind: u64,
+    /// Arrays of slots. They are allocated on demand, and never moved or freed.
     segments: [AtomicPtr<Slot<T>>; SEGMENTS],
-    /// The slots ever used.
+    /// The number of slots that have ever been used.
     used: AtomicU32,
-    /// The first free slot's number plus one, below a count that makes each value unique.
+    /// The head of the free list. The low 32 bits are the slot number plus one, or 0 if the list is empty.
+    /// The high 32 bits count updates.
     free: AtomicU64,
 }
 
 struct Slot<T> {
-    /// How often it was used.
+    /// The number of objects that this slot has held.
     generation: AtomicU64,
-    /// The next free slot's number plus one.
+    /// The number of the next free slot plus one, or 0 at the end of the free list.
     next: AtomicU32,
     live: ArcSwapOption<Live<T>>,
 }
 
-/// An object with a handle, or one that had one and is still in use by a call.
+/// An object in the table. Running calls keep it alive through an `Arc`, even after its handle is
+/// freed.
 pub(crate) struct Live<T> {
     handle: u64,
     object: T,
@@ -60,7 +66,7 @@ impl<T> Deref for Live<T> {
 }
 
 impl<T: Send + Sync> Table<T> {
-    /// An empty table of this kind, a number from 1 to 15 that no other table has.
+    /// Creates an empty table. `kind` is its type tag: a number from 1 to 15 that no other table uses.
     pub(crate) const fn new(kind: u64) -> Self {
         Table {
             kind,
@@ -70,7 +76,7 @@ impl<T: Send + Sync> Table<T> {
         }
     }
 
-    /// A handle for `object`.
+    /// Stores `object` and returns a new handle for it. Fails if the table is full.
     pub(crate) fn insert<H>(&self, object: T) -> Result<*mut H, Box<CallError>> {
         let number = match self.pop_free() {
             Some(number) => number,
@@ -85,7 +91,7 @@ impl<T: Send + Sync> Table<T> {
         Ok(ptr::without_provenance_mut(handle as usize))
     }
 
-    /// The object of this handle; an error naming `argument` where it has none (any more).
+    /// Returns the handle's object, or an error that names `argument` if the handle is NULL or invalid.
     pub(crate) fn get<H>(
         &self,
         argument: &'static str,
@@ -95,7 +101,8 @@ impl<T: Send + Sync> Table<T> {
             .ok_or_else(|| invalid_handle(argument, handle.is_null()))
     }
 
-    /// Takes the object out: its handle is stale from here on. NULL is nothing to take out.
+    /// Invalidates the handle and returns its object. Returns `None` for NULL, and an error that names
+    /// `argument` if the handle is invalid.
     pub(crate) fn remove<H>(
         &self,
         argument: &'static str,
@@ -114,7 +121,7 @@ impl<T: Send + Sync> Table<T> {
             .as_ref()
             .is_some_and(|before| Arc::ptr_eq(before, &live))
         {
-            // Another thread freed it in between.
+            // Another thread freed the handle after the lookup above.
             return Err(invalid());
         }
         if slot.generation.load(Ordering::Relaxed) < (1 << GENERATION_BITS) - 1 {
@@ -134,11 +141,12 @@ impl<T: Send + Sync> Table<T> {
     fn slot(&self, number: u32) -> Option<&Slot<T>> {
         let (segment, offset) = locate(number);
         let first = NonNull::new(self.segments.get(segment)?.load(Ordering::Acquire))?;
-        // SAFETY: a segment's pointer is set once, to an array of `slots_in(segment)` slots that is
-        // never freed, and `place` gives an offset inside it.
+        // SAFETY: a segment pointer is set once, to an array of `slots_in(segment)` slots that is never freed.
+        // `locate` returns an offset inside that array.
         Some(unsafe { first.add(offset).as_ref() })
     }
 
+    /// Returns the number of a slot that has never been used, and allocates its segment if necessary.
     fn grow(&self) -> Result<u32, Box<CallError>> {
         let taken = self
             .used
@@ -159,8 +167,8 @@ impl<T: Send + Sync> Table<T> {
                 Ordering::Acquire,
             );
             if set.is_err() {
-                // SAFETY: another thread was faster, so this array is still ours alone; it is the
-                // one made above, with its length.
+                // SAFETY: another thread installed its segment first, so this array was never shared. The pointer and
+                // length come from the box above.
                 drop(unsafe { Box::from_raw(ptr::slice_from_raw_parts_mut(first, length)) });
             }
         }
@@ -188,8 +196,10 @@ impl<T: Send + Sync> Table<T> {
         }
     }
 
-    /// Puts `first` in the place of `head`, unless it changed: the count in the upper half makes
-    /// sure that a change is seen also where the same slot came back meanwhile.
+    /// Sets the head of the free list to `first`. Returns false if the head is no longer `head`.
+    ///
+    /// The update counter prevents the ABA problem, in which the same slot is popped and pushed again
+    /// between the load and the swap.
     fn replace_free_head(&self, head: u64, first: u32) -> bool {
         let next = ((head >> 32).wrapping_add(1) << 32) | u64::from(first);
         self.free
@@ -212,7 +222,7 @@ fn slot_number(handle: u64) -> u32 {
     (handle & ((1 << SLOT_BITS) - 1)) as u32
 }
 
-/// The segment of a slot and its place in there.
+/// Returns the index of the segment that contains slot `number`, and the slot's offset in it.
 fn locate(number: u32) -> (usize, usize) {
     let number = number as usize;
     let segment = (number / FIRST_SLOTS)
@@ -226,7 +236,7 @@ fn locate(number: u32) -> (usize, usize) {
     (segment, number - before)
 }
 
-/// The number of slots in a segment.
+/// Returns the number of slots in a segment.
 fn slots_in(segment: usize) -> usize {
     FIRST_SLOTS << segment.saturating_sub(1)
 }

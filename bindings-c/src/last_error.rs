@@ -1,4 +1,8 @@
-//! The calling thread's last error, for C to read.
+//! The C functions and structs for reading the calling thread's last error, which `call_error.rs`
+//! stores.
+//!
+//! These functions never replace the last error, even if they fail. They therefore do not use
+//! `boundary`.
 
 use std::ffi::c_char;
 use std::mem::offset_of;
@@ -10,45 +14,50 @@ use crate::out_params::{OutParams, OutStruct};
 use crate::status::{Status, quorlock_status_is_retryable, quorlock_status_name};
 use crate::versioned::Versioned;
 
-/// Why a call failed. Set `size` with `QUORLOCK_ERROR_INIT`.
+/// The details of a failed call, from `quorlock_last_error`. Initialize it with `QUORLOCK_ERROR_INIT`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct CError {
     /// `sizeof(quorlock_error)`.
     pub size: usize,
-    /// What the call returned.
+    /// The status that the call returned.
     pub status: Status,
-    /// How many rounds were tried.
+    /// The number of attempts that the call made.
     pub attempts: u32,
-    /// The status's code, such as `QUORLOCK_TIMEOUT`.
+    /// The name of the status, such as `QUORLOCK_TIMEOUT`.
     pub code: *const c_char,
-    /// What went wrong, in words, without the outcomes.
+    /// A description of the failure, without the results of individual nodes.
     pub message: *const c_char,
-    /// The argument or option that is wrong, such as `acquire.ttl_ms` or `nodes[2]`; NULL if none.
+    /// The invalid argument or option, such as `acquire.ttl_ms` or `nodes[2]`, or NULL.
     pub field: *const c_char,
-    /// The resource the call was about; NULL if none.
+    /// The name of the lock that the call was for, or NULL.
     pub resource: *const c_char,
-    /// The operation, such as `acquire`; NULL if none.
+    /// The operation that failed, such as `acquire`, or NULL.
     pub operation: *const c_char,
-    /// How long the operation ran.
+    /// The duration of the operation in microseconds.
     pub elapsed_us: u64,
-    /// How many outcomes `quorlock_last_error_outcome` can read: one per node that was asked.
+    /// The number of per-node results that `quorlock_last_error_outcome` can return.
     pub outcome_count: usize,
-    /// True where the same call, made again later, can succeed with nothing else changed.
+    /// True if the same call may succeed when you retry it later.
     pub is_retryable: bool,
-    /// What became of the ticket that `quorlock_client_adopt` refused with `QUORLOCK_NOT_HELD`: `spent`
-    /// (its work is done: a duplicate can stop), `adopted` (it is in use: another has the lock by it) or
-    /// `expired` (it ran out or was released: the lock can be acquired afresh). `newer` where a text was refused
-    /// with `QUORLOCK_INVALID_ARGUMENT` that only a newer version can read: put its job off. NULL for all else.
+    /// Why a ticket was rejected, or NULL for other errors.
+    ///
+    /// With `QUORLOCK_NOT_HELD` from `quorlock_client_adopt`:
+    /// - `spent`: the ticket's job is done. Discard this duplicate.
+    /// - `adopted`: another worker currently holds the lock through this ticket.
+    /// - `expired`: the lock expired or was released. Adopt with `relock` to acquire it again.
+    ///
+    /// With `QUORLOCK_INVALID_ARGUMENT`:
+    /// - `newer`: the ticket needs a newer version of Quorlock. Requeue the job for an upgraded worker.
     pub ticket_state: *const c_char,
 }
 
-// SAFETY: `repr(C)`, `size` first; zero is `QUORLOCK_OK`, NULL and false.
+// SAFETY: `repr(C)`, `size` is first, and zero is a valid value of every field.
 unsafe impl Versioned for CError {
     const SIZE_MIN: usize = offset_of!(Self, ticket_state);
 }
 
-/// What one node said. Set `size` with `QUORLOCK_OUTCOME_INIT`.
+/// The result of a request on one node. Initialize it with `QUORLOCK_OUTCOME_INIT`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct COutcome {
@@ -56,24 +65,24 @@ pub struct COutcome {
     pub size: usize,
     /// The node's address, without user, password or query.
     pub node: *const c_char,
-    /// `granted`, `held_by_another`, `queued`, `missing`, `spent`, `faulted`, `unheard` or
-    /// `not_asked`.
+    /// One of `granted`, `held_by_another`, `queued`, `missing`, `spent`, `faulted` (see `fault`),
+    /// `unheard` (no reply yet) or `not_asked` (no request was sent).
     pub status: *const c_char,
-    /// The class of its fault, such as `timeout` or `unreachable`; NULL where it has none.
+    /// The kind of failure, such as `timeout` or `unreachable`. NULL unless `status` is `faulted`.
     pub fault: *const c_char,
-    /// A few words on the fault; NULL where it has none.
+    /// A short description of the failure. NULL unless `status` is `faulted`.
     pub detail: *const c_char,
-    /// From sending to the answer, or to the end of waiting for one.
+    /// Microseconds from sending the request until the reply arrived or the client stopped waiting.
     pub elapsed_us: u64,
 }
 
-// SAFETY: `repr(C)`, `size` first, integers and pointers.
+// SAFETY: `repr(C)`, `size` is first, and all fields are integers or pointers.
 unsafe impl Versioned for COutcome {
     const SIZE_MIN: usize = size_of::<Self>();
 }
 
 impl COutcome {
-    /// The outcome, with texts that live as long as it does.
+    /// Returns a struct whose strings point into `outcome`.
     pub(crate) fn of(outcome: &OwnedOutcome) -> Self {
         COutcome {
             size: size_of::<Self>(),
@@ -86,7 +95,8 @@ impl COutcome {
     }
 }
 
-/// A reader of the last error: it changes nothing, whatever comes of it.
+/// Clears the out-parameters and calls `read` with the last error. Returns `QUORLOCK_INVALID_ARGUMENT`
+/// if an out-parameter is invalid, there is no last error, or `read` returns `None`.
 fn read_last_error<O: OutParams>(
     outs: O,
     read: impl FnOnce(O, &CallError) -> Option<()>,
@@ -102,14 +112,26 @@ fn read_last_error<O: OutParams>(
     })
 }
 
-/// The calling thread's last error: that of its last call which did not return `QUORLOCK_OK`. The
-/// texts live until this thread's next call that does not return `QUORLOCK_OK`, or its end.
+/// Reads the details of the most recent failed call on this thread. Successful calls do not clear the
+/// last error, and this function never changes it.
 ///
-/// `QUORLOCK_INVALID_ARGUMENT` where no call of this thread has failed yet, and for a NULL or a
-/// wrong size. Reading changes nothing, also where it fails. Threads: each has its own.
+/// ```c
+/// quorlock_error error = QUORLOCK_ERROR_INIT;
+/// if (quorlock_last_error(&error) == QUORLOCK_OK) {
+///     fprintf(stderr, "%s: %s\n", error.code, error.message);
+/// }
+/// ```
+///
+/// Returns `QUORLOCK_INVALID_ARGUMENT` if no call has failed on this thread, or if `error_out` is NULL
+/// or has an invalid `size`.
+///
+/// Ownership: the strings belong to the library. They are valid until the next call fails on this
+/// thread, or the thread exits.
+///
+/// Threads: call it on the thread whose call failed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_last_error(error_out: *mut CError) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("error_out", error_out) };
     read_last_error(out, |out, error| {
         out.set(CError {
@@ -130,11 +152,15 @@ pub unsafe extern "C" fn quorlock_last_error(error_out: *mut CError) -> Status {
     })
 }
 
-/// The last error in one line for a log: operation, resource, field, message, rounds, time and what
-/// each node said. Empty where no call of this thread has failed yet; never NULL. It lives as long
-/// as the texts of `quorlock_last_error`.
+/// Returns this thread's last error as one line for a log. The line includes the operation, lock name,
+/// reason, number of attempts, duration and the result of each node, as far as they apply.
 ///
-/// Threads: each has its own.
+/// Returns an empty string if no call has failed on this thread. Never returns NULL.
+///
+/// Ownership: the string belongs to the library. It is valid until the next call fails on this thread,
+/// or the thread exits. Use `quorlock_last_error_copy` to keep it.
+///
+/// Threads: call it on the thread whose call failed.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_last_error_message() -> *const c_char {
     boundary_or(c"".as_ptr(), || {
@@ -170,16 +196,19 @@ pub unsafe extern "C" fn quorlock_last_error_copy(buffer: *mut c_char, capacity:
     boundary_or(0, || CallError::with_last(copy))
 }
 
-/// What one node said in the call that failed, from index 0. `QUORLOCK_INVALID_ARGUMENT` beyond the
-/// last. The texts live as long as those of `quorlock_last_error`.
+/// Reads the result of one node in this thread's last error. Does not change the last error.
 ///
-/// Threads: each has its own.
+/// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than the error's `outcome_count`.
+///
+/// Ownership: the strings are valid until the next call fails on this thread, or the thread exits.
+///
+/// Threads: call it on the thread whose call failed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_last_error_outcome(
     index: usize,
     outcome_out: *mut COutcome,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("outcome_out", outcome_out) };
     read_last_error(out, |out, error| {
         out.set(COutcome::of(error.outcomes.get(index)?));

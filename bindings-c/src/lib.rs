@@ -1,7 +1,18 @@
-//! The C binding: every `quorlock_…` function of `quorlock.h`. It converts, calls, maps errors and
-//! frees; what a lock is lives in the engine.
+//! The C binding: implements every `quorlock_*` function in `quorlock.h`.
 //!
-//! The documentation of the exported items is the header's text, so it speaks C.
+//! The locking logic is in the `quorlock` crate, which is imported here as `engine`. This crate
+//! converts arguments, calls the engine, converts errors and frees memory. All exported functions use
+//! the same building blocks:
+//!
+//! - `boundary` catches panics and turns errors into status codes.
+//! - `handle` maps the opaque pointers that C holds to Rust objects.
+//! - `call_error` stores each thread's last error, and `last_error` lets C read it.
+//! - `out_params`, `convert` and `versioned` read and write the caller's memory.
+//!
+//! `make header-c` copies the doc comments of `pub` items into `quorlock.h`, so write those comments
+//! for C programmers.
+//!
+//! `lib_for_tests.rs` is a symbolic link to this file. `Cargo.toml` explains why.
 
 mod boundary;
 mod call_error;

@@ -1,4 +1,4 @@
-//! Taking a lock of any kind: the same two calls for all of them.
+//! The shared implementation of the blocking `_acquire` and `_try_acquire` functions of all lock types.
 
 use engine::{Guard, Lock};
 
@@ -11,10 +11,11 @@ use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::wait_or_cancel;
 
-/// The body of every `quorlock_…_acquire`; `describe` makes the lock.
+/// Implements `quorlock_*_acquire` for the lock that `make_lock` returns.
 ///
 /// # Safety
-/// `options` is NULL or a struct of the size it says, `guard_out` NULL or valid for writing.
+/// `options` must be NULL or a struct that is as large as its `size` member. `guard_out` must be NULL
+/// or valid for writing.
 pub(crate) unsafe fn acquire<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
@@ -24,15 +25,15 @@ pub(crate) unsafe fn acquire<K>(
     let call = |lock: &Lock<K>, (options, canceller): Given| {
         wait_or_cancel(canceller, || lock.start_acquire(options))
     };
-    // SAFETY: the caller's promises, handed on.
+    // SAFETY: the called function has the same contract as this one.
     unsafe { acquire_with(client, options, guard_out, make_lock, ("acquire", call)) }
 }
 
-/// The body of every `quorlock_…_try_acquire`. What the engine gives as a result, that somebody else
-/// has the lock, C gives as a status.
+/// Implements `quorlock_*_try_acquire` for the lock that `make_lock` returns. The engine returns `None`
+/// if the lock is held, which becomes `QUORLOCK_CONTENDED`.
 ///
 /// # Safety
-/// As [`acquire`].
+/// Same as [`acquire`].
 pub(crate) unsafe fn try_acquire<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
@@ -43,14 +44,15 @@ pub(crate) unsafe fn try_acquire<K>(
         let guard = wait_or_cancel(canceller, || lock.start_try_acquire(options))?;
         guard.ok_or_else(CallError::contended)
     };
-    // SAFETY: the caller's promises, handed on.
+    // SAFETY: the called function has the same contract as this one.
     unsafe { acquire_with(client, options, guard_out, make_lock, ("try_acquire", call)) }
 }
 
-/// Gives C the guard that `call` gets of the lock.
+/// Reads the arguments, acquires the lock with `call`, and writes a new guard handle to `guard_out`.
+/// Errors name `operation` and the lock.
 ///
 /// # Safety
-/// As [`acquire`].
+/// Same as [`acquire`].
 unsafe fn acquire_with<K>(
     client: *const ClientHandle,
     options: *const AcquireOptionsGiven,
@@ -61,12 +63,12 @@ unsafe fn acquire_with<K>(
         impl FnOnce(&Lock<K>, Given) -> Result<Guard, Box<CallError>>,
     ),
 ) -> Status {
-    // SAFETY: the caller's promise, handed on.
+    // SAFETY: this function's contract covers the pointer.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let client = client_of(client)?.client.clone();
         let lock = make_lock(&client)?;
-        // SAFETY: as above.
+        // SAFETY: this function's contract covers `options`.
         let options = unsafe { AcquireOptionsGiven::read(options) }?;
         let guard =
             call(&lock, options).map_err(|error| error.with_subject(operation, lock.name()))?;

@@ -1,4 +1,6 @@
-//! Losing a lock: the reason, and who is told.
+//! Reports the loss of a lock to C: the reason codes, the loss callbacks, and the blocking wait.
+//!
+//! A lease is one period of holding a lock. It ends either with a loss or by an action of the holder.
 
 use std::ffi::{CStr, c_char, c_void};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -13,17 +15,17 @@ use crate::callback::CallbackGate;
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// It was not lost.
+    /// The lock was not lost.
     None = 0,
-    /// A majority of the nodes no longer has the key.
+    /// A majority of nodes no longer has the lock's key.
     Majority = 1,
-    /// The validity ran out: renewal is off, or no majority confirmed it in time.
+    /// The lock expired, because renewal is off or a majority did not confirm a renewal in time.
     Expired = 2,
-    /// The longest time a lease may be held was reached.
+    /// The lock was held for `hold_max_ms`.
     HoldLimit = 3,
-    /// The largest number of renewals was reached.
+    /// The lock was renewed `renewals_max` times.
     RenewalLimit = 4,
-    /// The program's event loop was silent for longer than `silence_max_ms`.
+    /// The program's event loop did not respond for longer than `silence_max_ms`.
     HostSilent = 5,
     /// The leader resigned.
     Resigned = 6,
@@ -41,23 +43,24 @@ impl Loss {
             Some(engine::Loss::HostSilent) => Loss::HostSilent,
             Some(engine::Loss::Resigned) => Loss::Resigned,
             Some(engine::Loss::Closed) => Loss::Closed,
-            // Open for new reasons; that it ran out is true of any of them.
+            // A reason that this binding does not know yet is also reported as an expiry.
             Some(_) => Loss::Expired,
         }
     }
 }
 
-/// Told once that a lock was lost.
+/// The type of a callback for `quorlock_guard_on_lost`. It is called once if the lock is lost.
 ///
-/// It runs on the engine's thread, or on the thread that registers it where the lock is lost
-/// already; it must be short, must not wait, must not throw or `longjmp`. Functions that do not
-/// wait may be called; those that wait return `QUORLOCK_INVALID_ARGUMENT`.
+/// It runs on the library's thread or inside a Quorlock call. If the lock is already lost, it runs
+/// inside `quorlock_guard_on_lost`. It must return quickly, and must not block, throw or `longjmp`. It
+/// may call Quorlock functions that do not block. Blocking functions return
+/// `QUORLOCK_INVALID_ARGUMENT`.
 pub type LossCallback = Option<unsafe extern "C" fn(loss: Loss, user_data: *mut c_void)>;
 
-/// A reason in one stable word, such as `expired`; `none` where the lock was not lost, `unknown`
-/// for a number that is no reason. Never NULL; static.
+/// Returns the stable name of a `quorlock_loss`, such as `expired`. Returns `none` for
+/// `QUORLOCK_LOSS_NONE`, and `unknown` for an invalid value. The string is static and never NULL.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_loss_name(loss: i32) -> *const c_char {
     boundary_or(c"unknown", || name(loss)).as_ptr()
@@ -77,7 +80,7 @@ fn name(loss: i32) -> &'static CStr {
     }
 }
 
-/// Everybody who wants to know of the loss of one lock.
+/// The callbacks and blocked threads that are waiting for the loss of one guard's lock.
 pub(crate) struct LossWatch {
     state: Mutex<State>,
     changed: Condvar,
@@ -88,7 +91,7 @@ pub(crate) struct LossWatch {
 struct State {
     end: Option<End>,
     callbacks: Vec<Callback>,
-    /// The callbacks have run.
+    /// Whether the lease has ended and all its callbacks have returned.
     callbacks_finished: bool,
 }
 
@@ -96,7 +99,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
     Lost(engine::Loss),
-    /// Released, handed over or freed.
+    /// The guard was released, handed over or freed.
     ByHolder,
 }
 
@@ -105,11 +108,11 @@ struct Callback {
     user_data: *mut c_void,
 }
 
-// SAFETY: the header says that a callback and its user data are used on another thread.
+// SAFETY: `quorlock.h` states that the callback and its user data are used on another thread.
 unsafe impl Send for Callback {}
 
 impl LossWatch {
-    /// A watch over the lease of `guard`.
+    /// Creates a watch and registers it with the engine's `guard`.
     pub(crate) fn new(guard: &engine::Guard) -> Arc<Self> {
         let watch = Arc::new(LossWatch {
             state: Mutex::default(),
@@ -121,7 +124,8 @@ impl LossWatch {
         watch
     }
 
-    /// Calls `function` once the lock is lost: now, where it is already.
+    /// Registers `function` to be called if the lock is lost. Calls it immediately if the lock is already
+    /// lost.
     pub(crate) fn add(
         &self,
         function: unsafe extern "C" fn(Loss, *mut c_void),
@@ -142,8 +146,10 @@ impl LossWatch {
         }
     }
 
-    /// Waits for the end, `limit` at most; `None` where it has not come. It comes behind the callbacks: whoever waited
-    /// may free the guard, and none would run any more.
+    /// Waits up to `limit` for the lease to end. Returns `None` if it has not ended.
+    ///
+    /// It also waits for the callbacks. The caller may free the guard next, which would suppress any
+    /// callback that has not run yet.
     pub(crate) fn wait(&self, limit: Duration) -> Option<End> {
         let is_pending = |state: &mut State| !state.callbacks_finished;
         let waited = self
@@ -152,7 +158,8 @@ impl LossWatch {
         waited.unwrap_or_else(PoisonError::into_inner).0.end
     }
 
-    /// The lease has ended, the first time it is said.
+    /// Records how the lease ended, runs the callbacks after a loss, and wakes the waiting threads. Only
+    /// the first call has an effect.
     fn end(&self, end: End) {
         let mut state = self.state();
         if state.end.is_some() {
@@ -172,8 +179,8 @@ impl LossWatch {
 
     fn invoke(&self, callback: &Callback, loss: engine::Loss) {
         self.gate.run(|| {
-            // SAFETY: the function and its data are good until the guard is freed, which shuts the
-            // door and waits for this to end.
+            // SAFETY: the function and its data are valid until the guard is freed. Freeing the guard closes the
+            // gate, which waits for this call.
             unsafe { (callback.function)(Loss::of(Some(loss)), callback.user_data) };
         });
     }
@@ -183,7 +190,8 @@ impl LossWatch {
     }
 }
 
-/// What the engine holds: rung with the reason, or dropped where the lease ended without a loss.
+/// The state of the engine's loss callback. If the lease ends without a loss, the engine drops the
+/// callback without calling it, and `Drop` reports that to the watch.
 struct EndNotifier(Arc<LossWatch>);
 
 impl Drop for EndNotifier {

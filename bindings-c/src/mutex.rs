@@ -1,4 +1,4 @@
-//! The mutex: one holder at a time, over all processes that use the same nodes and name.
+//! The blocking C functions that acquire an exclusive lock on one resource or on several together.
 
 use std::ffi::c_char;
 
@@ -9,12 +9,29 @@ use crate::lock::{acquire, try_acquire};
 use crate::options::AcquireOptionsGiven;
 use crate::status::Status;
 
-/// Takes the lock `name`, waiting for it: first in, first out over all processes. Waits for
-/// `wait_ms` at most.
+/// Acquires the exclusive lock `name`. If the lock is held, blocks for up to `wait_ms` (default: 30
+/// seconds). Waiters from all processes are served in order of arrival.
 ///
-/// `QUORLOCK_TIMEOUT` where somebody else has it for all the wait (`QUORLOCK_CONTENDED` where the
-/// wait is 0), `QUORLOCK_QUORUM_UNAVAILABLE` where too few nodes answered, `QUORLOCK_CANCELLED`,
-/// `QUORLOCK_CLOSED`, `QUORLOCK_INVALID_ARGUMENT`. After any of them no lock is left behind.
+/// Pass NULL as `options` to use the client's settings.
+///
+/// ```c
+/// quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
+/// options.wait_ms = 5000;
+/// quorlock_guard *guard;
+/// if (quorlock_mutex_acquire(client, "invoice:42", &options, &guard) == QUORLOCK_OK) {
+///     // Do the work. Call quorlock_guard_check(guard) before each step.
+///     quorlock_guard_release(guard, NULL);
+///     quorlock_guard_free(guard);
+/// }
+/// ```
+///
+/// A failed call leaves no lock behind. Errors:
+/// - `QUORLOCK_TIMEOUT`: the lock was still held after `wait_ms`.
+/// - `QUORLOCK_CONTENDED`: the lock is held and `wait_ms` is 0.
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes responded.
+/// - `QUORLOCK_CANCELLED`: the canceller in `options` was cancelled.
+/// - `QUORLOCK_CLOSED`: the client is closed.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the name or an option is invalid.
 ///
 /// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
@@ -24,7 +41,7 @@ pub unsafe extern "C" fn quorlock_mutex_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         acquire(client, options, guard_out, |client| {
             Ok(client.mutex(read_str("name", name)?))
@@ -32,11 +49,13 @@ pub unsafe extern "C" fn quorlock_mutex_acquire(
     }
 }
 
-/// Takes the lock `name` if it can be had at once; `QUORLOCK_CONTENDED` where somebody else has it.
-/// Waits for the nodes' answers only.
+/// Acquires the exclusive lock `name` if it is free, without waiting for another holder. Blocks only
+/// until the nodes reply.
 ///
-/// Other statuses as `quorlock_mutex_acquire`, without `QUORLOCK_TIMEOUT`. Ownership: free the
-/// guard with `quorlock_guard_free`. Threads: any.
+/// Returns `QUORLOCK_CONTENDED` if the lock is held. The other errors are the same as for
+/// `quorlock_mutex_acquire`, except that `QUORLOCK_TIMEOUT` does not occur.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_mutex_try_acquire(
     client: *const ClientHandle,
@@ -44,7 +63,7 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         try_acquire(client, options, guard_out, |client| {
             Ok(client.mutex(read_str("name", name)?))
@@ -52,13 +71,16 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire(
     }
 }
 
-/// Takes the locks of all `name_count` names as one, or none of them, waiting for them; 1 to 64 names,
-/// none twice, in any order. Each is the lock that `quorlock_mutex_acquire` of its name takes.
-/// Whoever waits holds nothing meanwhile, so callers that name the same resources in different orders
-/// never block each other. One guard, one renewal and one fencing token stand for all.
+/// Acquires the mutexes of several resources together: either all of them or none. Blocks like
+/// `quorlock_mutex_acquire`.
 ///
-/// Waits, and returns, as `quorlock_mutex_acquire`. Ownership: free the guard with
-/// `quorlock_guard_free`. Threads: any.
+/// `names` is an array of `name_count` distinct names, from 1 to 64. Each name refers to the same lock
+/// as in `quorlock_mutex_acquire`. A waiting call holds none of the locks, so the order of the names
+/// cannot cause a deadlock. One guard and one fencing token cover all the resources.
+///
+/// Errors: the same as `quorlock_mutex_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_acquire(
     client: *const ClientHandle,
@@ -67,7 +89,7 @@ pub unsafe extern "C" fn quorlock_multi_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good, and `name_count` names.
+    // SAFETY: the caller passes NULL or valid pointers, and `names` has `name_count` elements.
     unsafe {
         acquire(client, options, guard_out, |client| {
             Ok(client.multi(read_str_array("names", names, name_count)?))
@@ -75,11 +97,13 @@ pub unsafe extern "C" fn quorlock_multi_acquire(
     }
 }
 
-/// Takes all of them if they can be had at once; `QUORLOCK_CONTENDED` where somebody else has one.
-/// Waits for the nodes' answers only.
+/// Acquires several mutexes like `quorlock_multi_acquire`, but does not wait for other holders. Blocks
+/// only until the nodes reply.
 ///
-/// Other statuses as `quorlock_multi_acquire`, without `QUORLOCK_TIMEOUT`. Ownership: free the guard
-/// with `quorlock_guard_free`. Threads: any.
+/// Returns `QUORLOCK_CONTENDED` if any of the locks is held. The other errors are the same as for
+/// `quorlock_mutex_try_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_try_acquire(
     client: *const ClientHandle,
@@ -88,7 +112,7 @@ pub unsafe extern "C" fn quorlock_multi_try_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good, and `name_count` names.
+    // SAFETY: the caller passes NULL or valid pointers, and `names` has `name_count` elements.
     unsafe {
         try_acquire(client, options, guard_out, |client| {
             Ok(client.multi(read_str_array("names", names, name_count)?))

@@ -1,4 +1,7 @@
-//! Jobs that are done once, and saying that work is done or is not.
+//! The C functions for run-once jobs, and for ending a job's guard with success or failure.
+//!
+//! A run-once job is a mutex plus a completion record on the nodes. `quorlock_guard_complete` and
+//! `quorlock_guard_abandon` also apply to locks that were adopted from a ticket (see `ticket.rs`).
 
 use std::ffi::c_char;
 
@@ -15,18 +18,29 @@ use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};
 
-/// Begins the job `name`, which is to be done once: within `retention_ms` after it was done (1 s to
-/// 366 days) nobody begins it again. Somebody else who is at it is waited for, for `wait_ms` at most.
+/// Starts the job `name`, unless any process has completed it within the last `retention_ms` (1 second
+/// to 366 days). If another caller is running the job, blocks for up to `wait_ms`.
 ///
-/// `QUORLOCK_OK` with a guard where it is to be done here, and with NULL in its place where it is done
-/// already. End the guard by what became of the work: `quorlock_guard_complete` says that it is done;
-/// `quorlock_guard_abandon`, freeing it, losing it and dying give the job to whoever comes next. The
-/// job is done under the mutex of its name. Its guard cannot be handed over. Servers that keep nothing
-/// on disk forget what was done when they restart: with those, let `retention_ms` pass between two
-/// restarts.
+/// On `QUORLOCK_OK`, `guard_out` receives a guard if you should run the job, or NULL if the job is
+/// already done. After the work, call `quorlock_guard_complete`. If the guard is abandoned, freed or
+/// lost, or the process crashes, the next caller runs the job.
 ///
-/// Errors as `quorlock_mutex_acquire`. Ownership: free the guard with `quorlock_guard_free`.
-/// Threads: any.
+/// ```c
+/// quorlock_guard *guard;
+/// if (quorlock_once_begin(client, "report:42", 3600000, NULL, &guard) == QUORLOCK_OK && guard) {
+///     // Do the work.
+///     quorlock_guard_complete(guard);
+///     quorlock_guard_free(guard);
+/// }
+/// ```
+///
+/// The job runs under the mutex `name`, and its guard cannot be handed over. A server without
+/// persistence loses its completion records when it restarts. With such servers, wait `retention_ms`
+/// between restarts.
+///
+/// Errors: the same as `quorlock_mutex_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_begin(
     client: *const ClientHandle,
@@ -35,10 +49,10 @@ pub unsafe extern "C" fn quorlock_once_begin(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promises: NULL or a string, NULL or a struct of the size it says.
+        // SAFETY: the caller guarantees that `name` and `options` are each NULL or valid.
         let (once, options) = unsafe {
             let once = once(client, name, retention_ms)?;
             (once, AcquireOptionsGiven::read(options)?)
@@ -52,10 +66,15 @@ pub unsafe extern "C" fn quorlock_once_begin(
     })
 }
 
-/// Whether the job `name` is done. Somebody may begin it between the answer and what you do with it:
-/// only `quorlock_once_begin` excludes that. Waits for the nodes' answers only.
+/// Gets whether the job `name` is recorded as done. Blocks until the nodes reply.
 ///
-/// `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`. Threads: any.
+/// Another caller may start the job right after this returns, so use `quorlock_once_begin` to decide
+/// whether to run it.
+///
+/// Errors: `QUORLOCK_QUORUM_UNAVAILABLE` if too few nodes responded, `QUORLOCK_INVALID_ARGUMENT`,
+/// `QUORLOCK_CLOSED`.
+///
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_is_done(
     client: *const ClientHandle,
@@ -63,43 +82,48 @@ pub unsafe extern "C" fn quorlock_once_is_done(
     retention_ms: u64,
     done_out: *mut bool,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("done_out", done_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promise: NULL or a string.
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
         let once = unsafe { once(client, name, retention_ms) }?;
         out.set(wait(|| once.start_is_done())?);
         Ok(())
     })
 }
 
-/// The job that C describes.
+/// Converts the C arguments to the engine's run-once job.
 ///
 /// # Safety
-/// `name` is NULL or a string.
+/// `name` must be NULL or a NUL-terminated string.
 pub(crate) unsafe fn once(
     client: *const ClientHandle,
     name: *const c_char,
     retention_ms: u64,
 ) -> Result<Once, Box<CallError>> {
     let entry = client_of(client)?;
-    // SAFETY: the caller's promise, handed on.
+    // SAFETY: this function's contract covers the pointer.
     let name = unsafe { read_str("name", name) }?;
     let retention = span_from_ms("once.retention_ms", retention_ms as f64)?;
     Ok(entry.client.once(name, retention))
 }
 
-/// Gives the lock back and makes sure that it counts: for a job that is to be done once, or that came
-/// by a ticket. Like `quorlock_guard_release`, but an error where a majority of the nodes was not told
-/// that the work is done, so that it may be done again. Waits for one node timeout at most; where too few
-/// nodes answer, a job that is to be done once waits for them for as long as the lock would have been held
-/// without renewal, which is its ttl at most.
-/// Where other guards of the lock are left, nobody is told yet, and the last one's word counts.
+/// Releases the lock like `quorlock_guard_release`, but returns an error unless a majority of nodes
+/// recorded the job as done. Use it for a guard from `quorlock_once_begin` or `quorlock_client_adopt`.
 ///
-/// `QUORLOCK_LEASE_LOST` where the lease was gone before: the work does not count as done;
-/// `QUORLOCK_QUORUM_UNAVAILABLE` where too few nodes confirmed in time (they are being told further),
-/// `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`.
-/// Threads: any.
+/// Blocks for up to `node_timeout_ms`. If too few nodes respond, a run-once job keeps waiting until its
+/// lock would have expired, which takes at most one TTL.
+///
+/// If the lock has other guards (`quorlock_guard_reenter`), nothing is recorded yet. The last guard
+/// decides whether the job is done.
+///
+/// Errors:
+/// - `QUORLOCK_LEASE_LOST`: the lock was lost first. The job is not marked as done, and may run again.
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes confirmed in time, so the job may run again. The
+///   library keeps retrying in the background.
+/// - The errors of `quorlock_guard_release`.
+///
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
@@ -108,12 +132,15 @@ pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
     })
 }
 
-/// Gives the lock back without saying that the work is done, as freeing the guard does: a job that is to
-/// be done once is not, and the ticket that a job came with is not used up, so that a redelivery may go
-/// on. For work that failed. Waits for one node timeout at most, so that the process may end right after;
-/// in a callback it goes on in the background. Does nothing where the lock was released before.
+/// Releases the lock without marking its job as done. Call it after failed work, so that a run-once job
+/// or a redelivered ticket can run again. Does nothing if the lock was already released.
 ///
-/// `QUORLOCK_FORKED`. Threads: any.
+/// Blocks for up to `node_timeout_ms`, so the process can exit right afterwards. Inside a callback it
+/// returns immediately and releases the lock in the background.
+///
+/// Returns `QUORLOCK_FORKED` if the guard was inherited from the parent process.
+///
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_abandon(guard: *const GuardHandle) -> Status {
     boundary((), |()| {

@@ -1,13 +1,17 @@
-//! Out-parameters: written on every path, through pointers that may be misaligned.
+//! Writes results through the pointers that C passes as `*_out` parameters.
+//!
+//! `boundary` clears every out-parameter before the function body runs, so a failed call leaves NULL, 0
+//! or false. The pointers may be misaligned, so all writes are unaligned writes or byte copies.
 
 use std::ptr;
 
 use crate::call_error::CallError;
 use crate::versioned::{Versioned, read_size};
 
-/// The out-parameters of one function.
+/// The out-parameters of one exported function.
 pub(crate) trait OutParams {
-    /// Writes "nothing" to each; an error where one cannot be written.
+    /// Sets each out-parameter to its empty value. Returns an error if a required pointer is NULL or a
+    /// struct has an invalid size.
     fn clear(&mut self) -> Result<(), Box<CallError>>;
 }
 
@@ -21,15 +25,15 @@ impl OutParams for () {
 /// Two out-parameters.
 impl<A: OutParams, B: OutParams> OutParams for (A, B) {
     fn clear(&mut self) -> Result<(), Box<CallError>> {
-        // Both are written, also where one of them cannot be.
+        // Clear both, even if the first is invalid.
         let (first, second) = (self.0.clear(), self.1.clear());
         first.and(second)
     }
 }
 
-/// What stands for "nothing" in a simple out-parameter.
+/// A type with a value that means "no result".
 pub(crate) trait EmptyValue: Copy {
-    /// The value.
+    /// The value that a failed call leaves in the out-parameter.
     const EMPTY: Self;
 }
 
@@ -53,18 +57,19 @@ impl EmptyValue for usize {
     const EMPTY: Self = 0;
 }
 
-/// A simple out-parameter.
+/// An out-parameter that receives a number, a flag, an enum or a pointer.
 pub(crate) struct Out<T> {
+    /// The parameter's name in `quorlock.h`, for error messages.
     argument: &'static str,
     target: *mut T,
     required: bool,
 }
 
 impl<T: EmptyValue> Out<T> {
-    /// One that must not be NULL.
+    /// Wraps a required out-parameter. The call fails if `target` is NULL.
     ///
     /// # Safety
-    /// `place` is NULL or valid for writing a `T`, aligned or not, until the call ends.
+    /// `target` must be NULL, or valid for writing a `T` until the call returns. It may be misaligned.
     pub(crate) unsafe fn new(argument: &'static str, target: *mut T) -> Self {
         Out {
             argument,
@@ -73,10 +78,10 @@ impl<T: EmptyValue> Out<T> {
         }
     }
 
-    /// One that may be NULL where the caller does not want to know.
+    /// Wraps an optional out-parameter. The result is discarded if `target` is NULL.
     ///
     /// # Safety
-    /// As [`Out::new`].
+    /// Same as [`Out::new`].
     pub(crate) unsafe fn optional(argument: &'static str, target: *mut T) -> Self {
         Out {
             argument,
@@ -88,7 +93,7 @@ impl<T: EmptyValue> Out<T> {
     /// Writes the result.
     pub(crate) fn set(&self, value: T) {
         if !self.target.is_null() {
-            // SAFETY: not NULL, and the constructor's caller promised the rest.
+            // SAFETY: the pointer is not NULL, so the constructor's contract makes it valid for writing.
             unsafe { self.target.write_unaligned(value) };
         }
     }
@@ -107,16 +112,19 @@ impl<T: EmptyValue> OutParams for Out<T> {
     }
 }
 
-/// An out-parameter that is a struct with a size.
+/// An out-parameter that receives a struct whose first field is its size.
 pub(crate) struct OutStruct<T> {
     argument: &'static str,
     target: *mut T,
+    /// The size of the caller's struct in bytes. It is 0 until `clear` has validated it.
     size: usize,
 }
 
 impl<T: Versioned> OutStruct<T> {
+    /// Wraps a required out-parameter.
+    ///
     /// # Safety
-    /// `place` is NULL, or its first field holds the number of bytes that may be written there.
+    /// `target` must be NULL, or point to a struct whose first field is the number of writable bytes.
     pub(crate) unsafe fn new(argument: &'static str, target: *mut T) -> Self {
         OutStruct {
             argument,
@@ -125,10 +133,11 @@ impl<T: Versioned> OutStruct<T> {
         }
     }
 
-    /// Writes the result, as much of it as the caller knows.
+    /// Writes the fields that fit in the caller's struct, and leaves its `size` unchanged. Call this only
+    /// after `clear` has succeeded.
     pub(crate) fn set(&self, value: T) {
-        // SAFETY: `blank` found the place not NULL and its size within bounds; the constructor's
-        // caller promised that so many bytes can be written. The size field is left as it is.
+        // SAFETY: `clear` checked that the pointer is not NULL and that `size` does not exceed the size of `T`.
+        // The constructor's contract makes `size` bytes writable.
         unsafe {
             let from = ptr::from_ref(&value).cast::<u8>().add(size_of::<usize>());
             let to = self.target.cast::<u8>().add(size_of::<usize>());
@@ -139,9 +148,9 @@ impl<T: Versioned> OutStruct<T> {
 
 impl<T: Versioned> OutParams for OutStruct<T> {
     fn clear(&mut self) -> Result<(), Box<CallError>> {
-        // SAFETY: the constructor's caller promised it.
+        // SAFETY: the constructor's contract makes the size field readable.
         self.size = unsafe { read_size(self.argument, self.target) }?;
-        // SAFETY: as in `set`.
+        // SAFETY: `read_size` rejected NULL, and the constructor's contract makes `size` bytes writable.
         unsafe {
             let to = self.target.cast::<u8>().add(size_of::<usize>());
             ptr::write_bytes(to, 0, self.size - size_of::<usize>());

@@ -1,4 +1,8 @@
-//! The pulse of the program's event loop: one that stopped for good shall not keep its locks.
+//! The event-loop watchdog, which stops a deadlocked program from holding its locks indefinitely.
+//!
+//! Renewal runs on the engine thread, so it continues even if the program hangs. If `silence_max_ms` is
+//! set, the engine calls the program's `on_pulse` callback, and the event loop responds with
+//! `quorlock_client_beat`. Without a response in time, the client's locks are lost.
 
 use std::ffi::c_void;
 use std::sync::Arc;
@@ -10,25 +14,28 @@ use crate::callback::CallbackGate;
 use crate::client::{ClientHandle, client_of};
 use crate::status::Status;
 
-/// Asks the program's event loop for a sign of life: it is to wake the loop, which then calls
-/// `quorlock_client_beat`. Writing to an `eventfd` or a pipe that the loop watches does.
+/// The type of `on_pulse`, which the library calls to check that your event loop is still running.
 ///
-/// It runs on the engine's thread; it must be short, must not wait, must not throw or `longjmp`.
+/// The callback should wake the loop, for example by writing to an `eventfd` or a pipe that the loop
+/// watches. The loop then calls `quorlock_client_beat`.
+///
+/// It runs on the library's thread. It must return quickly, and must not block, throw or `longjmp`.
 pub type PulseCallback = Option<unsafe extern "C" fn(user_data: *mut c_void)>;
 
-/// The pulse of one client's host.
+/// The event-loop watchdog of one client.
 pub(crate) struct Watchdog {
     pulse: Pulse,
     sender: Arc<PulseSender>,
 }
 
+/// The program's `on_pulse` callback, if it has one.
 struct PulseSender {
     function: PulseCallback,
     user_data: *mut c_void,
     gate: CallbackGate,
 }
 
-// SAFETY: the header says that the callback and its user data are used on another thread.
+// SAFETY: `quorlock.h` states that the callback and its user data are used on another thread.
 unsafe impl Send for PulseSender {}
 // SAFETY: as above.
 unsafe impl Sync for PulseSender {}
@@ -51,7 +58,7 @@ impl Watchdog {
         &self.pulse
     }
 
-    /// Ends the callback for good, as [`Door::shut`] does.
+    /// Disables the callback permanently. See [`CallbackGate::close`].
     pub(crate) fn close(&self) {
         self.sender.gate.close();
     }
@@ -63,17 +70,19 @@ impl PulseSender {
             return;
         };
         self.gate.run(|| {
-            // SAFETY: the function and its data are good until the client is freed, which shuts the
-            // door and waits for this to end.
+            // SAFETY: the function and its data are valid until the client is freed. Freeing the client closes the
+            // gate, which waits for this call.
             unsafe { function(self.user_data) };
         });
     }
 }
 
-/// Says that the program's event loop runs: to be called from it, when `on_pulse` asks or, without one,
-/// more often than every `silence_max_ms`. A loop that stays silent for longer, because it is
-/// dead-locked, say, loses its locks with `QUORLOCK_LOSS_HOST_SILENT`, though they would be renewed.
-/// Does nothing where `silence_max_ms` is not set. Local.
+/// Reports that your event loop is still running. Does no I/O, and has no effect unless the client
+/// option `silence_max_ms` is set.
+///
+/// Call it from the event loop after each `on_pulse` callback. Without `on_pulse`, call it at an
+/// interval shorter than `silence_max_ms`. If the loop does not respond for longer than that, for
+/// example because of a deadlock, the client's locks are lost with `QUORLOCK_LOSS_HOST_SILENT`.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]

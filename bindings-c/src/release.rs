@@ -1,4 +1,4 @@
-//! What became of a release.
+//! The result of releasing a lock or resigning from an election, in its C form.
 
 use std::ffi::c_char;
 use std::sync::OnceLock;
@@ -10,24 +10,24 @@ use crate::call_error::{CallError, OwnedOutcome};
 use crate::last_error::COutcome;
 use crate::out_params::EmptyValue;
 
-/// What became of a release.
+/// The result of releasing a lock.
 ///
 /// cbindgen:rename-all=QualifiedScreamingSnakeCase
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReleaseResult {
-    /// Nothing: the call failed.
+    /// There is no result, because the call failed.
     None = 0,
-    /// It was given back: a majority deleted the key, or the next caller of the same client has the
-    /// lock, and no node was asked (`cohort`).
+    /// The lock was released. Either a majority of nodes deleted the key, or the lock passed directly to
+    /// the next waiter of the same client (`local_handover`).
     Released = 1,
-    /// The lease was already gone on a majority; there was nothing to give back. Also where the client was
-    /// closed before a job said that it is done, or work that came by a ticket: it does not count as done.
+    /// The lock had already expired on a majority of nodes. This is also the result if the client was
+    /// closed before a run-once job or an adopted lock was released. That job is not marked as done.
     AlreadyExpired = 2,
-    /// Too few nodes answered to tell. The engine goes on releasing until they answer or the ttl
-    /// has passed; `quorlock_guard_release_outcome` names them.
+    /// Too few nodes responded to confirm the release. The library keeps retrying until they respond or the
+    /// TTL has passed. `quorlock_guard_release_outcome` lists these nodes.
     Unknown = 3,
-    /// Other guards of the lock are left, which was re-entered: it is held until the last is released.
+    /// The lock stays held, because it has other guards from `quorlock_guard_reenter`.
     StillHeld = 4,
 }
 
@@ -35,12 +35,13 @@ impl EmptyValue for ReleaseResult {
     const EMPTY: Self = ReleaseResult::None;
 }
 
-/// The nodes that an unknown release still has to hear of.
+/// The nodes that had not confirmed a release whose result is `Unknown`.
 #[derive(Default)]
 pub(crate) struct UnconfirmedNodes(OnceLock<Vec<OwnedOutcome>>);
 
 impl UnconfirmedNodes {
-    /// The result as C reads it; its nodes are kept.
+    /// Converts the engine's result. If it is `Unknown`, also stores the nodes. Only the first list is
+    /// stored, so strings that C has received stay valid.
     pub(crate) fn record(&self, released: &Released) -> ReleaseResult {
         match released {
             Released::Released => ReleaseResult::Released,
@@ -54,7 +55,7 @@ impl UnconfirmedNodes {
         }
     }
 
-    /// One of the nodes, from index 0.
+    /// Returns the outcome of one node, or an error if `index` is out of range.
     pub(crate) fn get(&self, index: usize) -> Result<COutcome, Box<CallError>> {
         let outcome = self.0.get().and_then(|nodes| nodes.get(index));
         let out_of_range = || CallError::invalid_argument("index", "is beyond the last outcome");
@@ -62,10 +63,10 @@ impl UnconfirmedNodes {
     }
 }
 
-/// The result of a release in one stable word: `released`, `already_expired`, `unknown` or
-/// `still_held`; `none` for a number that is no result. Never NULL; static.
+/// Returns the stable name of a `quorlock_release_result`: `released`, `already_expired`, `unknown` or
+/// `still_held`. Returns `none` for any other value. The string is static and never NULL.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_release_result_name(result: i32) -> *const c_char {
     let name = boundary_or(c"none", || match result {

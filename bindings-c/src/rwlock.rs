@@ -1,4 +1,4 @@
-//! The read/write lock: many readers, or one writer.
+//! The blocking C functions of the read/write lock, which has either many readers or one writer.
 
 use std::ffi::c_char;
 
@@ -15,19 +15,19 @@ use crate::out_params::{EmptyValue, Out};
 use crate::status::Status;
 use crate::wait::{wait, wait_or_cancel};
 
-/// How a read/write lock is held.
+/// The mode in which a read/write lock is held.
 ///
 /// cbindgen:rename-all=QualifiedScreamingSnakeCase
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// It is no read/write lock.
+    /// The lock is not a read/write lock.
     None = 0,
-    /// With other readers, and with one upgradeable holder.
+    /// Shared with other readers and with at most one upgradeable holder.
     Read = 1,
-    /// With readers, without another upgradeable holder or writer; it can wait to become a writer.
+    /// Shared with readers, but not with another upgradeable holder. It can be upgraded to write mode.
     Upgradeable = 2,
-    /// With nobody else.
+    /// Exclusive.
     Write = 3,
 }
 
@@ -36,7 +36,7 @@ impl EmptyValue for Mode {
 }
 
 impl Mode {
-    /// The engine's mode as C reads it.
+    /// Converts the engine's mode to the C enum.
     pub(crate) fn of(mode: Option<engine::Mode>) -> Self {
         match mode {
             None => Mode::None,
@@ -46,7 +46,8 @@ impl Mode {
         }
     }
 
-    /// The engine's mode of a number that C gave.
+    /// Converts a `mode` argument. It is an integer because C can pass any value, and an invalid Rust enum
+    /// would be undefined behaviour.
     fn from_c(mode: i32) -> Result<engine::Mode, Box<CallError>> {
         match mode {
             1 => Ok(engine::Mode::Read),
@@ -60,10 +61,10 @@ impl Mode {
     }
 }
 
-/// A mode in one stable word: `read`, `upgradeable` or `write`; `none` for a number that is no mode.
-/// Never NULL; static.
+/// Returns the stable name of a `quorlock_mode`: `read`, `upgradeable` or `write`. Returns `none` for
+/// any other value. The string is static and never NULL.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_mode_name(mode: i32) -> *const c_char {
     let name = boundary_or(c"none", || match mode {
@@ -75,15 +76,20 @@ pub extern "C" fn quorlock_mode_name(mode: i32) -> *const c_char {
     name.as_ptr()
 }
 
-/// Takes the read/write lock `name` in a mode, waiting for it: `QUORLOCK_MODE_READ` beside other
-/// readers, `QUORLOCK_MODE_WRITE` alone, `QUORLOCK_MODE_UPGRADEABLE` beside readers with the right to
-/// become the writer by `quorlock_guard_upgrade`, one holder at a time.
+/// Acquires the read/write lock `name`. Blocks like `quorlock_mutex_acquire`.
 ///
-/// While a writer waits no new reader comes in, and the readers it kept out go before the next writer.
-/// The read/write lock `a` and the mutex `a` have nothing to do with each other.
+/// `mode` is one of:
+/// - `QUORLOCK_MODE_READ`: shared with other readers.
+/// - `QUORLOCK_MODE_WRITE`: exclusive.
+/// - `QUORLOCK_MODE_UPGRADEABLE`: shared with readers, but limited to one such holder at a time.
+///   `quorlock_guard_upgrade` turns it into a write lock.
 ///
-/// Waits, and returns, as `quorlock_mutex_acquire`. Ownership: free the guard with
-/// `quorlock_guard_free`. Threads: any.
+/// A waiting writer blocks new readers, and those readers are served before the next writer. A
+/// read/write lock is independent of a mutex with the same name.
+///
+/// Errors: the same as `quorlock_mutex_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_acquire(
     client: *const ClientHandle,
@@ -92,7 +98,7 @@ pub unsafe extern "C" fn quorlock_rwlock_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         acquire(client, options, guard_out, |client| {
             rwlock(client, name, mode)
@@ -100,11 +106,13 @@ pub unsafe extern "C" fn quorlock_rwlock_acquire(
     }
 }
 
-/// Takes the lock in a mode if it can be had at once; `QUORLOCK_CONTENDED` where others have it, or
-/// wait for it and go first. Waits for the nodes' answers only.
+/// Acquires a read/write lock like `quorlock_rwlock_acquire`, but does not wait for other holders.
+/// Blocks only until the nodes reply.
 ///
-/// Other statuses as `quorlock_rwlock_acquire`, without `QUORLOCK_TIMEOUT`. Ownership: free the guard
-/// with `quorlock_guard_free`. Threads: any.
+/// Returns `QUORLOCK_CONTENDED` if the lock is held in a conflicting mode, or if earlier waiters have
+/// priority. The other errors are the same as for `quorlock_mutex_try_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_try_acquire(
     client: *const ClientHandle,
@@ -113,7 +121,7 @@ pub unsafe extern "C" fn quorlock_rwlock_try_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         try_acquire(client, options, guard_out, |client| {
             rwlock(client, name, mode)
@@ -121,21 +129,22 @@ pub unsafe extern "C" fn quorlock_rwlock_try_acquire(
     }
 }
 
-/// The lock that C describes.
+/// Converts the C arguments to the engine's read/write lock.
 ///
 /// # Safety
-/// `name` is NULL or a string.
+/// `name` must be NULL or a NUL-terminated string.
 pub(crate) unsafe fn rwlock(
     client: &engine::Client,
     name: *const c_char,
     mode: i32,
 ) -> Result<ModeLock, Box<CallError>> {
-    // SAFETY: the caller's promise, handed on.
+    // SAFETY: this function's contract covers the pointer.
     let name = unsafe { read_str("name", name) }?;
     Ok(client.rwlock(name).in_mode(Mode::from_c(mode)?))
 }
 
-/// How a read/write lock is held; `QUORLOCK_MODE_NONE` for every other lock. Local.
+/// Gets the mode in which a read/write lock is held, or `QUORLOCK_MODE_NONE` for other lock types. Does
+/// no I/O.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -143,7 +152,7 @@ pub unsafe extern "C" fn quorlock_guard_mode(
     guard: *const GuardHandle,
     mode_out: *mut Mode,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("mode_out", mode_out) };
     boundary(out, |out| {
         out.set(Mode::of(guard_of(guard)?.guard.mode()));
@@ -151,17 +160,23 @@ pub unsafe extern "C" fn quorlock_guard_mode(
     })
 }
 
-/// Makes a guard of a read/write lock the writer's, with a new, larger fencing token. Waits.
+/// Upgrades a read/write lock to write mode. The guard gets a new, larger fencing token.
 ///
-/// An upgradeable guard waits until the readers have left, for the options' `wait_ms` at most, and no
-/// new reader comes in meanwhile; it can be given up through the options' canceller. A reader's is
-/// tried once, whatever the wait: two that waited would wait for each other. The writer's stays one.
-/// Of the options only these two count.
+/// - An upgradeable guard blocks for up to `wait_ms` until all readers have released the lock. New
+///   readers must wait meanwhile.
+/// - A read guard makes only one attempt, because two waiting readers would deadlock.
+/// - A write guard is unchanged.
 ///
-/// `QUORLOCK_TIMEOUT`, or `QUORLOCK_CONTENDED` where it was not to wait: others are reading.
-/// `QUORLOCK_CANCELLED`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_LEASE_LOST`, `QUORLOCK_NOT_HELD`,
-/// `QUORLOCK_CLOSED`, `QUORLOCK_FORKED`; `QUORLOCK_INVALID_ARGUMENT` where it is no read/write lock or
-/// was re-entered. After an error the guard holds the lock as before, unless it was lost. Threads: any.
+/// Only `wait_ms` and `canceller` are used from `options`, which may be NULL.
+///
+/// After an error the guard keeps its previous mode, unless the lock was lost. Errors:
+/// - `QUORLOCK_TIMEOUT`: other readers still held the lock after `wait_ms`.
+/// - `QUORLOCK_CONTENDED`: other readers hold the lock, and the call does not wait.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or it was re-entered.
+/// - `QUORLOCK_CANCELLED`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_CLOSED`.
+/// - The errors of `quorlock_guard_check`.
+///
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_upgrade(
     guard: *const GuardHandle,
@@ -169,18 +184,22 @@ pub unsafe extern "C" fn quorlock_guard_upgrade(
 ) -> Status {
     boundary((), |()| {
         let entry = guard_of(guard)?;
-        // SAFETY: the caller's promise: NULL or a struct of the size it says.
+        // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
-        // Moved in: a guard that is freed meanwhile must not live on because of this.
+        // The closure drops the entry once the call has started, so that freeing the guard during the wait
+        // still releases the lock.
         wait_or_cancel(canceller, move || entry.guard.start_upgrade(options))
     })
 }
 
-/// Makes a guard of a read/write lock a reader's, at once: it keeps its validity and its fencing token,
-/// and other readers come in. Waits for a renewal under way at most.
+/// Downgrades a read/write lock to read mode, which admits other readers. The guard keeps its validity
+/// and its fencing token. Blocks only until a renewal that is in progress has finished.
 ///
-/// `QUORLOCK_LEASE_LOST`, `QUORLOCK_NOT_HELD`, `QUORLOCK_FORKED`; `QUORLOCK_INVALID_ARGUMENT` where it
-/// is no read/write lock or was re-entered. Threads: any.
+/// Errors:
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or it was re-entered.
+/// - The errors of `quorlock_guard_check`.
+///
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_downgrade(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
@@ -201,7 +220,7 @@ mod tests {
                 .find(|(_, mode)| mode.name() == *name);
             let (number, mode) = mode.expect("every mode is one of C's");
             assert_eq!(Mode::of(Some(mode)) as i32, number);
-            // SAFETY: static and never NULL.
+            // SAFETY: the function returns a static string, never NULL.
             let c_name = unsafe { std::ffi::CStr::from_ptr(quorlock_mode_name(number)) };
             assert_eq!(c_name.to_str(), Ok(*name));
         }

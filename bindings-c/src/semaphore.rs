@@ -1,4 +1,6 @@
-//! The semaphore: so many permits, each a slot that one holder has at a time.
+//! The blocking C functions of the semaphore, a lock with a limited number of permits.
+//!
+//! Each permit is a numbered slot that has one holder at a time.
 
 use std::ffi::c_char;
 
@@ -17,16 +19,20 @@ use crate::out_params::Out;
 use crate::status::Status;
 use crate::wait::wait;
 
-/// Takes a permit of the semaphore `name`, which has `limit` permits in all (1 to 1000), waiting for it;
-/// with `permits` in the options that many, all or none. First in, first out; one that wants more than
-/// is free may be passed by smaller ones sixteen times. `quorlock_guard_slots` tells which they are.
+/// Acquires a permit of the semaphore `name`, which has `limit` permits in total (1 to 1,000). Blocks
+/// like `quorlock_mutex_acquire`.
 ///
-/// Every caller should say the same limit: clients with different ones together have at most the
-/// largest, and each at most its own. The semaphore `a` and the mutex `a` have nothing to do with
-/// each other.
+/// To acquire several permits, all or none, set `permits` in `options`. `quorlock_guard_slots` returns
+/// their slot numbers. Waiters are served in order, but smaller requests may overtake a request that
+/// does not fit, up to 16 times.
 ///
-/// Waits, and returns, as `quorlock_mutex_acquire`. Ownership: free the guard with
-/// `quorlock_guard_free`. Threads: any.
+/// Use the same `limit` in all callers. If the limits differ, each caller uses only the slots below its
+/// own limit, so the total never exceeds the largest limit. A semaphore is independent of a mutex with
+/// the same name.
+///
+/// Errors: the same as `quorlock_mutex_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_acquire(
     client: *const ClientHandle,
@@ -35,7 +41,7 @@ pub unsafe extern "C" fn quorlock_semaphore_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         acquire(client, options, guard_out, |client| {
             semaphore(client, name, limit)
@@ -43,11 +49,13 @@ pub unsafe extern "C" fn quorlock_semaphore_acquire(
     }
 }
 
-/// Takes permits if they can be had at once; `QUORLOCK_CONTENDED` where too few are free or others
-/// wait. Waits for the nodes' answers only.
+/// Acquires permits like `quorlock_semaphore_acquire`, but does not wait for other holders. Blocks only
+/// until the nodes reply.
 ///
-/// Other statuses as `quorlock_semaphore_acquire`, without `QUORLOCK_TIMEOUT`. Ownership: free the
-/// guard with `quorlock_guard_free`. Threads: any.
+/// Returns `QUORLOCK_CONTENDED` if too few permits are free, or if other callers are already waiting.
+/// The other errors are the same as for `quorlock_mutex_try_acquire`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_try_acquire(
     client: *const ClientHandle,
@@ -56,7 +64,7 @@ pub unsafe extern "C" fn quorlock_semaphore_try_acquire(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promises: NULL or good.
+    // SAFETY: the caller guarantees that each pointer is NULL or valid.
     unsafe {
         try_acquire(client, options, guard_out, |client| {
             semaphore(client, name, limit)
@@ -64,11 +72,14 @@ pub unsafe extern "C" fn quorlock_semaphore_try_acquire(
     }
 }
 
-/// Shows who holds which slot of the semaphore, and node by node how many wait: read-only. A node that
-/// does not answer is part of the result. Waits for one connection timeout at most.
+/// Gets the holder of each slot of the semaphore `name`, and the number of waiters on each node. Writes
+/// nothing to the nodes. Blocks for up to one connection timeout.
 ///
-/// `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`. Ownership: free the inspection with
-/// `quorlock_inspection_free`. Threads: any.
+/// An unreachable node is reported in the result, and does not make the call fail.
+///
+/// Errors: `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`.
+///
+/// Ownership: free the result with `quorlock_inspection_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_inspect(
     client: *const ClientHandle,
@@ -76,26 +87,26 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect(
     limit: u64,
     inspection_out: *mut *mut InspectionHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("inspection_out", inspection_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promise: NULL or a string.
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
         let semaphore = unsafe { semaphore(&client_of(client)?.client, name, limit) }?;
         out.set(inspection_handle(wait(|| semaphore.start_inspect())?)?);
         Ok(())
     })
 }
 
-/// The semaphore that C describes.
+/// Converts the C arguments to the engine's semaphore.
 ///
 /// # Safety
-/// `name` is NULL or a string.
+/// `name` must be NULL or a NUL-terminated string.
 pub(crate) unsafe fn semaphore(
     client: &engine::Client,
     name: *const c_char,
     limit: u64,
 ) -> Result<Semaphore, Box<CallError>> {
-    // SAFETY: the caller's promise, handed on.
+    // SAFETY: this function's contract covers the pointer.
     let name = unsafe { read_str("name", name) }?;
     Ok(client.semaphore(name, count("permits", limit)?))
 }

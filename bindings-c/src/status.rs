@@ -1,4 +1,4 @@
-//! The frozen numbers of the error table, as C sees them.
+//! The status codes that C functions return. Their numbers and names match the engine's `ErrorKind`.
 
 use std::ffi::{CStr, c_char};
 
@@ -6,41 +6,43 @@ use engine::ErrorKind;
 
 use crate::boundary::boundary_or;
 
-/// What a call came to. 0 is success; the numbers are frozen and the same in every version.
+/// The result of a call: 0 for success, or a negative error code. The numbers never change between
+/// versions. After an error, `quorlock_last_error` has the details.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(non_camel_case_types)] // The names C users type, without the enum's own in between.
+#[allow(non_camel_case_types)] // The variants appear in the header under exactly these names.
 pub enum Status {
-    /// It went well.
+    /// The call succeeded.
     QUORLOCK_OK = 0,
-    /// Somebody else holds the lock, and the call was not to wait.
+    /// The lock is already held, and the call does not wait. Retryable.
     QUORLOCK_CONTENDED = -1,
-    /// The wait ended before the lock became free.
+    /// The time limit passed, for example while waiting for a lock. Retryable.
     QUORLOCK_TIMEOUT = -2,
-    /// Too few nodes answered, so nobody can tell who holds the lock.
+    /// Too few nodes responded to form a majority, so the lock's state is unknown. Retryable.
     QUORLOCK_QUORUM_UNAVAILABLE = -3,
-    /// The lease ended while it was in use.
+    /// The lock was lost while in use. Another client may hold it now.
     QUORLOCK_LEASE_LOST = -4,
-    /// The lock is not held any more: released, handed over, or a ticket that is used up.
+    /// The guard was already released or handed over, or the ticket cannot be adopted.
     QUORLOCK_NOT_HELD = -5,
-    /// The call was given up through its canceller.
+    /// The call was cancelled through its canceller. Retryable.
     QUORLOCK_CANCELLED = -6,
-    /// An argument is wrong (a handle that is not live counts too); nothing was sent.
+    /// An argument, option or handle is invalid. Nothing was sent to the nodes.
     QUORLOCK_INVALID_ARGUMENT = -10,
-    /// The node list is wrong, or the servers contradict the options.
+    /// The node list is invalid, or the servers do not meet the requirements of the options.
     QUORLOCK_INVALID_CONFIG = -11,
     /// The client was closed.
     QUORLOCK_CLOSED = -12,
-    /// The handle belongs to the parent of this forked process.
+    /// The handle was inherited from the parent process through `fork`. Guards also return this after the
+    /// program has closed the library's descriptors.
     QUORLOCK_FORKED = -13,
-    /// A server broke the protocol.
+    /// A server sent an invalid reply. Retryable.
     QUORLOCK_PROTOCOL = -20,
-    /// A bug in Quorlock; the library stays usable.
+    /// An internal error, usually a bug in Quorlock. The library remains usable.
     QUORLOCK_INTERNAL = -99,
 }
 
 impl Status {
-    /// The status of an error's kind.
+    /// Returns the status for an engine error kind.
     pub(crate) fn of(kind: ErrorKind) -> Self {
         match kind {
             ErrorKind::Contended => Status::QUORLOCK_CONTENDED,
@@ -54,31 +56,32 @@ impl Status {
             ErrorKind::Closed => Status::QUORLOCK_CLOSED,
             ErrorKind::Forked => Status::QUORLOCK_FORKED,
             ErrorKind::Protocol => Status::QUORLOCK_PROTOCOL,
-            // The table is open for new rows; the test below fails when one is missing here.
+            // `ErrorKind` is non-exhaustive. A test below fails if a new kind is missing here.
             _ => Status::QUORLOCK_INTERNAL,
         }
     }
 }
 
-/// The row of the error table with this number.
+/// Returns the error kind that has this status number, if any.
 fn kind_of(status: i32) -> Option<ErrorKind> {
     let mut kinds = ErrorKind::ALL.iter().copied();
     kinds.find(|kind| kind.number() == status)
 }
 
-/// The code of a status in one stable word, such as `QUORLOCK_TIMEOUT`: the same word that Node
-/// shows as `error.code`. `QUORLOCK_UNKNOWN` for a number that is no status. Never NULL; static.
+/// Returns the stable name of a status, such as `QUORLOCK_TIMEOUT`. The Node.js binding uses the same
+/// name as `error.code`. Returns `QUORLOCK_UNKNOWN` for an invalid value. The string is static and
+/// never NULL.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_status_name(status: i32) -> *const c_char {
     let name = boundary_or(c"QUORLOCK_UNKNOWN", || code(status));
     name.as_ptr()
 }
 
-/// True where the same call, made again later, can succeed with nothing else changed.
+/// Returns true if a call that failed with `status` may succeed when you retry it later.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_status_is_retryable(status: i32) -> bool {
     boundary_or(false, || {

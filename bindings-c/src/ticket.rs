@@ -1,4 +1,7 @@
-//! Tickets: the right to a lock, as text that travels inside a job.
+//! The C functions that pass a held lock to another process.
+//!
+//! The holder detaches its guard and gets a ticket, which it sends as a string with a job. The worker
+//! decodes the ticket and adopts the lock. The lock stays held on the nodes throughout.
 
 use std::ffi::{CString, c_char};
 use std::sync::Arc;
@@ -19,36 +22,41 @@ use crate::status::Status;
 use crate::versioned::Versioned;
 use crate::wait::{wait, wait_or_cancel};
 
-/// The right to take over one held lock. Its text is a secret like the lock itself.
+/// A ticket, which lets another process take over a held lock. Create it with `quorlock_guard_detach`
+/// or `quorlock_ticket_decode`, and redeem it with `quorlock_client_adopt`.
 ///
-/// Threads: may be used by any number of threads at once. Fork: good in a child too.
+/// Treat the encoded ticket like a password: any client that has it can take over the lock.
+///
+/// Threads: any number of threads may use it concurrently. Fork: it stays valid in the child.
 pub struct TicketHandle {
     _opaque: [u8; 0],
 }
 
-/// What a ticket says of itself. Set `size` with `QUORLOCK_TICKET_INFO_INIT`.
+/// The properties of a ticket, from `quorlock_ticket_read`. Initialize it with
+/// `QUORLOCK_TICKET_INFO_INIT`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct TicketInfo {
     /// `sizeof(quorlock_ticket_info)`.
     pub size: usize,
-    /// The hand-over's id: safe to log, the same for every delivery of the ticket.
+    /// The ticket's ID. It is safe to log, and is the same for every delivery of the ticket.
     pub id: *const c_char,
-    /// The resource it is for.
+    /// The name of the lock.
     pub resource: *const c_char,
-    /// How long it is good for, from when it was made, until somebody adopts it.
+    /// The time in milliseconds, from the ticket's creation, within which it must be adopted.
     pub ttl_ms: u64,
-    /// The fencing token of the lease that was handed over; 0 where it had none.
+    /// The fencing token of the guard that was detached, or 0 if it had none.
     pub fencing_token: u64,
 }
 
-// SAFETY: `repr(C)`, `size` first, integers and pointers.
+// SAFETY: `repr(C)`, `size` is first, and all fields are integers or pointers.
 unsafe impl Versioned for TicketInfo {
     const SIZE_MIN: usize = size_of::<Self>();
 }
 
 static TICKETS: Table<TicketEntry> = Table::new(4);
 
+/// The object behind a [`TicketHandle`]. It also owns the strings that the ticket's functions return.
 pub(crate) struct TicketEntry {
     pub(crate) ticket: Ticket,
     id: CString,
@@ -56,7 +64,7 @@ pub(crate) struct TicketEntry {
     text: CString,
 }
 
-/// A handle for a ticket.
+/// Stores a ticket and returns a new handle for it.
 pub(crate) fn ticket_handle(ticket: Ticket) -> Result<*mut TicketHandle, Box<CallError>> {
     TICKETS.insert(TicketEntry {
         id: to_c_string(ticket.id()),
@@ -66,28 +74,47 @@ pub(crate) fn ticket_handle(ticket: Ticket) -> Result<*mut TicketHandle, Box<Cal
     })
 }
 
+/// Looks up a ticket. Returns an error if the handle is NULL or invalid.
 pub(crate) fn ticket_of(
     handle: *const TicketHandle,
 ) -> Result<Arc<Live<TicketEntry>>, Box<CallError>> {
     TICKETS.get("ticket", handle)
 }
 
-/// Hands the lock over: the guard ends here, and whoever adopts the ticket goes on with the lock.
-/// The ticket is good for `ttl_ms` from now (10 ms to 24 h) and no longer, even where the lease's own
-/// ttl is longer; with `QUORLOCK_UNSET` for the lease's own ttl. (Other languages and the command
-/// never make it shorter than that.) Nothing renews it until it is adopted. Waits for one node
-/// timeout at most.
+/// Hands the lock over by turning it into a ticket that another process can pass to
+/// `quorlock_client_adopt`. The guard ends, but the lock stays held on the nodes. Blocks for up to
+/// `node_timeout_ms`.
 ///
-/// `QUORLOCK_LEASE_LOST`, `QUORLOCK_NOT_HELD`, `QUORLOCK_QUORUM_UNAVAILABLE` (the guard still holds
-/// the lock), `QUORLOCK_FORKED`. Ownership: free the ticket with `quorlock_ticket_free`, and the
-/// guard with `quorlock_guard_free` as always. Threads: any.
+/// The ticket is valid for `ttl_ms` from now (10 ms to 24 hours), and is not renewed until it is
+/// adopted. Pass `QUORLOCK_UNSET` to use the lock's TTL. Unlike in the other bindings and the
+/// command-line tool, a `ttl_ms` that is shorter than the lock's TTL is not raised to it.
+///
+/// ```c
+/// quorlock_ticket *ticket;
+/// const char *text;
+/// if (quorlock_guard_detach(guard, 60000, &ticket) == QUORLOCK_OK) {
+///     quorlock_ticket_encode(ticket, &text);
+///     // Send text with the job.
+///     quorlock_ticket_free(ticket);
+/// }
+/// quorlock_guard_free(guard);
+/// ```
+///
+/// Errors:
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes confirmed in time. The guard still holds the lock.
+/// - `QUORLOCK_INVALID_ARGUMENT`: `ttl_ms` is out of range, or the lock was re-entered or belongs to a
+///   run-once job or an election.
+/// - The errors of `quorlock_guard_check`.
+///
+/// Ownership: free the ticket with `quorlock_ticket_free`. You must still free the guard with
+/// `quorlock_guard_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_detach(
     guard: *const GuardHandle,
     ttl_ms: u64,
     ticket_out: *mut *mut TicketHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("ticket_out", ticket_out) };
     boundary(out, |out| {
         let entry = guard_of(guard)?;
@@ -105,27 +132,31 @@ pub(crate) fn start_detach(guard: &Guard, ttl: Option<Duration>) -> Pending<Tick
     }
 }
 
-/// Reads a ticket's text, as any language made it. No I/O.
+/// Parses a ticket that was encoded by any Quorlock binding. Does no I/O.
 ///
-/// `QUORLOCK_INVALID_ARGUMENT` says what is wrong with the text without repeating it. Ownership:
-/// free the ticket with `quorlock_ticket_free`. Threads: any.
+/// Returns `QUORLOCK_INVALID_ARGUMENT` if `text` is not a valid ticket. The error message does not
+/// contain `text`.
+///
+/// Ownership: free the ticket with `quorlock_ticket_free`. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_ticket_decode(
     text: *const c_char,
     ticket_out: *mut *mut TicketHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("ticket_out", ticket_out) };
     boundary(out, |out| {
-        // SAFETY: the caller's promise: NULL or a string.
+        // SAFETY: the caller passes NULL or a NUL-terminated string.
         let ticket = Ticket::decode(unsafe { read_str("ticket", text) }?)?;
         out.set(ticket_handle(ticket)?);
         Ok(())
     })
 }
 
-/// The ticket as printable ASCII without spaces or quotes, for a job's data. The text lives until
-/// the ticket is freed. No I/O.
+/// Gets the ticket as a string to send with a job. The string is printable ASCII without spaces or
+/// quotes. Does no I/O.
+///
+/// Ownership: the string is valid until the ticket is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -133,7 +164,7 @@ pub unsafe extern "C" fn quorlock_ticket_encode(
     ticket: *const TicketHandle,
     text_out: *mut *const c_char,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("text_out", text_out) };
     boundary(out, |out| {
         out.set(ticket_of(ticket)?.text.as_ptr());
@@ -141,7 +172,9 @@ pub unsafe extern "C" fn quorlock_ticket_encode(
     })
 }
 
-/// What the ticket says of itself. The texts live until the ticket is freed. No I/O.
+/// Reads the properties of a ticket. Does no I/O.
+///
+/// Ownership: the strings are valid until the ticket is freed.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -149,7 +182,7 @@ pub unsafe extern "C" fn quorlock_ticket_read(
     ticket: *const TicketHandle,
     info_out: *mut TicketInfo,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or a struct of the size it says.
+    // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
     let out = unsafe { OutStruct::new("info_out", info_out) };
     boundary(out, |out| {
         let entry = ticket_of(ticket)?;
@@ -164,14 +197,32 @@ pub unsafe extern "C" fn quorlock_ticket_read(
     })
 }
 
-/// Takes over the lock that a ticket stands for. Exactly one of all who try wins; renewal and a
-/// new, larger fencing token begin with it. The ticket's ttl was how long the lock may wait for this
-/// call; from now on it is the client's, unless the options set one. Waits.
+/// Takes over the lock that `ticket` represents, and creates a guard for it. Blocks until the nodes
+/// reply. If several callers adopt the same ticket, at most one succeeds.
 ///
-/// `QUORLOCK_NOT_HELD` where the ticket is used up, in use, or has run out (`ticket_state` of the last
-/// error tells which), `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_CONTENDED` (several adopters at once,
-/// none won in time), `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`. Ownership: free the guard with
-/// `quorlock_guard_free`; the ticket stays yours. Threads: any.
+/// The guard has a new, larger fencing token and is renewed like any other lock. It uses `ttl_ms` from
+/// `options`, or else the client's TTL. `options` may be NULL.
+///
+/// ```c
+/// quorlock_ticket *ticket;
+/// quorlock_guard *guard;
+/// if (quorlock_ticket_decode(text, &ticket) == QUORLOCK_OK &&
+///     quorlock_client_adopt(client, ticket, NULL, &guard) == QUORLOCK_OK) {
+///     // Do the work.
+///     quorlock_guard_complete(guard);
+///     quorlock_guard_free(guard);
+/// }
+/// quorlock_ticket_free(ticket);
+/// ```
+///
+/// Errors:
+/// - `QUORLOCK_NOT_HELD`: the ticket's job is done, another worker has adopted the ticket, or the
+///   ticket has expired. See `ticket_state` in `quorlock_error`.
+/// - `QUORLOCK_CONTENDED`: several callers adopted concurrently, and none won a majority in time.
+/// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes responded.
+/// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`.
+///
+/// Ownership: free the guard with `quorlock_guard_free`. You must still free the ticket. Threads: any.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_adopt(
     client: *const ClientHandle,
@@ -179,12 +230,12 @@ pub unsafe extern "C" fn quorlock_client_adopt(
     options: *const AcquireOptionsGiven,
     guard_out: *mut *mut GuardHandle,
 ) -> Status {
-    // SAFETY: the caller's promise: NULL or valid for writing.
+    // SAFETY: the caller passes NULL or a pointer that is valid for writing.
     let out = unsafe { Out::new("guard_out", guard_out) };
     boundary(out, |out| {
         let client = client_of(client)?.client.clone();
         let entry = ticket_of(ticket)?;
-        // SAFETY: the caller's promise: NULL or a struct of the size it says.
+        // SAFETY: the caller passes NULL or a struct that is as large as its `size` member.
         let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
         let guard = wait_or_cancel(canceller, || client.start_adopt(&entry.ticket, &options))?;
         out.set(guard_handle(guard, Some(client))?);
@@ -192,7 +243,7 @@ pub unsafe extern "C" fn quorlock_client_adopt(
     })
 }
 
-/// Frees a ticket; the lock it stands for is not touched. NULL is fine.
+/// Frees a ticket without affecting its lock. Does nothing if `ticket` is NULL.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]

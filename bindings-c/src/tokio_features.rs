@@ -1,11 +1,17 @@
-//! Refuses to be built with a tokio that has its feature `signal` or `process`.
+//! Fails the build if Tokio's `signal` or `process` feature is enabled.
 //!
-//! Cargo builds one tokio for all packages of a build, with the features that any of them asks for. With one of these,
-//! every runtime reads from a socket that was made once per process and never again. A daemon that forks and closes
-//! what it inherited would then get no lock, or lose what comes on a socket of its own that has the same number.
+//! With either feature, every Tokio runtime reads from a socket that is created only once per process.
+//! Daemons usually fork and close their inherited descriptors, including that socket. The library would
+//! then fail to acquire locks, or would consume data from an application socket that reuses the
+//! descriptor number.
 //!
-//! The modules below have the names of tokio's. Where tokio has them as well, the names are ambiguous, and this file
-//! does not compile: build the library by itself (`cargo build -p quorlock-c`), or leave the feature out.
+//! Cargo enables a feature for the whole build if any package requests it, and `cfg` cannot test the
+//! features of a dependency. This file therefore defines modules named `signal` and `process` and
+//! glob-imports them together with `tokio::*`. If Tokio has a module of the same name, the name is
+//! ambiguous and compilation fails.
+//!
+//! If you get that error, disable the feature or build this library separately with `cargo build -p
+//! quorlock-c`.
 
 mod fallback {
     pub(super) mod signal {
@@ -16,7 +22,7 @@ mod fallback {
     }
 }
 
-#[allow(unused_imports)] // Only where it should not be.
+#[allow(unused_imports)] // The import has an effect only if a forbidden feature is enabled.
 use tokio::*;
 
 use fallback::*;

@@ -1,4 +1,4 @@
-//! Which library this is.
+//! The functions that return the library's release version and ABI version.
 
 use std::ffi::{CStr, c_char};
 
@@ -11,19 +11,19 @@ const VERSION: &CStr =
         Err(_) => c"unknown",
     };
 
-/// The library's version, such as `1.0.0`; `QUORLOCK_VERSION` is that of the header. Never NULL;
-/// static.
+/// Returns the library's version, such as `1.0.0`. The string is static and never NULL.
+/// `QUORLOCK_VERSION` is the version of this header.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_version() -> *const c_char {
     boundary_or(VERSION, || VERSION).as_ptr()
 }
 
-/// The version of the library's interface. A program built with this header runs with any library
-/// whose number is at least `QUORLOCK_ABI_VERSION`.
+/// Returns the library's ABI version. A program that is compiled with this header works with any
+/// library whose ABI version is at least `QUORLOCK_ABI_VERSION`.
 ///
-/// Threads: any, at any time.
+/// Threads: any.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_abi_version() -> u32 {
     boundary_or(ABI_VERSION, || ABI_VERSION)

@@ -1,4 +1,8 @@
-//! Structs that carry their size, so that they can grow.
+//! Reads and initializes C structs whose first field is their size in bytes.
+//!
+//! New versions of the library only append fields. A program that was compiled with an older header
+//! passes a smaller size, and the library accesses only that many bytes. A larger size is rejected,
+//! because the library would otherwise ignore options that it does not know.
 
 use std::mem::MaybeUninit;
 use std::ptr;
@@ -7,19 +11,20 @@ use engine::Error;
 
 use crate::call_error::CallError;
 
-/// A struct that C passes with its size in the first field.
+/// A C struct whose first field is its size in bytes.
 ///
 /// # Safety
-/// The type is `repr(C)`, begins with a `usize`, and all-zero bytes are a value of it.
+/// The type must be `repr(C)`, start with a `usize`, and be valid when all its bytes are zero.
 pub(crate) unsafe trait Versioned: Copy {
-    /// The size of its first version.
+    /// The size of the struct in the oldest header that declared it.
     const SIZE_MIN: usize;
 }
 
-/// The size that a struct of the caller says it has, if it is one this version knows.
+/// Returns the `size` field of the caller's struct. Returns an error if `target` is NULL or the size is
+/// invalid for `T`.
 ///
 /// # Safety
-/// `place` is NULL or begins with a readable `usize`.
+/// `target` must be NULL, or point to a readable `usize`.
 pub(crate) unsafe fn read_size<T: Versioned>(
     argument: &'static str,
     target: *const T,
@@ -27,7 +32,7 @@ pub(crate) unsafe fn read_size<T: Versioned>(
     if target.is_null() {
         return Err(CallError::invalid_argument(argument, "must not be NULL"));
     }
-    // SAFETY: not NULL, and the rest is the caller's promise.
+    // SAFETY: `target` is not NULL, so this function's contract makes the size field readable.
     let size = unsafe { target.cast::<usize>().read_unaligned() };
     check_size::<T>(argument, size)?;
     Ok(size)
@@ -50,10 +55,10 @@ fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), B
     Err(Error::invalid(argument, message).into())
 }
 
-/// Writes the first `size` bytes of `defaults` to `place`, with `size` in the first field.
+/// Writes the first `size` bytes of `defaults` to `target`, with `size` in the first field.
 ///
 /// # Safety
-/// `place` is NULL or valid for writing `size` bytes.
+/// `target` must be NULL, or valid for writing `size` bytes.
 pub(crate) unsafe fn initialize<T: Versioned>(
     target: *mut T,
     size: usize,
@@ -71,10 +76,11 @@ pub(crate) unsafe fn initialize<T: Versioned>(
     Ok(())
 }
 
-/// The options that the caller set over `unset`, which is also what NULL means.
+/// Copies the caller's options. Fields that the caller's struct lacks keep their values from `unset`.
+/// Returns `unset` if `target` is NULL.
 ///
 /// # Safety
-/// `place` is NULL, or its first field holds the number of bytes that can be read there.
+/// `target` must be NULL, or point to a struct whose first field is the number of readable bytes.
 pub(crate) unsafe fn read_options<T: Versioned>(
     target: *const T,
     unset: T,
@@ -83,8 +89,8 @@ pub(crate) unsafe fn read_options<T: Versioned>(
         return Ok(unset);
     }
     let mut options = MaybeUninit::new(unset);
-    // SAFETY: the caller's promise; `size` is at most the size of the struct, and what lies beyond it
-    // stays unset. Made of a whole value, over which bytes of another were copied.
+    // SAFETY: this function's contract makes `size` bytes readable, and `read_size` checks that they fit in
+    // `T`. They overwrite the start of a fully initialized value.
     unsafe {
         let size = read_size("options", target)?;
         ptr::copy_nonoverlapping(target.cast::<u8>(), options.as_mut_ptr().cast::<u8>(), size);

@@ -1,4 +1,4 @@
-//! Waiting for a call, with or without a canceller.
+//! Turns the engine's asynchronous calls into blocking C functions.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use crate::callback::ensure_may_block;
 use crate::canceller::{Canceller, wait_cancellable};
 use crate::handle::Live;
 
-/// The result of a call that ends by itself soon.
+/// Starts a call that cannot be cancelled, and blocks until it completes. Fails inside a callback.
 pub(crate) fn wait<T>(begin: impl FnOnce() -> Pending<T>) -> Result<T, Box<CallError>> {
-    // First: a call that was begun and dropped might have its effect all the same.
+    // Check before starting, because a call that is started and then dropped may still take effect.
     ensure_may_block()?;
     Ok(begin().wait()?)
 }
 
-/// The result of a call that may wait long, and be given up.
+/// Starts a call and blocks until it completes or `canceller` cancels it. Fails inside a callback.
 pub(crate) fn wait_or_cancel<T: Send + 'static>(
     canceller: Option<Arc<Live<Canceller>>>,
     begin: impl FnOnce() -> Pending<T>,

@@ -1,5 +1,6 @@
-//! Writes `bindings-c/include/quorlock.h` from the sources of the binding, or with `--check` says
-//! whether the one that is there is up to date.
+//! Generates `bindings-c/include/quorlock.h` from the binding's Rust sources and `cbindgen.toml`.
+//!
+//! With `--check`, it writes nothing and fails if the committed header is out of date.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -23,6 +24,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Runs cbindgen on the crate in the directory `binding`, and returns the header's text.
 fn generate(binding: &Path) -> String {
     let mut config = cbindgen::Config::from_file(binding.join("cbindgen.toml"))
         .expect("cbindgen.toml is well formed");

@@ -1,4 +1,5 @@
-//! The `_async` functions that acquire a lock.
+//! The `_async` functions that acquire a lock. Each starts the same engine call as its blocking
+//! counterpart, and delivers the guard to a completion queue.
 
 use std::ffi::{c_char, c_void};
 
@@ -22,7 +23,7 @@ use crate::status::Status;
 use crate::ticket::{TicketHandle, ticket_of};
 
 /// Starts `quorlock_mutex_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -47,7 +48,7 @@ pub unsafe extern "C" fn quorlock_mutex_acquire_async(
 }
 
 /// Starts `quorlock_mutex_try_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -72,7 +73,7 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire_async(
 }
 
 /// Starts `quorlock_semaphore_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -98,7 +99,7 @@ pub unsafe extern "C" fn quorlock_semaphore_acquire_async(
 }
 
 /// Starts `quorlock_semaphore_try_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -124,7 +125,7 @@ pub unsafe extern "C" fn quorlock_semaphore_try_acquire_async(
 }
 
 /// Starts `quorlock_rwlock_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -150,7 +151,7 @@ pub unsafe extern "C" fn quorlock_rwlock_acquire_async(
 }
 
 /// Starts `quorlock_rwlock_try_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -176,7 +177,7 @@ pub unsafe extern "C" fn quorlock_rwlock_try_acquire_async(
 }
 
 /// Starts `quorlock_multi_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -202,7 +203,7 @@ pub unsafe extern "C" fn quorlock_multi_acquire_async(
 }
 
 /// Starts `quorlock_multi_try_acquire` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -228,7 +229,7 @@ pub unsafe extern "C" fn quorlock_multi_try_acquire_async(
 }
 
 /// Starts `quorlock_once_begin` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -257,7 +258,7 @@ pub unsafe extern "C" fn quorlock_once_begin_async(
 }
 
 /// Starts `quorlock_client_adopt` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -280,7 +281,7 @@ pub unsafe extern "C" fn quorlock_client_adopt_async(
 }
 
 /// Starts `quorlock_election_wait_until_leader` without blocking.
-/// The completion has `guard`.
+/// The result is in the completion's `guard` field.
 ///
 /// Cancelling the call does not end the candidacy. Resign or free the election for that.
 ///
@@ -336,6 +337,7 @@ fn try_acquire<K>(
     )
 }
 
+/// Returns a function that wraps an acquired guard as the result of a call.
 fn acquired_by(client: Client) -> impl FnOnce(Guard) -> CallResult {
     move |guard| Ok(Output::Lock(guard, Some(client)))
 }

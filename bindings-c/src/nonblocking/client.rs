@@ -1,4 +1,5 @@
-//! The `_async` functions of clients and elections that do not acquire a lock.
+//! The `_async` functions of clients and elections that do not acquire a lock. Each starts the same
+//! engine call as its blocking counterpart, and delivers the result to a completion queue.
 
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::semaphore::semaphore;
 use crate::status::Status;
 
 /// Starts `quorlock_client_close` without blocking.
-/// The completion has `finished`.
+/// The result is in the completion's `finished` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -72,7 +73,7 @@ pub unsafe extern "C" fn quorlock_client_change_nodes_async(
 }
 
 /// Starts `quorlock_client_health` without blocking.
-/// The completion has `health`.
+/// The result is in the completion's `health` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -96,7 +97,7 @@ pub extern "C" fn quorlock_client_health_async(
 }
 
 /// Starts `quorlock_client_inspect` without blocking.
-/// The completion has `inspection`.
+/// The result is in the completion's `inspection` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -115,7 +116,7 @@ pub unsafe extern "C" fn quorlock_client_inspect_async(
 }
 
 /// Starts `quorlock_semaphore_inspect` without blocking.
-/// The completion has `inspection`.
+/// The result is in the completion's `inspection` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -135,7 +136,7 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
 }
 
 /// Starts `quorlock_once_is_done` without blocking.
-/// The completion has `done`.
+/// The result is in the completion's `done` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]
@@ -162,7 +163,7 @@ pub unsafe extern "C" fn quorlock_once_is_done_async(
 }
 
 /// Starts `quorlock_election_leader` without blocking.
-/// The completion has `leader`.
+/// The result is in the completion's `leader` field.
 ///
 /// Completes with `QUORLOCK_NOT_HELD` if the election is freed before the completion is collected.
 ///
@@ -194,7 +195,7 @@ pub extern "C" fn quorlock_election_leader_async(
 }
 
 /// Starts `quorlock_election_resign` without blocking.
-/// The completion has `result`.
+/// The result is in the completion's `result` field.
 ///
 /// Threads: any.
 #[unsafe(no_mangle)]

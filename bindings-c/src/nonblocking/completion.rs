@@ -17,9 +17,11 @@ use crate::versioned::Versioned;
 
 /// The result of one `_async` call. Set `size` with `QUORLOCK_COMPLETION_INIT`.
 ///
-/// Each out-parameter `x_out` of the blocking function is the field `x` here. The other result fields
-/// are NULL, 0 or false, and all of them are if the call failed. You own the handles: free each one
-/// with the `_free` function of its type.
+/// Each out-parameter of the blocking function has a field here: `guard_out` is `guard`, and so on.
+/// Fields that the call does not set are NULL, 0 or false. If the call failed, that applies to all
+/// result fields.
+///
+/// Ownership: free each handle with the `_free` function of its type.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct Completion {
@@ -29,23 +31,23 @@ pub struct Completion {
     pub user_data: *mut c_void,
     /// The acquired lock. NULL from `quorlock_once_begin_async` if the job is already done.
     pub guard: *mut GuardHandle,
-    /// From `quorlock_guard_detach_async`.
+    /// The ticket from `quorlock_guard_detach_async`.
     pub ticket: *mut TicketHandle,
-    /// From the `_inspect_async` functions.
+    /// The result of an `_inspect_async` function.
     pub inspection: *mut InspectionHandle,
-    /// From `quorlock_client_health_async`.
+    /// The report from `quorlock_client_health_async`.
     pub health: *mut HealthHandle,
-    /// From `quorlock_election_leader_async`. Valid until the election is freed.
+    /// The leader's label from `quorlock_election_leader_async`. Valid until the election is freed.
     pub leader: *const c_char,
-    /// What the blocking function would have returned.
+    /// The status that the blocking function would have returned.
     pub status: Status,
-    /// From `quorlock_guard_release_async` and `quorlock_election_resign_async`.
+    /// The result of `quorlock_guard_release_async` or `quorlock_election_resign_async`.
     pub result: ReleaseResult,
-    /// From `quorlock_guard_wait_lost_async`.
+    /// The reason for the loss, from `quorlock_guard_wait_lost_async`.
     pub loss: Loss,
-    /// From `quorlock_once_is_done_async`.
+    /// Whether the job is done, from `quorlock_once_is_done_async`.
     pub done: bool,
-    /// From `quorlock_client_close_async`.
+    /// Whether all calls and releases finished in time, from `quorlock_client_close_async`.
     pub finished: bool,
 }
 
@@ -91,6 +93,7 @@ impl Output {
         Output::Other(Box::new(write))
     }
 
+    /// Stores the result in `completion`, and creates its handles. Fails if an acquired lock was lost.
     pub(super) fn write(self, completion: &mut Completion) -> Result<(), Box<CallError>> {
         match self {
             Output::Nothing => {}

@@ -1,4 +1,4 @@
-//! The file descriptor that an event loop polls.
+//! The file descriptor that an event loop polls to learn that a completion queue has results.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -24,7 +24,7 @@ impl Descriptor {
         })
     }
 
-    /// Returns the number to poll, or why there is none.
+    /// Returns the descriptor to poll, or an error message if the program has closed either socket.
     pub(super) fn number(&self) -> Result<i32, &'static str> {
         match (self.reader.file(), self.writer.file()) {
             (Some(reader), Some(_)) => Ok(reader.as_raw_fd()),
@@ -46,9 +46,12 @@ impl Descriptor {
     }
 }
 
-/// A socket that is no longer used, or closed, once the program has closed its number.
+/// A socket that detects whether the program has closed its descriptor, for example with
+/// `closefrom(3)`. After that it never uses or closes the number, which may now refer to one of the
+/// program's files.
 struct Socket {
     file: ManuallyDrop<File>,
+    /// The socket's device and inode numbers.
     identity: (u64, u64),
 }
 
@@ -57,7 +60,7 @@ impl Socket {
         socket.set_nonblocking(true)?;
         let mut descriptor = OwnedFd::from(socket);
         if descriptor.as_raw_fd() <= 2 {
-            // A duplicate never gets the number of a standard stream.
+            // Descriptors 0 to 2 are reserved for the standard streams. `try_clone` returns 3 or higher.
             descriptor = descriptor.try_clone()?;
         }
         let file = File::from(descriptor);
@@ -67,6 +70,7 @@ impl Socket {
         })
     }
 
+    /// Returns the socket, or `None` if its descriptor is closed or refers to another file.
     fn file(&self) -> Option<&File> {
         let is_ours = identity(&self.file).is_ok_and(|found| found == self.identity);
         is_ours.then_some(&*self.file)

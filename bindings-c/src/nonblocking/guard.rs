@@ -1,4 +1,5 @@
-//! The `_async` functions of a guard.
+//! The `_async` functions of a guard, the handle that represents a held lock. Each starts an engine
+//! call and delivers the result to a completion queue.
 
 use std::ffi::c_void;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::status::Status;
 use crate::ticket::{TicketHandle, start_detach, ticket_handle};
 
 /// Starts `quorlock_guard_release` without blocking.
-/// The completion has `result`.
+/// The result is in the completion's `result` field.
 ///
 /// You may free the guard as soon as this returns.
 ///
@@ -132,7 +133,7 @@ pub unsafe extern "C" fn quorlock_guard_upgrade_async(
 }
 
 /// Starts `quorlock_guard_detach` without blocking.
-/// The completion has `ticket`.
+/// The result is in the completion's `ticket` field.
 ///
 /// You may free the guard as soon as this returns.
 ///
@@ -165,7 +166,7 @@ pub extern "C" fn quorlock_guard_detach_async(
 }
 
 /// Starts `quorlock_guard_wait_lost` without blocking.
-/// The completion has `loss`.
+/// The result is in the completion's `loss` field.
 ///
 /// It has no timeout. It completes when the lock is lost, or with `QUORLOCK_NOT_HELD` when the guard
 /// is released, handed over or freed.
@@ -187,7 +188,8 @@ pub extern "C" fn quorlock_guard_wait_lost_async(
     })
 }
 
-/// Releases the lock of a ticket if the program never receives the ticket.
+/// A ticket in an uncollected completion. If the program never receives the ticket, `Drop` releases its
+/// lock by adopting the ticket and dropping the guard.
 struct UncollectedTicket {
     ticket: Ticket,
     /// `None` once the ticket is collected.
@@ -211,7 +213,8 @@ impl Drop for UncollectedTicket {
     }
 }
 
-/// Completes a wait for a loss. The engine drops it if the guard ends without a loss.
+/// The pending completion of `quorlock_guard_wait_lost_async`. If the guard ends without a loss, the
+/// engine drops this value, and `Drop` completes the call with `QUORLOCK_NOT_HELD`.
 struct LossReply(Option<Reply>);
 
 impl LossReply {

@@ -26,6 +26,7 @@ pub(super) struct Call {
     /// Whether freeing the queue cancels the call. Calls such as release and close run to their end.
     pub(super) is_cancellable: bool,
     pub(super) subscription: Option<Subscription>,
+    /// The engine's handle for cancelling the call. `None` until the call has started.
     pub(super) running: Option<engine::Canceller>,
     pub(super) result: Option<CallResult>,
 }
@@ -47,6 +48,7 @@ impl Call {
     }
 }
 
+/// The object behind a `quorlock_queue` handle.
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
@@ -56,7 +58,7 @@ pub(super) struct Queue {
 }
 
 struct State {
-    /// By id, and therefore oldest first.
+    /// All uncollected calls by ID, and therefore oldest first.
     calls: BTreeMap<u64, Call>,
     /// The ids of the calls that have a result, in order of completion.
     ready: VecDeque<u64>,
@@ -78,8 +80,8 @@ impl State {
         self.calls.remove(&id)
     }
 
-    /// Removes a call that can never complete because the program closed the engine's descriptors.
-    /// If any call is in that state, the oldest one is.
+    /// Removes a call that can never complete because the program closed the engine's descriptors. Only the
+    /// oldest started call is checked, because it is affected whenever any call is.
     fn pop_stranded(&mut self) -> Option<Call> {
         let mut calls = self.calls.iter();
         let (&id, oldest) = calls.find_map(|(id, call)| Some((id, call.running.as_ref()?)))?;
@@ -177,8 +179,8 @@ impl Queue {
         }
     }
 
-    /// Removes the next completed call, waiting until `deadline`. Returns `None` on timeout. The
-    /// call has no result if the engine was lost while it ran.
+    /// Removes the next completed call, waiting until `deadline`. Returns `None` on timeout. The call has
+    /// no result if the program closed the engine's descriptors while it ran.
     pub(super) fn next(&self, deadline: Option<Instant>) -> Result<Option<Call>, Box<CallError>> {
         let mut state = self.state();
         loop {

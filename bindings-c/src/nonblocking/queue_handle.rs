@@ -1,4 +1,5 @@
-//! The `quorlock_queue_…` functions.
+//! The C functions that create, poll and free a completion queue, which receives the results of
+//! `_async` calls.
 
 use std::ffi::c_void;
 use std::ptr;
@@ -17,15 +18,16 @@ use crate::options::optional_span;
 use crate::out_params::{Out, OutStruct};
 use crate::status::Status;
 
-/// Receives the completions of `_async` calls. One queue can serve any number of calls and clients.
+/// A queue that receives the completions of `_async` calls. Any number of calls and clients can share
+/// it.
 ///
-/// Threads: may be used by any number of threads concurrently. Fork: in a child, its functions return
+/// Threads: any number of threads may use it concurrently. Fork: in the child, its functions return
 /// `QUORLOCK_FORKED`.
 pub struct QueueHandle {
     _opaque: [u8; 0],
 }
 
-/// Called when a completion is added to an empty queue.
+/// The type of `on_ready`, which the library calls when it adds a completion to an empty queue.
 ///
 /// It runs on the library's thread or inside a Quorlock call. It should only wake your event loop, for
 /// example with `uv_async_send`. It must not block, throw, `longjmp` or call any Quorlock function.
@@ -116,6 +118,7 @@ pub unsafe extern "C" fn quorlock_queue_next(
     })
 }
 
+/// Converts a finished call to its completion. An error also becomes this thread's last error.
 fn collect(call: Call) -> Completion {
     let mut completion = Completion::new(ptr::with_exposed_provenance_mut(call.user_data));
     let result = call.result.unwrap_or_else(|| {
@@ -131,7 +134,7 @@ fn collect(call: Call) -> Completion {
     completion
 }
 
-/// Frees a queue and closes its descriptor. NULL is allowed.
+/// Frees a queue and closes its descriptor. Does nothing if `queue` is NULL.
 ///
 /// Calls that accept a canceller are cancelled. Other calls, such as a release, finish in the background.
 /// Uncollected completions are discarded and their locks are released. The lock of an uncollected ticket

@@ -1,4 +1,6 @@
-//! Starts an engine call and routes its result to a queue.
+//! Starts an engine call for an `_async` function, and routes its result to a completion queue.
+//!
+//! An `_async` function either returns an error or produces exactly one completion, never both.
 
 use std::ffi::c_void;
 use std::pin::Pin;
@@ -18,7 +20,7 @@ use crate::status::Status;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// The body of every `_async` function.
+/// Implements an `_async` function: looks up the queue, and passes `body` a call that it can start.
 pub(super) fn submit(
     queue: *const QueueHandle,
     user_data: *mut c_void,
@@ -72,8 +74,8 @@ impl Submission {
         Ok(self)
     }
 
-    /// Starts the call with `begin`, and queues what `convert` makes of its value. Returns an error,
-    /// and queues nothing, if the engine rejects the arguments immediately.
+    /// Starts the call with `begin`. When it succeeds, `convert` turns its value into the queued result.
+    /// Returns an error, and queues nothing, if the engine rejects the arguments immediately.
     pub(super) fn start<T: Send + 'static>(
         self,
         begin: impl FnOnce() -> Pending<T>,
@@ -122,7 +124,7 @@ impl Submission {
     }
 }
 
-/// Completes one call.
+/// The means to complete one call. It does nothing if the queue was freed, or in a forked child.
 pub(super) struct Reply {
     queue: Weak<Live<Queue>>,
     id: u64,
