@@ -26,7 +26,7 @@ version=$(sed -n 's/^#define QUORLOCK_VERSION "\(.*\)"$/\1/p' "$header")
 
 for path in "$prefix" "$libdir" "$includedir" "$datadir"; do
     if [[ $path != /* || $path =~ [[:space:]] ]]; then
-        echo "install.sh: $path must be a whole path without spaces" >&2
+        echo "install.sh: $path must be an absolute path without whitespace" >&2
         exit 2
     fi
 done
@@ -98,4 +98,4 @@ if [[ $shared == *.dylib || $shared == *.dll ]]; then
     # Remove the lines that apply only to Linux.
     sed -i '/^suppressions=/d; /^Libs.private:/d' "$root$libdir/pkgconfig/quorlock.pc"
 fi
-echo "quorlock $version is in $root$prefix"
+echo "Installed quorlock $version in $root$prefix"

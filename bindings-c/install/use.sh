@@ -29,7 +29,7 @@ if command -v valgrind >/dev/null; then
     expect 'valgrind' valgrind --quiet --leak-check=full --error-exitcode=1 \
         --suppressions="$prefix/share/quorlock/quorlock.supp" ./plain
 else
-    echo 'valgrind is not installed here: not tried'
+    echo 'valgrind is not installed: skipped'
 fi
 
 if command -v pkg-config >/dev/null; then
@@ -50,7 +50,7 @@ if command -v pkg-config >/dev/null; then
         fi
     fi
 else
-    echo 'pkg-config is not installed here: not tried'
+    echo 'pkg-config is not installed: skipped'
 fi
 
 # Link together with another static Rust library, in both orders.
@@ -58,9 +58,9 @@ if [[ -e $prefix/lib/libquorlock.a ]] && command -v rustc >/dev/null; then
     rustc --edition 2024 -O --crate-type staticlib other.rs -o libother.a
     for order in 'libother.a libquorlock.a' 'libquorlock.a libother.a'; do
         # shellcheck disable=SC2086
-        "$cc" -DWITH_OTHER use.c -o beside -I"$prefix/include" -L. -L"$prefix/lib" \
+        "$cc" -DWITH_OTHER use.c -o combined -I"$prefix/include" -L. -L"$prefix/lib" \
             $(printf -- '-l:%s ' $order) -lm
-        expect "beside another library in Rust, $order" ./beside
+        expect "with another Rust library, $order" ./combined
     done
 fi
 
@@ -72,5 +72,5 @@ if command -v cmake >/dev/null; then
         expect 'CMake, static library' build/use-static
     fi
 else
-    echo 'CMake is not installed here: not tried'
+    echo 'CMake is not installed: skipped'
 fi

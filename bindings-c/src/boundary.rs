@@ -41,7 +41,13 @@ pub(crate) fn boundary_or<T>(fallback: T, body: impl FnOnce() -> T) -> T {
 
 /// Stores a caught panic as the last error, and returns `QUORLOCK_INTERNAL`.
 fn panic_status() -> Status {
-    let error = || CallError::new(ErrorKind::Internal, "a bug in Quorlock: it panicked").set_last();
+    let error = || {
+        CallError::new(
+            ErrorKind::Internal,
+            "Quorlock panicked; please report this bug",
+        )
+        .set_last()
+    };
     catch_unwind(error).unwrap_or(Status::QUORLOCK_INTERNAL)
 }
 
@@ -59,7 +65,7 @@ mod injection {
     }
 
     pub(super) fn panic_if_requested() {
-        assert!(!PANIC_NEXT.replace(false), "a test asked for it");
+        assert!(!PANIC_NEXT.replace(false), "panic injected by a test");
     }
 
     /// Makes the calling thread's next Quorlock call panic. Exists only in test builds.

@@ -81,7 +81,7 @@ impl CallError {
 
     /// Creates the error for a handle that a forked child inherited from its parent.
     pub(crate) fn forked() -> Box<Self> {
-        let message = "belongs to the parent of this forked process; make a new one here";
+        let message = "the handle was inherited through fork(). Create a new one in this process";
         CallError::new(ErrorKind::Forked, message)
     }
 

@@ -21,9 +21,9 @@ thread_local! {
 /// Returns an error if this thread is inside a callback, in which a blocking call could deadlock.
 pub(crate) fn ensure_may_block() -> Result<(), Box<CallError>> {
     if is_in_callback() {
-        return Err(
-            Error::invalid("callback", "a callback must not make a call that waits").into(),
-        );
+        let message = "blocking functions cannot be called inside a callback. \
+                       Make the call after the callback has returned";
+        return Err(Error::invalid("callback", message).into());
     }
     Ok(())
 }

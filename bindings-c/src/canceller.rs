@@ -135,7 +135,8 @@ pub(crate) fn wait_cancellable<T: Send + 'static>(
             Ok(result) => return Ok(result?),
             Err(RecvTimeoutError::Timeout) if !call.is_stranded() => {}
             Err(_) => {
-                let message = "the engine was lost during this call";
+                let message = "the library's thread stopped during this call, probably because \
+                               the program closed the library's file descriptors";
                 return Err(CallError::new(ErrorKind::Internal, message));
             }
         }

@@ -63,7 +63,7 @@ pub(crate) unsafe fn read_str<'a>(
     // SAFETY: `text` is not NULL, so this function's contract makes it a valid C string.
     let text = unsafe { CStr::from_ptr(text) };
     text.to_str()
-        .map_err(|_| CallError::invalid_argument(argument, "is not UTF-8"))
+        .map_err(|_| CallError::invalid_argument(argument, "must be valid UTF-8"))
 }
 
 /// Borrows a C string like [`read_str`], but returns `None` for NULL.

@@ -392,7 +392,7 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
                 Ok(())
             }
             Some(End::ByHolder) => {
-                let message = "it was released or handed over";
+                let message = "the lock was released or handed over";
                 Err(CallError::new(ErrorKind::NotHeld, message))
             }
         }

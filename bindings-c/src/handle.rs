@@ -18,7 +18,7 @@ use arc_swap::ArcSwapOption;
 use crate::call_error::CallError;
 
 #[cfg(not(target_pointer_width = "64"))]
-compile_error!("handles keep 60 bits in a pointer: a 64-bit target is needed");
+compile_error!("the C binding needs a 64-bit target, because handles use all 64 bits of a pointer");
 
 /// The width of the slot number, which limits how many objects of one type can exist at a time.
 const SLOT_BITS: u32 = 24;
@@ -245,13 +245,14 @@ fn invalid_handle(argument: &'static str, is_null: bool) -> Box<CallError> {
     let message = if is_null {
         "must not be NULL"
     } else {
-        "is not a live handle of its kind: freed before, or never given out"
+        "is not a valid handle. It was already freed, has another type, or is uninitialized"
     };
     CallError::invalid_argument(argument, message)
 }
 
 fn table_full() -> Box<CallError> {
-    CallError::invalid_argument("handle", "too many live objects of one kind: free some")
+    let message = "too many handles of this type exist. Free the ones that you no longer use";
+    CallError::invalid_argument("handle", message)
 }
 
 #[cfg(test)]

@@ -54,7 +54,8 @@ impl Mode {
             2 => Ok(engine::Mode::Upgradeable),
             3 => Ok(engine::Mode::Write),
             _ => {
-                let message = "must be QUORLOCK_MODE_READ, _UPGRADEABLE or _WRITE";
+                let message = "must be QUORLOCK_MODE_READ, QUORLOCK_MODE_UPGRADEABLE or \
+                               QUORLOCK_MODE_WRITE";
                 Err(CallError::invalid_argument("mode", message))
             }
         }

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
 /// Runs cbindgen on the crate in the directory `binding`, and returns the header's text.
 fn generate(binding: &Path) -> String {
     let mut config = cbindgen::Config::from_file(binding.join("cbindgen.toml"))
-        .expect("cbindgen.toml is well formed");
+        .expect("cannot parse cbindgen.toml");
     let mut macros = config.after_includes.take().unwrap_or_default();
     for (placeholder, file) in [
         ("@OPTION_MACROS@", "option_macros.h"),
@@ -45,7 +45,7 @@ fn generate(binding: &Path) -> String {
         .with_crate(binding)
         .with_config(config)
         .generate()
-        .expect("the sources can be read")
+        .expect("cbindgen cannot parse the binding's sources")
         .write(&mut text);
-    String::from_utf8(text).expect("the sources are UTF-8")
+    String::from_utf8(text).expect("the generated header is not UTF-8")
 }

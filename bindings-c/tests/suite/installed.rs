@@ -21,7 +21,7 @@ fn programs_are_built_against_an_installed_copy() {
             .env("PREFIX", &prefix),
     );
     let said = succeed(script("use.sh").arg(&prefix));
-    for way in ["compiler", "beside another library in Rust"] {
+    for way in ["compiler", "with another Rust library"] {
         assert!(said.contains(way), "{said}");
     }
     // Nobody else's linker shall meet Rust's standard library in it.
