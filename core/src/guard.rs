@@ -1,8 +1,8 @@
 //! The public [`Guard`], through which users hold a lock.
 //!
-//! A guard is a thin handle to one share of a `Lease`, which has the state. Each method checks that the guard is usable
-//! and then starts a task on the engine. The check for a fork always comes first, because a child must not lock the
-//! mutexes that it inherited.
+//! A guard is a thin handle to a `Lease`, which has the state of the held lock. A re-entered lock has several guards,
+//! and each owns one *share* of the lease. Each method checks that the guard is usable and then starts a task on the
+//! engine. The check for a fork always comes first, because a child must not lock the mutexes that it inherited.
 
 use std::fmt;
 use std::sync::Arc;

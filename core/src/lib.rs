@@ -26,7 +26,8 @@
 //! # Where to start
 //!
 //! * [`Client`] connects to the nodes and creates locks. [`blocking::Client`] is the synchronous version.
-//! * [`Mutex`], [`Multi`], [`Semaphore`] and [`RwLock`] are the lock types. Acquiring one returns a [`Guard`].
+//! * [`Mutex`], [`Multi`] (several names locked together), [`Semaphore`] and [`RwLock`] are the lock types. Acquiring
+//!   one returns a [`Guard`].
 //! * [`Election`] elects a leader, and [`Once`] runs a job once across all processes.
 //! * [`Guard::detach`] turns a held lock into a [`Ticket`], which another process passes to [`Client::adopt`].
 //!
@@ -77,7 +78,7 @@ pub use error::{
 };
 pub use quorum::{Loss, Released};
 
-/// The option table, for the bindings and their generator. Not part of the stable API.
+/// The table of all options, for the language bindings and their code generator. Not part of the stable API.
 #[doc(hidden)]
 pub mod option_schema {
     pub use crate::config::{
@@ -88,13 +89,14 @@ pub mod option_schema {
     pub use crate::error::DurationUnit;
 }
 
-/// Access to the fields of reports by name, for the bindings and their generator. Not part of the stable API.
+/// Access to the fields of reports (such as `Health` and `Stats`) by name, for the language bindings and their code
+/// generator. Not part of the stable API.
 #[doc(hidden)]
 pub mod report_schema {
     pub use crate::report::{Alert, Field, Fields, Kind, LogLevel, Report, Schema, Value};
 }
 
-/// The interfaces through which a WebAssembly host provides connections and a runtime to the engine.
+/// The interfaces through which a WebAssembly host provides connections and a runtime to this library.
 #[cfg(target_family = "wasm")]
 pub mod host {
     pub use crate::node::TlsFailure;

@@ -1,7 +1,8 @@
 //! Exposes the engine's internal modules to the integration tests and the simulation.
 //!
 //! [`Parts`] lets a test build a client with a replacement clock, random source and nodes. This module is not covered
-//! by semantic versioning. Never enable the `testing` feature in production, because it compiles in injected bugs.
+//! by semantic versioning. Never enable the `testing` feature in production, because it compiles in injected bugs
+//! (deliberate faults that the simulation must detect).
 
 /// Options, node URLs and credentials.
 pub mod config {

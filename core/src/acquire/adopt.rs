@@ -1,7 +1,7 @@
 //! Adopts a ticket: takes over a lock that another guard has detached, usually in another process.
 //!
-//! Adoption replaces the publisher's key with the adopter's on a majority of nodes, so at most one adopter succeeds. If
-//! concurrent adopters split the votes, each rolls back and retries after a random pause.
+//! Adoption replaces the key of the ticket's creator (the *publisher*) with the adopter's on a majority of nodes, so at
+//! most one adopter succeeds. If concurrent adopters split the votes, each rolls back and retries after a random pause.
 //!
 //! With the `relock` option, an expired ticket is not an error. The lock is acquired normally, and the ticket is then
 //! checked again, so that a redelivered job does not run twice.

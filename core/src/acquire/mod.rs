@@ -1,8 +1,9 @@
-//! Turns a lock request into a lease: by acquiring the lock, adopting a ticket or upgrading a read lock.
+//! Turns a lock request into a lease: by acquiring the lock, adopting a ticket (taking over a lock from another
+//! process) or upgrading a read lock.
 //!
 //! The `quorum` module runs single attempts. This module decides when to attempt, how to wait in between, and which
-//! error to return. `acquisition.rs` has the main loop. The result is a `Share` of the
-//! lease, which the caller wraps in a public `Guard`.
+//! error to return. `acquisition.rs` has the main loop. The result is a `Share` (one guard's handle to the lease),
+//! which the caller wraps in a public `Guard`.
 
 mod acquisition;
 mod adopt;

@@ -12,6 +12,8 @@
 //! A waiter normally polls only the queue node. If that node missed a release, it reports the lock as held until the
 //! key expires, although a majority is free. So the first waiter also tries the other nodes ([`StaleKeyCheck`]): after
 //! about 50 ms, and then with exponential backoff.
+//!
+//! A writer that waits for a read/write lock also keeps [`WriteIntents`] on the nodes, which block new readers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

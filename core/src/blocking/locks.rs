@@ -1,4 +1,4 @@
-//! The blocking lock types, run-once job and election.
+//! The blocking lock types, run-once job (a job that only one process completes) and leader election.
 //!
 //! Each wraps its async counterpart and adds no state. A method starts the async call and parks the thread
 //! until the call completes. Unlike the async versions, `using` and `run` cannot cancel work when the lock is lost.

@@ -1,8 +1,8 @@
 //! Spells option names in errors as the caller typed them.
 //!
-//! The engine writes one message for all languages, with options under their Rust names. A binding passes the error
-//! through [`Renamed`], which replaces these names and formats durations in the caller's unit. If the caller used a
-//! deprecated alias, [`UsedAliases`] makes the error show that alias.
+//! The engine writes one message for all languages, with options under their Rust names. A language binding passes the
+//! error through [`Renamed`], which replaces these names and formats durations in the caller's unit. If the caller used
+//! a deprecated alias, [`UsedAliases`] makes the error show that alias.
 //!
 //! This is in `config` rather than `error` because it reads the option table.
 

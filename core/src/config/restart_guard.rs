@@ -1,4 +1,5 @@
-//! The values of the `restart_guard` option. The `quorum` module implements the restart guard itself.
+//! The values of the `restart_guard` option. The restart guard keeps a node that lost its data from voting until the
+//! locks that it forgot have expired. The `quorum` module implements it.
 
 use std::str::FromStr;
 

@@ -3,6 +3,8 @@
 //! `options.rs` declares `Settings` and `AcquireOptions`. This file has everything that does not fit in a row of that
 //! table: rules that involve several options or a particular call, and timeouts that depend on the TTL. All of it
 //! runs before any I/O.
+//!
+//! This file also converts the numbers that language bindings pass as seconds or milliseconds to durations.
 
 use std::time::Duration;
 

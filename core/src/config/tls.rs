@@ -1,6 +1,7 @@
 //! TLS configuration: the certificate authorities (CAs) that a client trusts, and its client certificate.
 //!
 //! These are plain data types. The connection layer (`node/redis`) parses the certificates and loads the machine's CAs.
+//! This file caches those CAs, and repairs PEM text that an environment variable or an editor has altered.
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! A node is either a connection to Redis (a single server, a Sentinel group or a cluster) or an *embedded* node. An
 //! embedded node (`memory://name`) stores its locks in this process. All clients of the process that use the same name
 //! share it, but other processes do not.
+//!
+//! [`is_unshared`] detects an embedded node that the user probably expects other processes to share, so that the client
+//! can warn about it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! The categories by which programs handle an error: its kind, and the state of a rejected ticket.
+//! The categories by which programs handle an error: its kind, and the state of a rejected ticket (the value that
+//! transfers a held lock to another process).
 //!
 //! All languages share these names, numbers and codes, and they never change.
 

@@ -1,7 +1,8 @@
 //! Formats an [`Error`] for people.
 //!
-//! Each language has its own names for options and its own unit for durations. A [`Spelling`] holds these choices.
-//! A range error keeps its numbers instead of a finished string, so that it can be formatted in any unit.
+//! Each language has its own names for options and its own unit for durations. A [`Spelling`] holds these choices. A
+//! range error keeps its numbers instead of a finished string, so that it can be formatted in any unit. The range
+//! checks that create these errors are here too.
 
 use std::fmt::{self, Write};
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! The client state that leases need.
 //!
+//! The context also runs the watchdog that checks whether the application's event loop responds.
+//!
 //! Leases refer to a [`LeaseContext`] instead of the engine, which keeps this module below `engine` in the layering.
 //!
 //! [`SlotHints`] guesses which slots of a semaphore are free, so that an uncontended acquire takes one round trip. A

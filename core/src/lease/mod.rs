@@ -1,8 +1,12 @@
 //! A lease: the client-side state of a held lock, which is valid until a deadline unless it is renewed.
 //!
-//! Guards read a [`Lease`], and the renewal task moves its deadline. This file has the state and handles loss. The
-//! other files add renewal, release, detaching, local handover (passing the lock to another caller of the same client)
-//! and migration to a new node list.
+//! Guards read a [`Lease`], and the renewal task moves its deadline. This file has the state, handles loss and tracks
+//! the mode of a read/write lock. The other files add renewal, release, detaching (turning the lease into a ticket that
+//! another process adopts), local handover (passing the lock to another caller of the same client) and migration to a
+//! new node list.
+//!
+//! A re-entered lock has several guards, and each guard owns one [`Share`] of the lease. The *engine thread* is the
+//! background thread that runs the client's I/O and renewals.
 //!
 //! Invariants:
 //!
@@ -55,7 +59,9 @@ pub(crate) struct Lease {
     /// A copy of the deadline for lock-free reads, in nanoseconds since boot. 0 once the lease is not held.
     pub(super) deadline_nanos: AtomicU64,
     state: Mutex<State>,
+    /// Notified when the lease is lost, ends or migrates, and when its release finishes.
     pub(super) changed: Notify,
+    /// Notified when a renewal finishes, successfully or not.
     renewal_over: Notify,
 }
 
@@ -65,7 +71,7 @@ struct State {
     mode: Option<HeldMode>,
     /// The fencing token of the current holder.
     fence: Option<FencingToken>,
-    /// The nodes known to have both the keys and that fencing token.
+    /// The nodes that confirmed the last renewal, and so are known to have the keys and the fencing token.
     confirmed: LastRenewal,
     /// A bit mask of the nodes that confirmed the current deadline. See [`crate::quorum::Backing`].
     backed_by: u32,
@@ -87,11 +93,14 @@ struct State {
     renewing: Option<Ttl>,
     next_renewal: BootTime,
     nodes: LeaseNodes,
-    /// The ticket TTL of a detach that is in progress or has failed. That detach may have set this TTL on the keys,
-    /// even on nodes that did not have them.
+    /// The TTL that a running or failed `detach` requested for its ticket. That detach may have set this TTL on the
+    /// keys, even on nodes that did not have them.
     offered_ttl: Option<Ttl>,
+    /// The holder's entry in this client's queue for the lock. The entry is kept while the lock is held.
     local_waiter: Option<LocalWaiter>,
+    /// How the holder ended the lease: by releasing, abandoning or detaching it.
     end: Option<End>,
+    /// The result of the release on the nodes, once it is known.
     released: Option<Released>,
     /// The retention of a run-once job's completion record, if `complete_for` has overridden it.
     done_ms: Option<u64>,
@@ -155,8 +164,9 @@ impl Lease {
             .min(acquired.deadline)
             .min(now + options.hold_max);
         let id = context.leases.next_id();
-        // A relocked ticket registers its worker lock (the key that shows that its job is running) in a separate
-        // round, possibly on a different majority. So no node is known to have confirmed both.
+        // With the `relock` option, an expired ticket's lock is acquired again. Its worker lock (the key that shows
+        // that its job is running) is then set by a separate request, possibly on a different majority. So no node is
+        // known to have confirmed both.
         let registers_later =
             acquired.held.adopted().is_none() && acquired.held.worker_lock().is_some();
         let backed_by = match registers_later && acquired.nodes.quorum() < acquired.nodes.size() {
@@ -199,7 +209,8 @@ impl Lease {
             held: acquired.held,
         });
         context.register(&lease, due);
-        // A node list change waits for this token. It can proceed now, because it will find the registered lease.
+        // A node list change waits until `voting` is dropped. The change can proceed now, because it will find the
+        // registered lease.
         drop(acquired.voting);
         lease
     }
@@ -223,8 +234,8 @@ impl Lease {
         deadline.since(self.context.nodes.env.now())
     }
 
-    /// Returns true after a fork, or after the engine thread was lost. `state` must not be locked then, because a
-    /// thread that no longer runs may hold it.
+    /// Returns true after a fork, or after the engine thread stopped permanently. `state` must not be locked then,
+    /// because a thread that no longer runs may hold it.
     pub(crate) fn is_stale(&self) -> bool {
         self.context.calls.is_stale()
     }
@@ -294,8 +305,8 @@ impl Lease {
     pub(crate) fn snapshot(&self) -> (Arc<NodeSet>, Cow<'_, HeldLock>) {
         let mut held = Cow::Borrowed(&self.held);
         if held.adopted().is_some() {
-            // The TTL limits how long the release is retried. On an unreachable node, the publisher's key can live for
-            // the ticket's whole TTL. Retrying that long would pile up one clean-up task for each job.
+            // The TTL limits how long the release is retried. On an unreachable node, the key of the ticket's creator
+            // can live for the ticket's whole TTL. Retrying that long would pile up one clean-up task for each job.
             let held = held.to_mut();
             held.ttl = held.ttl.min(Ttl::FIVE_MINUTES).max(self.options.ttl);
         }
@@ -334,7 +345,8 @@ impl Lease {
         mode.as_ref().map(|mode| mode.rw_state().mode)
     }
 
-    /// Returns the first holder's fencing token, or the newer token from an upgrade.
+    /// Returns the first holder's fencing token, or the newer token from an upgrade. After a local handover, the new
+    /// holder's token is in [`Share::fence`].
     pub(crate) fn fence(&self) -> Option<FencingToken> {
         if self.held.rw_state.is_none() || self.is_stale() {
             return self.held.fence;
@@ -426,7 +438,7 @@ impl Lease {
     }
 
     /// Marks the lease as lost because the engine thread is gone, and runs its callbacks on this thread. Wakes no task,
-    /// because that would write to a descriptor that may be closed.
+    /// because that would write to one of the runtime's file descriptors, which the application may have closed.
     pub(crate) fn on_runtime_lost(&self) {
         let mut state = locked(&self.state);
         if state.lease.status() != LeaseStatus::Held {

@@ -9,6 +9,8 @@
 //! A lease is renewed after a third of its TTL, and sooner after a failure. It has at most one renewal in progress,
 //! represented by a [`RenewalTurn`]. Manual renewals and upgrades take the same turn, so that their requests reach each
 //! node in order.
+//!
+//! After a renewal, `refill` restores the lease's keys on nodes that lack them.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

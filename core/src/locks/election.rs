@@ -1,8 +1,8 @@
 //! Leader election on top of a mutex: the leader is the process that holds it.
 //!
 //! [`Election`] is the public handle. A background task ([`campaign`]) acquires the mutex, and acquires it again after
-//! a loss. The task keeps the guard of each leadership term, and users get re-entered guards. So releasing a user's
-//! guard never ends the term, while the end of the term reaches every guard.
+//! a loss. The task keeps the guard of each leadership term, and users get additional guards for the same lease (see
+//! [`Guard::reenter`]). So releasing a user's guard never ends the term, while the end of the term reaches every guard.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! Run-once jobs: a mutex, plus a completion record that the release writes on the nodes.
+//! Run-once jobs, which only one process completes. A job is a mutex, plus a completion record that the release writes
+//! on the nodes.
 //!
 //! The record is checked twice. The first check needs no lock, because most callers find the job done. The second check
 //! runs under the lock, because the previous holder may have completed the job in between.

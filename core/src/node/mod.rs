@@ -2,6 +2,9 @@
 //!
 //! A node accepts commands and responds to them in order. It knows nothing about quorums. `redis` implements the trait
 //! for real servers, Sentinel groups and clusters, and `memory` for the in-process server behind `memory://`.
+//!
+//! Each node also publishes its [`ConnectionState`]: whether it is connected, what the server supports and whether its
+//! replies count as votes.
 
 mod blocking_thread;
 mod memory;

@@ -1,7 +1,10 @@
 //! The types that carry a command to a node and its response back.
 //!
-//! A node passes each response directly to a [`Listener`], because a channel for each round of votes would cost more
-//! than the round. Every [`Submission`] gets exactly one response, even if the node drops it.
+//! A node passes each response directly to a [`Listener`], because a channel for each *round* (one request sent to all
+//! nodes) would cost more than the round. Every [`Submission`] gets exactly one response, even if the node drops it.
+//!
+//! A [`Mailbox`] is a listener that queues responses for one reader. A [`CancelFlag`] cancels the submissions of one
+//! attempt.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! The parts of the platform layer that Windows and WebAssembly share.
 //!
 //! The clock is the standard library's. File descriptors need no protection, because sockets on these platforms cannot
-//! take the number of a standard stream.
+//! take the number of a standard stream (stdin, stdout or stderr).
 
 use std::io;
 use std::sync::OnceLock;

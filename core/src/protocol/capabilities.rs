@@ -1,7 +1,8 @@
 //! The features that a server supports, and the keys and script arguments that depend on them.
 //!
 //! The handshake detects the capabilities of each connection. They depend on the server's version and on the user's ACL
-//! permissions. The encoder uses them to choose between scripts and plain commands, and to omit optional work.
+//! permissions. The encoder uses them to choose between Lua scripts and plain Redis commands, and to omit optional
+//! work. [`max_proposal`] limits the fencing token that a client may propose without a script.
 
 use std::collections::BTreeSet;
 

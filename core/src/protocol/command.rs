@@ -1,12 +1,14 @@
-//! The operations that the engine requests from one node, independent of their encoding.
+//! The operations that the client requests from one node, independent of their encoding.
 //!
 //! Terms used in this file:
 //!
 //! * The *queue node* of a lock is the one node that stores its waiter queue. The *waiting flag* is a short-lived key
 //!   that shows on other nodes that the lock has waiters.
-//! * A *ticket* transfers a held lock to another process, which *adopts* it.
+//! * A *ticket* transfers a held lock to another process, which *adopts* it. The adopter becomes the ticket's *worker*,
+//!   the one process that may run the ticket's job.
 //! * A *tombstone* records that an attempt was rolled back, so that its command is rejected if it arrives late.
-//! * A *fencing counter* is the number on a node from which fencing tokens are issued.
+//! * A *fencing counter* is the number on a node from which fencing tokens are issued. The client *proposes* a token
+//!   based on its clock, and the node issues a larger one if its counter requires that.
 
 use crate::protocol::marker::MarkerUpdate;
 use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
@@ -43,8 +45,8 @@ pub enum Command {
         /// The lock.
         keys: Keys,
         /// Notifies the waiter even if the lock key exists. Set if the release did not find its own key, because the
-        /// existing key may then be stale. Otherwise the key belongs to the next holder, which a notified waiter could
-        /// overtake.
+        /// existing key may then be stale. Otherwise the key belongs to the next holder, and a notified waiter could
+        /// win the remaining nodes before that holder does.
         even_if_locked: bool,
     },
     /// Deletes the lock key if the caller still owns it.
@@ -53,8 +55,8 @@ pub enum Command {
     Extend {
         /// The leases: at least one, all with the same key prefix.
         leases: Vec<Renewal>,
-        /// If set, also restores missing keys, in preparation for a hand-over with this ticket. Allowed only for leases
-        /// that are still valid.
+        /// If set, also restores missing keys, in preparation for detaching the lease into this ticket. Allowed only
+        /// for leases that are still valid.
         restore_for: Option<TicketId>,
     },
     /// Raises the lock's fencing counter if the caller still owns the lock.
@@ -65,7 +67,8 @@ pub enum Command {
         token: OwnerToken,
         /// The minimum value of the counter afterwards.
         to: u64,
-        /// True if the counter was not raised when the key was set. It must then also exceed its current value.
+        /// True if the counter was not raised when the key was set. The node then increases the counter even if it is
+        /// already at least `to`.
         must_increase: bool,
     },
     /// Replaces the old owner with the new one, and registers the new one as the ticket's worker.
@@ -76,9 +79,10 @@ pub enum Command {
         from: OwnerToken,
         /// The ticket.
         ticket: TicketId,
-        /// How long the node records the attempt, in milliseconds.
+        /// How long the node remembers that the ticket was used, in milliseconds.
         retention_ms: u64,
-        /// Also acquires the lock if it is free. Allowed only while the ticket's keys block every majority.
+        /// Also acquires the lock if it is free. Allowed only if the ticket's keys are on so many nodes that no other
+        /// client can have won a majority.
         takes_free: bool,
     },
     /// Rolls back an adoption that did not reach a majority.
@@ -183,7 +187,7 @@ pub struct Claim {
     pub proposal: Option<u64>,
     /// True if queued waiters have priority over this claim.
     pub respects_queue: bool,
-    /// Limits `respects_queue` to waiters whose queue score is smaller than this one.
+    /// Limits `respects_queue` to waiters that joined earlier than this score. See [`QueuePosition::score`].
     pub queued_since: Option<u64>,
     /// True if a grant should report the waiting flag.
     pub checks_flag: bool,
@@ -196,10 +200,11 @@ pub struct QueuePosition {
     pub waiter: WaiterId,
     /// How long the entry stays alive without another poll, in milliseconds.
     pub heartbeat_ms: u64,
-    /// The waiter's previous score, which restores its position. `None` joins at the end of the queue.
+    /// The waiter's previous score in the queue's sorted set, which restores its position. A score is based on the time
+    /// of joining. `None` joins at the end of the queue.
     pub score: Option<u64>,
-    /// For a multi-resource lock, the index of the name whose queue is used. For a semaphore, the slot to try first.
-    /// Otherwise 0.
+    /// For a multi-resource lock, the index of the name whose queue is used. For a semaphore, the slot (one permit's
+    /// key) to try first. Otherwise 0.
     pub index: usize,
 }
 
@@ -313,7 +318,8 @@ pub struct Renewal {
     pub token: OwnerToken,
     /// The new TTL of the lock key.
     pub ttl: Ttl,
-    /// True if the key may belong to another owner. A script must then compare the owner before it sets the expiry.
+    /// True if the key is not known to be this owner's on this node, for example after a reconnect. A script must then
+    /// compare the owner before it sets the expiry.
     pub needs_script: bool,
     /// The position of this renewal among the renewals of its lease, starting at 1.
     pub sequence: u64,
@@ -402,7 +408,7 @@ impl Command {
     }
 
     /// Returns true if the command would leave keys behind if it ran after its rollback. Such a command is not sent to
-    /// a stalled node, and is not resent after it was cancelled.
+    /// a node that has stopped replying, and is not resent after it was cancelled.
     pub fn leaves_state(&self) -> bool {
         self.properties().leaves_state
     }
@@ -445,7 +451,8 @@ impl Command {
         }
     }
 
-    /// Returns true if the command marks a ticket or a run-once job as done.
+    /// Returns true if the command is a release that also marks a ticket or a run-once job as done. Returns false for
+    /// [`Command::MarkDone`].
     pub fn marks_done(&self) -> bool {
         let spent = match self.inner() {
             Command::Release(release) => release.spent.as_ref(),

@@ -5,6 +5,8 @@
 //!
 //! The order of keys and arguments must match the header comment of each script in `scripts/`. `parse.rs` must make the
 //! same choice between scripts and plain commands, because their responses differ.
+//!
+//! A [`Request`] wraps a command that is sent to several nodes, and caches its encoding.
 
 use std::borrow::Cow;
 use std::fmt;

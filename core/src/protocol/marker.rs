@@ -1,8 +1,11 @@
 //! The restart marker: a key on each node that reveals whether the server has lost its data.
 //!
 //! A server that restarts without its data could grant a lock that it has already granted. The marker stores the *run*
-//! of the server (an ID of the server process), the maximum TTL in use, and whether the node may vote. If the marker is
-//! missing or belongs to another run, the node does not vote until that TTL has passed.
+//! of the server (an ID of the server process), the maximum TTL in use, and whether the node may *vote* (count toward a
+//! majority). If the marker is missing or belongs to another run, the node does not vote until that TTL has passed.
+//!
+//! Two cases need no wait. A server that persists every write keeps voting after a restart. If all nodes are *blank*
+//! (show no earlier use), the deployment is new, and the nodes can be *opened* (allowed to vote) immediately.
 //!
 //! This file defines the input and the result of `scripts/marker.lua`. The `quorum` module compares the markers of all
 //! nodes and decides when a node votes again. See "Restarted servers" in `docs/proofs.md`.
@@ -14,8 +17,8 @@ use crate::types::Ttl;
 /// The newest version of the stored format that this client can read. A marker can require a newer one.
 pub const FORMAT: u64 = 1;
 
-/// An update of a node's marker. Every update creates a missing marker, resets a marker from another run, and records
-/// the client's TTL.
+/// An update of a node's marker. Every update creates a missing marker, resets a marker from another run unless the
+/// server is durable, and records the client's TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkerUpdate {
     /// The marker's key.
@@ -32,7 +35,8 @@ pub struct MarkerUpdate {
     pub run: Option<Arc<str>>,
     /// False if a proxy may have switched the connection to another server. `run` is then not compared with the marker.
     pub compares_run: bool,
-    /// Whether the server persists every write that it acknowledges, or `None` if that is unknown.
+    /// Whether the server persists every write that it acknowledges, or `None` if that is unknown. A server that is
+    /// durable before and after a restart keeps its vote.
     pub is_durable: Option<bool>,
 }
 
@@ -48,7 +52,7 @@ pub enum MarkerOp {
         /// The IDs of all nodes at that time.
         with: Vec<String>,
     },
-    /// Lets the node vote once the maximum TTL has passed since its data loss was detected.
+    /// Keeps the node from voting until the maximum TTL has passed since its data loss was detected.
     NotVoting {
         /// The node's ID when it was checked. The operation is ignored if the ID has changed.
         id: String,
@@ -87,12 +91,16 @@ pub struct Marker {
     pub ttl_max_ms: u64,
     /// The maximum TTL recorded in the current period, in milliseconds. Votes for a longer TTL do not count, because
     /// the node would forget that TTL while the lease is still live.
+    ///
+    /// A node remembers the TTLs of the current and the previous period. A period lasts until all leases of the
+    /// previous period have expired.
     pub recorded_ttl_ms: u64,
     /// The IDs of the blank nodes that were opened together with this one.
     pub opened_with: Vec<String>,
     /// The run that the marker belongs to, or `None` if it is unknown.
     pub run: Option<String>,
-    /// True if the node does not vote and a run that was replaced has returned. Two servers share the address.
+    /// True if the node does not vote and an earlier run has reappeared, which means that two servers share the
+    /// address.
     pub runs_alternate: bool,
 }
 
@@ -116,7 +124,7 @@ pub fn is_same_run(one: &str, other: &str) -> bool {
 }
 
 impl MarkerState {
-    /// Returns the letter that represents this state in the marker.
+    /// Returns the letter that represents this state in the marker. `g` stands for "guarded".
     pub const fn letter(self) -> &'static str {
         match self {
             MarkerState::New => "n",

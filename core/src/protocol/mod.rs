@@ -1,6 +1,6 @@
-//! The protocol between the engine and one Redis or Valkey server, without any I/O.
+//! The protocol between the client and one Redis or Valkey server, without any I/O.
 //!
-//! The engine describes an operation as a [`Command`]. [`Request::encode`] turns it into Redis commands or Lua script
+//! The client describes an operation as a [`Command`]. [`Request::encode`] turns it into Redis commands or Lua script
 //! calls, depending on the server's [`Capabilities`]. The `node` module sends them, and [`parse()`] turns the responses
 //! into a [`Reply`]. `docs/wire-format.md` specifies the keys and commands.
 

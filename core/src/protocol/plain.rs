@@ -1,11 +1,13 @@
-//! Acquires, renews and releases locks with plain Redis commands instead of Lua scripts.
+//! Acquires, renews, releases and inspects locks with plain Redis commands instead of Lua scripts, and parses the
+//! responses.
 //!
 //! Plain commands cost a server about a third of the CPU of a script, so they handle the uncontended case. They are
-//! also the fallback if the ACL denies scripts. That fallback has no fencing tokens, waiter queue or tickets.
+//! also the fallback if the ACL denies scripts. That fallback has no fencing tokens, waiter queue or tickets (transfers
+//! of a lock to another process).
 //!
 //! Unlike a script, a sequence of plain commands is not atomic. Safety depends on their order on one connection. For
-//! example, a claim sets the lock keys first and raises the fencing counters afterwards, so the counters are raised
-//! while the caller owns the lock.
+//! example, an acquisition sets the lock keys first and raises the fencing counters (the source of fencing tokens)
+//! afterwards, so the counters are raised while the caller owns the lock.
 
 use crate::error::Fault;
 use crate::protocol::capabilities::{Capabilities, CompareDelete};

@@ -1,8 +1,8 @@
 //! Merges consecutive releases into one script call, on servers without a compare-and-delete command.
 //!
 //! On these servers every release needs a script, and the call itself costs more than deleting one key. The merged call
-//! replaces the first frame of each release. Its response is split into the responses that those frames would have
-//! received, so the layers above the connection do not notice the merge.
+//! replaces the first *frame* (Redis command) of each release. Its response is split into the responses that those
+//! frames would have received, so the layers above the connection do not notice the merge.
 
 use crate::protocol::capabilities::Capabilities;
 use crate::protocol::command::{Command, Release};

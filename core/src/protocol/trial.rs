@@ -11,14 +11,14 @@ use crate::protocol::reply::Reply;
 use crate::protocol::resp::RespValue;
 use crate::types::{FencingToken, Keys, OwnerToken, Ttl};
 
-/// All clients use one owner token, so concurrent trials do not block each other.
+/// All clients use one owner token, so a trial can renew and release a key that a concurrent trial has set.
 const OWNER: &str = "q1.0000000000000000000000000000000000000000.health/0/rust/";
 
 /// The key expires after this time if the release fails.
 const TTL_MS: u64 = 1000;
 
-/// Returns the commands of one trial on `key`, each with the capabilities to encode it for. Real locks use plain
-/// commands or scripts depending on contention, so the trial runs both forms if the server supports both.
+/// Returns the commands of one trial on `key`, each with the capabilities to encode it for. Real locks use plain Redis
+/// commands or Lua scripts depending on contention, so the trial runs both forms if the server supports both.
 pub(super) fn commands(
     key: &str,
     fencing: bool,
@@ -27,7 +27,8 @@ pub(super) fn commands(
     let valid = OwnerToken::parse(OWNER).zip(Ttl::from_millis(TTL_MS).ok());
     let (token, ttl) = valid.ok_or_else(unexpected_reply)?;
     let keys = Keys::trial(key);
-    // The smallest token runs the fencing commands and advances a shared counter by one at most.
+    // Propose 1, the smallest fencing token. This tests the fencing commands, and advances the counter, which real
+    // locks share, by one at most.
     let fence = FencingToken::new(1).filter(|_| fencing);
     let acquire = Command::Acquire(Claim {
         keys: keys.clone(),

@@ -1,9 +1,10 @@
 //! Stores the marks that a node missed while it was unreachable.
 //!
-//! A *mark* is a key that a release writes to record that a run-once job is done or a ticket is spent. Marks live much
-//! longer than locks, and survive more data loss if more nodes have them. Each node therefore has a bounded in-memory
-//! queue of missed marks, which `cleanup.rs` sends after the node reconnects. This is best effort: the queue drops its
-//! oldest marks when it is full, and is lost when the process exits.
+//! A *mark* is a key that a release writes to record that a run-once job is done or a ticket is *spent* (its job is
+//! done, so it cannot be adopted again). Marks live much longer than locks, and survive more data loss if more nodes
+//! have them. Each node therefore has a bounded in-memory queue of missed marks, which `cleanup.rs` sends after the
+//! node reconnects. This is best effort: the queue drops its oldest marks when it is full, and is lost when the process
+//! exits.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

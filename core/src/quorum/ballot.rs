@@ -3,12 +3,16 @@
 //! A [`Tally`] holds one vote per configured node. A [`Ballot`] adds the steps that acquiring and adopting a lock
 //! share:
 //!
-//! 1. Start the validity before the first request is sent, so that the lease expires before any of its keys.
+//! 1. Start the *validity* (the time for which the holder may rely on the lock) before the first request is sent, so
+//!    that the lease expires before any of its keys.
 //! 2. After a majority has granted, agree on a *fencing token*: a number that increases with each holder
 //!    (`fencing.rs`).
 //! 3. Check that the validity has not expired in the meantime.
 //!
 //! The caller sends the requests, interprets refusals, and undoes a failed attempt.
+//!
+//! [`reserve_tokens`] reserves a block of fencing tokens, so that a client can pass a lock between its own callers
+//! without contacting the nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

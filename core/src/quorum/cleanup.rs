@@ -7,8 +7,8 @@
 //! the server later than the cleanup. In that case the cleanup writes a *tombstone*: a temporary key that makes the
 //! server reject the late request. See "Nothing is left behind" in `docs/proofs.md`.
 //!
-//! A release can also write a *mark*, which records that a job is done or a ticket is spent. Marks outlive the lock, so
-//! undelivered marks go to the node's backlog and are sent when it reconnects.
+//! A release can also write a *mark*, which records that a job is done or that a ticket cannot be adopted again. Marks
+//! outlive the lock, so undelivered marks go to the node's queue in `backlog.rs` and are sent when it reconnects.
 
 use std::sync::Arc;
 use std::time::Duration;

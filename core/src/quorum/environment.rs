@@ -1,8 +1,8 @@
 //! The services that all operations of one client share: clock, randomness, task spawner and settings.
 //!
 //! Operations get the time for lease validity, random numbers and new tasks only from the [`Environment`]. The
-//! simulation can therefore replace all three and run the real engine deterministically. The environment also tracks
-//! running operations, so that closing the client can wait for them.
+//! simulation tests can therefore replace all three and run the real engine deterministically. The environment also
+//! tracks running operations, so that closing the client can wait for them.
 //!
 //! The [`ContentionCache`] remembers for a short time which locks are contended. An acquire of such a lock joins the
 //! wait queue directly, instead of asking all nodes and undoing the failed attempt, and its release notifies the next

@@ -1,4 +1,5 @@
-//! Handles a round in which too few nodes could vote: decides whether to retry, and explains the failure to the user.
+//! Handles a *round* (one request sent to all nodes) in which too few nodes could vote: decides whether to retry, and
+//! explains the failure to the user.
 //!
 //! Both decisions are based on the *outcomes* of the round, which record each node's reply or fault. A node can respond
 //! and still have no vote, because the *restart guard* holds back nodes that may have lost data.

@@ -7,6 +7,9 @@
 //! This module makes single attempts. Waiting, and scheduling renewals, are left to the modules above it. It uses typed
 //! commands and replies, so it knows neither Redis syntax nor key formats. It starts tasks only through [`Spawn`].
 //!
+//! A *lease* is the right to use a lock until a deadline. A *ticket* transfers a held lock to another process, which
+//! *adopts* it.
+//!
 //! | Files | Purpose |
 //! |---|---|
 //! | `environment`, `node_set`, `aliases` | Client state, the node list, and addresses that reach the same server |

@@ -6,7 +6,7 @@
 //!
 //! The list also reports which nodes can vote, and ranks the nodes to choose each lock's *queue node*: the one node
 //! that stores the lock's wait queue. A connected node cannot vote while the *restart guard* suspects that it has lost
-//! data.
+//! data. The list also counts the unfinished cleanups (releases and rollbacks) on each node.
 //!
 //! [`Membership`] tracks which list a client uses. A change has three stages:
 //!

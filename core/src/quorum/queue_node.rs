@@ -2,8 +2,12 @@
 //!
 //! Each lock has one *queue node*, which stores its first-in, first-out wait queue. But a majority can grant the lock
 //! without that node. Waiters therefore keep a *waiting flag* on the *witnesses*: the nodes that rank highest for the
-//! lock, so many that every majority contains one. A newcomer that sees no flag needs no response from the queue node,
-//! so a slow queue node does not delay an uncontended lock. A newcomer that sees the flag waits for that response.
+//! lock, so many that every majority contains one. A *newcomer* (a caller that is not in the queue) that sees no flag
+//! needs no response from the queue node, so a slow queue node does not delay an uncontended lock. A newcomer that sees
+//! the flag waits for that response.
+//!
+//! A waiter keeps its position until it has acquired the lock. [`QueueDepartures`] then removes the position, if
+//! possible together with the release.
 //!
 //! The queue and the flag only provide fairness. Mutual exclusion does not depend on them. See "The order of waiters"
 //! in `docs/proofs.md`.

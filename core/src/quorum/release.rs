@@ -1,4 +1,4 @@
-//! Releases a held lock, downgrades it, or undoes a failed acquire.
+//! Releases a held lock, downgrades a read/write lock, or undoes a failed acquire.
 //!
 //! Each function here builds a command and passes it to a [`Cleanup`], which delivers it in the background. A node
 //! deletes a key only if it still has the caller's owner token, so a late release cannot affect the next holder. The

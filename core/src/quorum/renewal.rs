@@ -11,6 +11,8 @@
 //! * A semaphore or read/write lock that was handed over with a ticket has a *worker lock*: a mutex that excludes other
 //!   workers of that ticket. Such a lease is renewed only if its worker lock is renewed too.
 //!
+//! [`LastRenewal`] remembers which nodes confirmed a lease, because its next renewal there needs no script.
+//!
 //! See "Renewal" in `docs/proofs.md`.
 
 use std::sync::{Arc, Weak};

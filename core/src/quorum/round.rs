@@ -1,7 +1,7 @@
 //! Sends requests to several nodes concurrently, and yields their replies until a timeout.
 //!
-//! A [`Round`] does not interpret replies; its caller counts the votes. A round can have a second *step*, such as the
-//! write-back of a fencing token, and can send several requests to one node.
+//! A [`Round`] does not interpret replies; its caller counts the votes. A round can have a second *step*, such as
+//! storing the agreed fencing token on the nodes, and can send several requests to one node.
 //!
 //! A timeout does not mean that a request failed: the server may have run it, or may still run it. The round therefore
 //! keeps a [`Sent`] record for each node, from which `cleanup.rs` decides how to undo the request. An *epoch*

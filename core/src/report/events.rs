@@ -1,8 +1,9 @@
 //! Events about a client's locks and nodes, and the emitter that publishes them.
 //!
 //! [`EventEmitter`] has one method for each thing that can happen. A method updates the client's statistics, records
-//! `metrics`, writes a `tracing` record, and calls the user's observer. It runs inside the operation that caused the
-//! event, so it does no I/O, and it builds the [`Event`] only if there is an observer.
+//! `metrics`, writes a `tracing` record, and calls the user's *observer* (the `on_event` callback). It runs inside the
+//! operation that caused the event, so it does no I/O, and it builds the [`Event`] only if there is an observer. An
+//! [`Alert`] is an event that operators must see even without a logger or an observer.
 //!
 //! Events never contain a secret: no password, lock token or complete ticket.
 

@@ -4,6 +4,8 @@
 //! majority of the voting nodes store its value. A node that fails to respond becomes part of the report.
 //!
 //! Reports show an owner's label and never the stored value, because the value is the secret that releases the lock.
+//!
+//! For a run-once job, inspection also reports how long the nodes keep its completion record.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! This module only observes. It never acquires, renews or releases a user's lock.
 //!
-//! Each report is declared once, with the `report!` macro in `schema.rs`. The bindings build their objects from that
-//! declaration, and `make api` generates their type declarations from it.
+//! Each report is declared once, with the `report!` macro in `schema.rs`. The Python, Node.js and C bindings build
+//! their objects from that declaration, and `make api` generates their type declarations from it.
 
 mod events;
 mod health;

@@ -1,4 +1,4 @@
-//! Polls a call on its caller's thread instead of the engine thread, in one of two ways.
+//! Polls a call on its caller's thread instead of the engine thread (the shared background thread), in one of two ways.
 //!
 //! *Eager start*: an idle engine thread sleeps, and waking it takes longer than encoding and sending a command. So the
 //! caller runs the first poll, which sends the command. The task moves to the engine thread when it is first woken,

@@ -1,7 +1,7 @@
 //! Starts a client's calls (acquire, release and so on) as tasks, and tracks whether the client is closed.
 //!
 //! Every call returns a [`Pending`] to its caller. This file decides which thread polls the call's task first. The
-//! engine thread is the default; `caller_poll.rs` has the two faster alternatives.
+//! engine thread (the shared background thread) is the default; `caller_poll.rs` has the two faster alternatives.
 
 use std::future::Future;
 use std::sync::Arc;

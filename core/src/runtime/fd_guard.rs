@@ -9,6 +9,8 @@
 //! are off until [`enable_fd_guard`] is called. Fork detection (`process.rs`) is separate and always on.
 //!
 //! If the check fails, the runtime is marked as *lost*, and the next call starts a new one (see `thread.rs`).
+//! [`lose_engine`] does the same after a panic. [`StallDetector`] lets a blocked caller notice that the engine thread
+//! can no longer be woken.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,11 @@
-//! Runs the engine's work: its thread, the calls in progress, fork handling and the system's services.
+//! Runs the work of the *engine* (the running state behind a client): its thread, the calls in progress, fork handling
+//! and the system's services.
 //!
 //! All clients of a process share one engine thread (`thread.rs`). Each public call becomes a task (`calls.rs`) whose
 //! result the caller receives through a [`Pending`]. After a fork, inherited state is leaked and recreated
-//! (`process.rs`). This module has no locking logic.
+//! (`process.rs`). This module has no distributed locking logic.
+//!
+//! This file has two helpers: [`locked`] ignores mutex poisoning, and [`run_user_callback`] catches a callback's panic.
 
 mod caller_poll;
 mod calls;

@@ -1,7 +1,8 @@
-//! Runs the engine's real task placement without a second thread, for the deterministic simulation.
+//! Runs the engine's real choice of which thread polls a call, without a second thread, for the deterministic
+//! simulation.
 //!
-//! Eager start and caller polling depend on which thread is running. Here all tasks run on one thread, and each task is
-//! marked as the engine's or a caller's while it is polled. Compiled only with the `testing` feature.
+//! The fast paths in `caller_poll.rs` depend on which thread is running. Here all tasks run on one thread, and each
+//! task is marked as the engine's or a caller's while it is polled. Compiled only with the `testing` feature.
 
 use std::future::poll_fn;
 use std::sync::Arc;

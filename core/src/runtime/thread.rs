@@ -6,6 +6,8 @@
 //! If the thread panics or the program closes its file descriptors (see `fd_guard.rs`), [`RuntimeMonitor`] marks the
 //! runtime as *lost*. The runtime is then treated like state inherited through a fork: it is leaked, its leases are
 //! reported lost, and the next call starts a new runtime.
+//!
+//! [`check_may_block`] rejects a blocking call that would deadlock or stall an async runtime.
 
 use std::cell::Cell;
 use std::future::Future;

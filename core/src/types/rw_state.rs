@@ -1,4 +1,6 @@
 //! The modes of a read/write lock, and the state that orders one owner's mode changes.
+//!
+//! Each mode change has an *operation number*, so that a node can ignore a delayed request for an earlier mode.
 
 use crate::error::words;
 

@@ -1,4 +1,4 @@
-//! Time: clock readings, lease TTLs, and the Redlock validity calculation.
+//! Time: clock readings, lease TTLs, and the Redlock calculations of validity and majority size.
 //!
 //! Nothing here reads a clock. The engine gets time from a [`Clock`] and randomness from an [`Entropy`], so that the
 //! simulation can replace both.

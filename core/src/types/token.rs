@@ -2,10 +2,10 @@
 //!
 //! An *owner token* is the random value stored in a lock key. Servers compare it before they renew or delete a key, so
 //! only the owner can do either. It also carries a readable label, which lets `inspect` identify the holder without a
-//! second key.
+//! second key. Its prefix distinguishes it from the values of other libraries and of newer Quorlock versions.
 //!
 //! A *fencing token* orders successive holders. A holder that pauses can lose its lock without noticing, and the token
-//! lets a database reject its late writes.
+//! lets a database reject its late writes. The [`Fencing`] option selects whether a client issues these tokens.
 
 use std::fmt;
 use std::str::FromStr;
@@ -150,7 +150,7 @@ fn push_random_hex(entropy: &dyn Entropy, text: &mut String) {
     }
 }
 
-/// The ID that marks a run-once job as done. It cannot collide with a random ID, which has 24 hex digits.
+/// The ID that marks a run-once job (see `Once`) as done. It cannot collide with a random ID, which has 24 hex digits.
 const ONCE: &str = "once";
 
 /// The unique ID of a ticket, which transfers a lock to another process. Servers record under this ID whether the

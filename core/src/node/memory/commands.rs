@@ -1,4 +1,4 @@
-//! The Redis commands that the embedded server implements.
+//! The Redis commands that the embedded (`memory://`) server implements.
 //!
 //! Only the commands and options that the engine and its Lua scripts use are supported. Their results and errors match
 //! a real server's. Results are Lua values, because most calls come from scripts.

@@ -1,4 +1,4 @@
-//! The embedded server's key-value storage, with expiry.
+//! The embedded (`memory://`) server's key-value storage, with expiry.
 //!
 //! Every method takes the current time and treats expired keys as missing. There is no background task: writes remove
 //! expired keys incrementally.

@@ -1,7 +1,7 @@
 //! The embedded server behind `memory://name` URLs, for tests and for locks within a single process.
 //!
 //! It receives the same commands and runs the same Lua scripts as a real server, so the locking logic has only one
-//! implementation. The simulation also uses it.
+//! implementation. The deterministic simulation test (`tests/simulation`) also uses it.
 //!
 //! From top to bottom: `server` handles clients and the clock, `store` runs encoded requests, `commands` implements the
 //! Redis commands, `lua` interprets scripts, and `keyspace` stores the data.

@@ -1,4 +1,4 @@
-//! The embedded server and the [`Node`] through which a client uses it.
+//! The embedded (`memory://`) server and the [`Node`] through which a client uses it.
 //!
 //! The server adds a clock and Pub/Sub subscriptions to a [`MemoryStore`]. Commands run synchronously on the caller's
 //! thread, and one mutex serializes them like the single thread of a real server.

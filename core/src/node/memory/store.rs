@@ -1,4 +1,4 @@
-//! Runs encoded requests against the data of an embedded server.
+//! Runs encoded requests against the data of an embedded (`memory://`) server.
 //!
 //! The store is deterministic: it has no randomness, and takes the time as an argument. The simulation uses it directly
 //! to run servers in virtual time.

@@ -1,4 +1,5 @@
-//! Holds back votes until follow-up commands confirm them. Completed-job records are confirmed in the same way.
+//! Holds back votes (replies that count toward a majority) until follow-up commands confirm them. Completed-job records
+//! are confirmed in the same way.
 //!
 //! There are two checks. Each is optional, and is sent once after each batch of commands.
 //!
@@ -8,7 +9,7 @@
 //!
 //! **Server identity.** A proxy can switch to another server without closing the client's connection. Unless the
 //! connection is known to be direct, the server's id is read again. The votes count only if the id is still the one
-//! whose restart marker the handshake checked.
+//! whose restart marker (the key that reveals data loss) the handshake checked.
 
 use std::time::Duration;
 

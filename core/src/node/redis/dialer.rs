@@ -1,8 +1,8 @@
 //! Opens byte streams to a node's servers: Sentinel lookup, DNS, TCP and TLS.
 //!
 //! Each phase has its own `connect_timeout`. When a phase fails, the dialer works out the likely cause, such as a wrong
-//! URL scheme, a slow DNS lookup or an announced address that is unreachable. `session` logs in and runs the handshake
-//! on the stream.
+//! URL scheme, a slow DNS lookup or an unreachable address that a sentinel or a cluster announced. `session` logs in
+//! and runs the handshake on the stream. The dialer can also send a single command over a temporary connection.
 
 use std::future::Future;
 use std::io;

@@ -1,7 +1,8 @@
 //! The faults that the connection layer itself produces, and the rule for which server errors force a reconnect.
 //!
-//! A fault records whether the command may have run. `Fault::refused` means that it certainly did not.
-//! `Fault::unresolved` means that it may have, so the caller has to clean up.
+//! A *fault* is the failure of one command or connection on one node. It records whether the command may have run.
+//! `Fault::refused` means that it certainly did not. `Fault::unresolved` means that it may have, so the caller has to
+//! clean up.
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ pub(super) fn ends_connection(fault: &Fault) -> bool {
         FaultClass::Topology => fault.detail.starts_with("MOVED"),
         // A proxy has switched to a server on which this connection is not authenticated.
         FaultClass::Permission => fault.detail.starts_with("NOAUTH"),
+        // The server has become a replica. A new connection may reach the new primary.
         FaultClass::Operator => fault.detail.starts_with("READONLY"),
         _ => false,
     }
@@ -70,13 +72,14 @@ pub(super) fn closed() -> Fault {
     Fault::refused(FaultClass::Closed, "the client was closed")
 }
 
-/// Returns the fault for a DNS lookup that took most of `connect_timeout`.
+/// Returns the fault for a DNS lookup that did not finish in time, or left less than half of `connect_timeout` for
+/// connecting.
 pub(super) fn slow_lookup() -> Fault {
     let why = "the DNS lookup of the host name took too long. Check the name servers, or increase connect_timeout";
     Fault::refused(FaultClass::Timeout, why)
 }
 
-/// Returns the error for a connection attempt to `at` that timed out.
+/// Returns the fault for a connection attempt to `at` that timed out.
 pub(super) fn connect_timed_out(at: &Endpoint, limit: Duration) -> Fault {
     // In WebAssembly the host runtime looks up the name as part of connecting.
     let includes_lookup =
@@ -113,13 +116,14 @@ pub(super) fn wrong_server_name(name: &str) -> Fault {
     Fault::refused(FaultClass::Tls, why)
 }
 
-/// Names the primary in an error about connecting to it. Its address is not in the URL.
+/// Adds the primary's address to a fault about connecting to it. A Sentinel URL lists only the sentinels.
 pub(super) fn of_primary(at: &Endpoint, fault: Fault) -> Fault {
     let advice = "check the addresses in sentinel monitor and replica-announce-ip";
     announced("the sentinels announce the primary", at, advice, fault)
 }
 
-/// Adds the address and `advice` to a fault about reaching a server that is not in the URL.
+/// Adds the address and `advice` to a fault about reaching a server that is not in the URL. `who` names the source of
+/// the address, as in "the sentinels announce the primary".
 pub(super) fn announced(who: &str, at: &Endpoint, advice: &str, fault: Fault) -> Fault {
     if !matches!(fault.class, FaultClass::Unreachable | FaultClass::Timeout) {
         return fault;

@@ -3,7 +3,8 @@
 //! Version numbers are not reliable, because ACLs, proxies and managed services disable commands. The handshake
 //! therefore tries each optional command on a key that never exists. It takes two pipelined round trips after `HELLO`:
 //!
-//! 1. Select the database, probe the commands, read the server's id and clock, and subscribe to wake-ups.
+//! 1. Select the database, probe the commands, read the server's id and clock, and subscribe to the notifications for
+//!    waiters.
 //! 2. Kill the node's previous connection, check the proxy's routing, and read the restart marker (the key that reveals
 //!    whether the server has lost data).
 //!

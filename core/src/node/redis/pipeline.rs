@@ -4,7 +4,11 @@
 //! When it writes commands, it also inserts the connection's own: a check of the restart marker (the key that reveals
 //! data loss) before a vote, and confirmations such as `WAIT` after a batch.
 //!
-//! The driver reads the replies. Either the driver or a submitting caller may write, under the send queue's lock.
+//! The driver (the node's background task) reads the replies. Either the driver or a submitting caller may write, under
+//! the send queue's lock.
+//!
+//! [`LateRenewals`] remembers renewals that were unanswered when a connection closed, because they may still arrive and
+//! shorten a key's TTL.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

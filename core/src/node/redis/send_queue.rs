@@ -1,4 +1,4 @@
-//! The queue of unsent commands for one node, shared by the callers and the node's driver task.
+//! The queue of unsent commands for one node, shared by the callers and the node's *driver* (its background task).
 //!
 //! One mutex protects both the queue and the open connection, so commands are written in the order of submission,
 //! whichever thread writes them. A command reaches the socket in one of three ways:

@@ -1,8 +1,10 @@
 //! Keeps a connection to each sentinel of a node, subscribes to its failover events and polls it.
 //!
-//! The results go to the node's `Sentinels`, which decides whether the primary may vote. Polling covers lost events and
-//! ACL users who may not subscribe. It also reveals a pause of this process: after an overdue poll, replies from the
-//! primary are held back until the sentinel has replied or timed out.
+//! The results go to the node's `Sentinels`, which decides whether the primary may vote (count toward a lock's
+//! majority). Polling covers lost events and ACL users who may not subscribe.
+//!
+//! If a poll is overdue, this process may have been paused and may have missed a failover. Replies from the primary are
+//! then held back until the sentinel has replied or timed out.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -76,6 +78,7 @@ impl<'a> Watcher<'a> {
         let dialer = self.dialer;
         let mut shared_tls = dialer.sentinels.tls.subscribe();
         if dialer.config.address.target.is_tls() {
+            // The node publishes its TLS configuration when it first asks for the primary's address.
             let _ = shared_tls.wait_for(Option::is_some).await;
         }
         loop {
@@ -115,17 +118,21 @@ impl<'a> Watcher<'a> {
             let at = endpoint(&replies.pop().unwrap_or(RespValue::Other))?;
             let progress = replies.pop().as_ref().and_then(Progress::read);
             if progress.is_none() && commands.len() > 1 {
+                // `SENTINEL MASTER` is denied or its reply is invalid. Poll only the address from now on.
                 commands.remove(0);
             }
             let (now, mut next) = (Instant::now(), sent_at + POLL_FAST);
+            // An event that arrived during the poll may be newer than the poll's replies.
             let is_overtaken = self.was_notified.load(Ordering::Relaxed);
             self.update(|sentinel| {
                 sentinel.report(at, progress, is_overtaken, now);
                 if is_subscribed && sentinel.replacing(now).is_none() {
                     next = sent_at + POLL_SUBSCRIBED;
                 }
+                // The next poll is overdue after this time. A slow sentinel must not delay the primary's replies.
                 sentinel.fresh_until = is_prompt.then_some(next + REPLY_WAIT);
             });
+            // Keep backing off if connections fail right after their first poll.
             if sent_at >= since + POLL_SUBSCRIBED {
                 self.backoff.reset();
             }

@@ -1,8 +1,8 @@
 //! Identifies the server process behind a connection, so that a restart or a failover can be detected.
 //!
-//! The restart guard stores this id in the *restart marker*, a key on the server. A different id on a later connection
-//! means that the server may have lost locks. Managed services hide some fields, so the id is the first available of
-//! `run_id`, the replication id and the start time.
+//! The restart guard, which keeps a server that lost data from voting, stores this id in the *restart marker*, a key on
+//! the server. A different id on a later connection means that the server may have lost locks. Managed services hide
+//! some fields, so the id is the first available of `run_id`, the replication id and the start time.
 //!
 //! A proxy can switch servers without closing the connection. [`ServerId::recheck_commands`] detects that.
 

@@ -2,7 +2,7 @@
 //!
 //! This file runs the steps of one connection attempt in order. The dialer supplies the stream, `auth` the credentials
 //! and `handshake` the server's capabilities. If the server turns out to be part of a cluster, the connection is
-//! dropped and the caller is informed instead. The driver retries failed attempts.
+//! dropped and the caller is informed instead. The node's background task (`driver`) retries failed attempts.
 //!
 //! Some servers reject other commands on a subscribed connection, so their session has a separate Pub/Sub connection. A
 //! client receives a wake-up message on its private channel when a lock that it waits for is released. Normally the

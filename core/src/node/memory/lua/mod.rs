@@ -1,8 +1,8 @@
 //! An interpreter for the subset of Lua 5.1 that Quorlock's scripts use.
 //!
-//! It lets the embedded server and the simulation run the same scripts as Redis, on every target including WebAssembly.
-//! It runs only the scripts compiled into this crate, never user input. It is deterministic, and reaches the server
-//! only through the [`Server`] trait.
+//! It lets the embedded (`memory://`) server and the simulation tests run the same scripts as Redis, on every target
+//! including WebAssembly. It runs only the scripts compiled into this crate, never user input. It is deterministic, and
+//! reaches the server only through the [`Server`] trait.
 
 mod interpreter;
 mod parser;

@@ -3,8 +3,9 @@
 //! A lock can be on any shard, so the combined value is usually the worst one: the capabilities that all shards share,
 //! or the least durable configuration. The cluster counts as connected while any shard is.
 //!
-//! Each shard has its own *restart marker*, the key that reveals whether it has lost data. The restart guard sees one
-//! combined marker, whose id lists the shards concerned. [`op_for_shard`] maps the guard's decision back to them.
+//! Each shard has its own *restart marker*, the key that reveals whether it has lost data. The restart guard, which
+//! keeps a server that lost data from voting, sees one combined marker, whose id lists the shards concerned.
+//! [`op_for_shard`] maps the guard's decision back to them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

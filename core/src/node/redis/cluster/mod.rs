@@ -1,8 +1,9 @@
 //! Presents a Redis Cluster as one node with one vote.
 //!
-//! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate `RedisNode` with
-//! its own queue, connection and restart guard. [`ClusterNode`] routes commands by slot, splits renewals that span
-//! slots, and broadcasts commands that concern the whole server. Its driver keeps the slot map current.
+//! All keys of a lock are in one hash slot, so each lock is on one shard. Each shard is a separate `RedisNode` with its
+//! own queue, connection and check for data loss (the *restart guard*). [`ClusterNode`] routes commands by slot, splits
+//! renewals that span slots, and broadcasts commands that concern the whole server. Its *driver* (background task)
+//! keeps the slot map current.
 //!
 //! `slot_map` fetches the map, `shards` routes commands and follows redirects, and `merge` combines the results.
 //!

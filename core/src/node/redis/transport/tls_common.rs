@@ -136,15 +136,18 @@ pub(super) fn certificates(field: &'static str, pem: &str) -> Result<Vec<Certifi
     }
 }
 
+/// Returns the error for a certificate in the option `field` that is valid PEM but that the TLS library rejects.
 pub(super) fn unusable(field: &'static str) -> Error {
     Error::config(field, "contains a malformed or unsupported certificate")
 }
 
+/// Returns the error for a private key that does not match the client certificate.
 pub(super) fn mismatched_key() -> Error {
     let detail = "is not the key of the first certificate in tls_cert_pem";
     Error::config("tls_key_pem", detail)
 }
 
+/// Returns the error for a private key that the TLS library cannot use.
 pub(super) fn unsupported_key() -> Error {
     Error::config("tls_key_pem", "has an unsupported key type or size")
 }
