@@ -75,8 +75,8 @@ pub struct ClientOptions {
     /// Passed to `on_event`.
     pub event_data: *mut c_void,
     /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock
-    /// data. With `0`, the restart guard first waits for the longest TTL. That is safe even if all
-    /// nodes lost their data at the same time. Default: `1`.
+    /// data. With `0`, the restart guard first waits for the maximum TTL in use. That is safe even
+    /// if all nodes lost their data at the same time. Default: `1`.
     pub assume_fresh: i32,
     /// Deprecated alias of `local_handover`. Setting both is an error.
     pub cohort: i32,

@@ -2,15 +2,15 @@
 
 /** @internal The default TTL. */
 export const DEFAULT_TTL_MS = 10000
-/** @internal The shortest TTL of a lock or ticket. */
+/** @internal The minimum TTL of a lock or ticket. */
 export const TTL_MIN_MS = 10
-/** @internal The longest TTL of a lock or ticket. */
+/** @internal The maximum TTL of a lock or ticket. */
 export const TTL_MAX_MS = 86400000
-/** @internal The longest wait for a lock. */
+/** @internal The maximum wait for a lock. */
 export const WAIT_MAX_MS = 604800000
-/** @internal The longest connect timeout. */
+/** @internal The maximum connect timeout. */
 export const CONNECT_TIMEOUT_MAX_MS = 60000
-/** @internal The longest redelivery time of a ticket's job. */
+/** @internal The maximum redelivery time of a ticket's job. */
 export const REDELIVERY_MAX_MS = 31622400000
 /** @internal The upper limit of the default node timeout. */
 export const DEFAULT_NODE_TIMEOUT_MAX_MS = 5000
@@ -142,8 +142,8 @@ export interface EngineClientOptions {
   readonly restartGuard?: 'auto' | 'on' | 'off' | undefined
   /**
    * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-   * restart guard first waits for the longest TTL. That is safe even if all nodes lost their data at the same time.
-   * Default: `true`.
+   * restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data at the same
+   * time. Default: `true`.
    */
   readonly assumeFresh?: boolean | undefined
   /**

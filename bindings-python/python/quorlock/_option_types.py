@@ -14,15 +14,15 @@ Span: TypeAlias = float | timedelta
 DEFAULT_TTL_SECONDS = 10.0
 """The default TTL."""
 TTL_MIN_SECONDS = 0.01
-"""The shortest TTL of a lock or ticket."""
+"""The minimum TTL of a lock or ticket."""
 TTL_MAX_SECONDS = 86400.0
-"""The longest TTL of a lock or ticket."""
+"""The maximum TTL of a lock or ticket."""
 WAIT_MAX_SECONDS = 604800.0
-"""The longest wait for a lock."""
+"""The maximum wait for a lock."""
 CONNECT_TIMEOUT_MAX_SECONDS = 60.0
-"""The longest connect timeout."""
+"""The maximum connect timeout."""
 REDELIVERY_MAX_SECONDS = 31622400.0
-"""The longest redelivery time of a ticket's job."""
+"""The maximum redelivery time of a ticket's job."""
 DEFAULT_NODE_TIMEOUT_MAX_SECONDS = 5.0
 """The upper limit of the default node timeout."""
 DEFAULT_SILENCE_MAX_SECONDS = 60.0
@@ -115,8 +115,8 @@ class ClientOptions(TypedDict, total=False):
     ``"auto"``."""
     assume_fresh: bool | None
     """Whether to use the nodes immediately if all of them are reachable and none has Quorlock data.
-    With ``False``, the restart guard first waits for the longest TTL. That is safe even if all nodes
-    lost their data at the same time. Default: ``True``."""
+    With ``False``, the restart guard first waits for the maximum TTL in use. That is safe even if all
+    nodes lost their data at the same time. Default: ``True``."""
     local_handover: bool | None
     """Whether a released mutex passes directly to the next waiting call of this client, without a round
     trip to the servers. The client does this for 10 ms at a time, and at most 16 times while other

@@ -135,8 +135,8 @@ options! {
         }
 
         /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`,
-        /// the restart guard first waits for the longest TTL. That is safe even if all nodes lost their data at the
-        /// same time.
+        /// the restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data
+        /// at the same time.
         assume_fresh(bool) -> bool {
             default: [true],
         }

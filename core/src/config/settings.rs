@@ -31,7 +31,7 @@ const MINORITY_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 const CAMPAIGN_MIN: Duration = Duration::from_millis(100);
 const CAMPAIGN_MAX: Duration = Duration::from_secs(10);
 
-/// The longest time for which nodes remember that a job has completed.
+/// The maximum time for which nodes remember that a job has completed.
 pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// The options of a client while they are being collected.

@@ -156,23 +156,23 @@ fn shared_durations() -> [(&'static str, &'static str, Duration); 9] {
         ),
         (
             "TTL_MIN",
-            "The shortest TTL of a lock or ticket.",
+            "The minimum TTL of a lock or ticket.",
             from_table("ttl", |row| row.min),
         ),
         (
             "TTL_MAX",
-            "The longest TTL of a lock or ticket.",
+            "The maximum TTL of a lock or ticket.",
             max("ttl"),
         ),
-        ("WAIT_MAX", "The longest wait for a lock.", max("wait")),
+        ("WAIT_MAX", "The maximum wait for a lock.", max("wait")),
         (
             "CONNECT_TIMEOUT_MAX",
-            "The longest connect timeout.",
+            "The maximum connect timeout.",
             max("connect_timeout"),
         ),
         (
             "REDELIVERY_MAX",
-            "The longest redelivery time of a ticket's job.",
+            "The maximum redelivery time of a ticket's job.",
             max("redelivery"),
         ),
         (

@@ -15,7 +15,7 @@ pub(super) fn json() -> String {
         let computed = row.computed_default.map(|formula| format!("{formula:?}"));
         let default = computed.unwrap_or_else(|| value(row.default, ""));
         rows.push(option_row("client", row, row.field, default, "ttl_ms"));
-        // The file also lists three arguments that are not in the table: `credentials`, `nodes` and the TTL of a ticket.
+        // The file also lists three arguments that are not in the table: `credentials`, `nodes` and a ticket's TTL.
         if row.name == "password_file" {
             let name = "credentials";
             rows.push(json_row(
