@@ -1694,8 +1694,8 @@ export interface EngineClientOptions {
     readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
     /**
      * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-     * restart guard first waits for the longest TTL. That is safe even if all nodes lost their data at the same time.
-     * Default: `true`.
+     * restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data at the same
+     * time. Default: `true`.
      */
     readonly assumeFresh?: boolean | undefined;
     /**

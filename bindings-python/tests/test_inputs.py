@@ -362,5 +362,5 @@ def test_an_option_that_nobody_has(memory: list[str]) -> None:
     silence: Any = {"hostSilenceMsMax": 1}
     with pytest.raises(InvalidArgumentError, match=r"mean host_silence_max.$"):
         AsyncClient(memory, **silence)
-    with pytest.raises(InvalidArgumentError, match="which are"):
+    with pytest.raises(InvalidArgumentError, match="The options are"):
         Client(memory, **silence)
