@@ -140,7 +140,7 @@ impl EngineRuntime {
         })
     }
 
-    /// Creates a runtime that has no thread. It uses the current Tokio runtime's timers, and passes tasks to `spawner`.
+    /// Creates a runtime that has no thread. It uses the current Tokio timers, and passes tasks to `spawner`.
     #[cfg(feature = "testing")]
     pub(super) fn simulated(spawner: Box<dyn Spawn>, bugs: InjectedBugs) -> Self {
         EngineRuntime {

@@ -136,9 +136,9 @@ injected_bugs! {
     VoteOfAnyRun,
     /// The nodes count as a new deployment if a majority has no restart marker, instead of all of them.
     BlankByMajority,
-    /// A restarted node waits for the TTL of the client that finds it, instead of the longest TTL in use.
+    /// A restarted node waits for the TTL of the client that finds it, instead of the maximum TTL in use.
     NotVotingForOwnTtl,
-    /// The restart marker forgets the longest TTL while leases with that TTL are still valid.
+    /// The restart marker forgets the maximum TTL while leases with that TTL are still valid.
     MarkerForgetsTooEarly,
     /// Votes count for a TTL that the node's restart marker has not recorded.
     TtlNotRecorded,

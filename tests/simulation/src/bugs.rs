@@ -55,7 +55,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         TtlNotRecorded => 4252,
         LateRenewalIgnored => 33,
         OldConnectionNotKilled => 23,
-        ReplacedServerNotRechecked => 9,
+        ReplacedServerNotRechecked => 22,
         _ => 0,
     }
 }

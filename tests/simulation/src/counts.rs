@@ -68,6 +68,7 @@ counts! {
     ScriptMissing = "scripts missing from the cache",
     Renamed = "servers renamed",
     Failover = "Sentinel failovers",
+    Redirected = "cluster redirects",
     EagerStart = "calls started eagerly",
     CallerPolled = "calls polled by their caller",
     Reclaimed = "caller-polled calls moved to the engine",

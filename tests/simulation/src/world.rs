@@ -76,7 +76,7 @@ impl World {
         self.tell(net);
     }
 
-    /// Calls `change` with the network and the current time, and wakes the pump for any earlier event that it schedules.
+    /// Calls `change` with the network and the current time, and then wakes the pump for any new events.
     pub(crate) fn with_net<T>(&self, change: impl FnOnce(&mut Net, u64) -> T) -> T {
         let now = self.now();
         let mut net = self.net();

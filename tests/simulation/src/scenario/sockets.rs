@@ -26,6 +26,8 @@ pub struct SocketScenario {
     pub renames: Span,
     /// The number of planned Sentinel failovers. If it can be positive, every node is a Sentinel group.
     pub failovers: Span,
+    /// The number of times that slots move between shards. If it can be positive, every node is a cluster.
+    pub slot_moves: Span,
     /// The chance that a user's step checks the order of its calls on a private mutex.
     pub private_steps: u64,
 }
@@ -43,12 +45,18 @@ impl SocketScenario {
         script_flushes: (0, 3),
         renames: (0, 0),
         failovers: (0, 0),
+        slot_moves: (0, 0),
         private_steps: 100,
     };
 
     /// Returns true if clients find their servers through sentinels.
     pub fn has_sentinels(&self) -> bool {
         self.failovers.1 > 0
+    }
+
+    /// Returns true if every node is a cluster.
+    pub fn has_clusters(&self) -> bool {
+        self.slot_moves.1 > 0
     }
 }
 
@@ -159,6 +167,27 @@ impl Scenario {
         })
     }
 
+    /// Every node is a cluster whose slots move between its shards.
+    pub fn resharding() -> Self {
+        Scenario {
+            nodes: (1, 3),
+            clients: (2, 4),
+            users: (4, 8),
+            resources: (2, 4),
+            semaphore: 150,
+            shared: 200,
+            hand_over: 100,
+            unguarded: 500,
+            ..Scenario::crowd()
+        }
+        .with_sockets(SocketScenario {
+            slot_moves: (4, 20),
+            proxied: 0,
+            restricts_subscribers: 0,
+            ..SocketScenario::MIXED
+        })
+    }
+
     /// Nothing fails, and a few clients have many concurrent callers that check the order of their own calls.
     pub fn concurrent_callers() -> Self {
         Scenario {
@@ -199,6 +228,7 @@ impl Scenario {
             ("reused-connection-ids", Scenario::reused_connection_ids()),
             ("renaming", Scenario::renaming()),
             ("sentinel-failovers", Scenario::sentinel_failovers()),
+            ("resharding", Scenario::resharding()),
             ("concurrent-callers", Scenario::concurrent_callers()),
         ]);
         all

@@ -1,16 +1,15 @@
 //! Builds a client whose nodes are the engine's real Redis nodes, connected to the simulated network.
 
-use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use quorlock::Client;
 use quorlock::testing::config::{Settings, parse_nodes};
 use quorlock::testing::node::{
-    ConnectionState, MarkerConfig, Node, RedisNode, RedisSettings, Submission,
+    ClusterNode, ConnectionState, MarkerConfig, Node, RedisNode, RedisSettings, Submission,
 };
-use quorlock::testing::protocol::ClientId;
-use quorlock::testing::quorum::Spawn;
+use quorlock::testing::protocol::{Capabilities, ClientId};
+use quorlock::testing::quorum::{Spawn, Task};
 use quorlock::testing::types::{Entropy, InjectedBugs, marker_key, wake_channel};
 use quorlock::testing::{Parts, SimulatedRuntime};
 use tokio::sync::{mpsc, watch};
@@ -114,7 +113,13 @@ impl NodeFactory {
     fn node(&self, url: &str) -> Arc<dyn Node> {
         let (settings, wake) = self.engine.get().expect("the engine has started").clone();
         let address = parse_nodes([url]).expect("the URL is valid").remove(0);
-        let (node, driver) = RedisNode::new(address, settings, wake);
+        let (node, driver): (Box<dyn Node>, Task) = if url.starts_with("redis+cluster:") {
+            let (node, driver) = ClusterNode::new(address, settings, wake);
+            (Box::new(node), Box::pin(driver))
+        } else {
+            let (node, driver) = RedisNode::new(address, settings, wake);
+            (Box::new(node), Box::pin(driver))
+        };
         let watchers = Arc::new(Watchers(Mutex::new(Some(Vec::new()))));
         let driver = Arc::clone(&watchers).forward(node.connection_state(), driver);
         self.spawner.spawn(Box::pin(driver));
@@ -127,7 +132,7 @@ impl NodeFactory {
 /// Tokio wakes the receivers of one `watch` channel in an order that depends on the operating system's randomness, and
 /// its generator can be seeded only with `tokio_unstable`. Each watcher therefore gets a separate channel.
 struct DeterministicNode {
-    node: RedisNode,
+    node: Box<dyn Node>,
     watchers: Arc<Watchers>,
 }
 
@@ -139,9 +144,8 @@ impl Watchers {
     async fn forward(
         self: Arc<Self>,
         mut state: watch::Receiver<ConnectionState>,
-        driver: impl Future<Output = ()>,
+        mut driver: Task,
     ) {
-        let mut driver = pin!(driver);
         poll_fn(|context| {
             let polled = driver.as_mut().poll(context);
             let state = state.borrow_and_update();
@@ -181,7 +185,7 @@ impl Node for DeterministicNode {
         self.node.epoch()
     }
 
-    fn capabilities(&self) -> Option<quorlock::testing::protocol::Capabilities> {
+    fn capabilities(&self) -> Option<Capabilities> {
         self.node.capabilities()
     }
 

@@ -6,6 +6,7 @@
 //!
 //! * [`tcp`] moves bytes, and delays, splits and loses them. [`stream`] is the client's end of a connection.
 //! * [`server`] runs commands. [`resp`] is its codec, [`profile`] its version and ACL, [`sentinel`] its failovers.
+//!   [`cluster`] turns a node into several shards.
 //! * [`client`] builds a client. [`threads`] stands in for the engine's thread.
 //! * [`callers`] and [`renaming`] add the user and operator actions that only this mode can test.
 //!
@@ -13,6 +14,7 @@
 
 mod callers;
 pub(crate) mod client;
+mod cluster;
 mod profile;
 pub(crate) mod renaming;
 mod resp;
@@ -58,6 +60,8 @@ pub(crate) struct Sockets {
     profiles: Vec<Profile>,
     /// The Sentinel group of each node. Empty in runs without Sentinel.
     groups: Vec<Group>,
+    /// The slot map of each node. Empty in runs without clusters.
+    slot_maps: Vec<cluster::SlotMap>,
     /// A violation that a server has seen and that the judge has not received yet.
     pub(crate) violation: Option<(Oracle, String)>,
 }
@@ -75,6 +79,8 @@ pub(crate) enum SocketEvent {
     FlushScripts(usize),
     /// The Sentinel failover of a node takes its next step.
     Failover(usize, FailoverStep),
+    /// A range of slots moves to another shard of a node.
+    MoveSlots(usize),
 }
 
 impl Sockets {
@@ -92,8 +98,10 @@ impl Sockets {
             sockets.profiles.push(Profile::draw(rng, plan, &scenario));
             if scenario.has_sentinels() {
                 sockets.add_sentinel_group(node);
+            } else if scenario.has_clusters() {
+                sockets.add_cluster(node);
             } else {
-                sockets.listen(node, Role::Primary, SERVER_PORT, ADDRESSES_PER_SERVER);
+                sockets.listen(node, Role::Primary(0), SERVER_PORT, ADDRESSES_PER_SERVER);
             }
         }
         let mut schedule = |times, event: &dyn Fn(usize) -> SocketEvent| {
@@ -107,6 +115,7 @@ impl Sockets {
             schedule(scenario.failovers, &|node| {
                 SocketEvent::Failover(node, FailoverStep::Start)
             });
+            schedule(scenario.slot_moves, &SocketEvent::MoveSlots);
         }
         sockets
     }
@@ -119,11 +128,12 @@ impl Sockets {
         self.hosts.push(Host::new(node, role));
     }
 
-    /// Returns the index in `hosts` of the current primary of `node`.
-    fn primary(&self, node: usize) -> usize {
-        let is_primary = |host: &Host| host.node == node && matches!(host.role, Role::Primary);
-        let found = self.hosts.iter().position(is_primary);
-        found.expect("every node has a primary")
+    /// Returns the indexes in `hosts` of the current primaries of `node`. Only a cluster has more than one.
+    fn primaries(&self, node: usize) -> Vec<usize> {
+        let is_primary = |host: &Host| host.node == node && matches!(host.role, Role::Primary(_));
+        (0..self.hosts.len())
+            .filter(|host| is_primary(&self.hosts[*host]))
+            .collect()
     }
 
     /// Returns the socket ids of the open sessions of `host`.
@@ -144,6 +154,7 @@ impl Net {
             SocketEvent::Reset(socket) => self.reset_socket(at, socket),
             SocketEvent::FlushScripts(node) => self.flush_scripts(node),
             SocketEvent::Failover(node, step) => self.fail_over(at, node, step),
+            SocketEvent::MoveSlots(node) => self.move_slots(at, node),
         }
     }
 }
@@ -166,6 +177,7 @@ fn node_at(address: SocketAddr) -> usize {
 pub(crate) fn url(plan: &Plan, node: usize, alias: u16) -> String {
     match plan.scenario.sockets {
         Some(scenario) if scenario.has_sentinels() => sentinel::url(node),
+        Some(scenario) if scenario.has_clusters() => cluster::url(node),
         Some(_) => format!("redis://{}", address(node, SERVER_PORT + alias)),
         None => format!("memory://node-{node}"),
     }

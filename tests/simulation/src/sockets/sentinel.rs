@@ -1,6 +1,6 @@
 //! Three sentinels for each node, and the planned failovers (`SENTINEL FAILOVER`) that they perform.
 //!
-//! The steps and their order are those of a real failover, in which two servers accept writes for several seconds. The
+//! The steps have the same order as in a real failover, in which two servers accept writes for several seconds. The
 //! replica has all data at the moment of its promotion. Anything that the old primary accepts later is lost.
 
 use std::net::SocketAddr;
@@ -64,7 +64,7 @@ pub(super) fn is_sentinel(address: SocketAddr) -> bool {
 impl Sockets {
     /// Starts the primary and the sentinels of `node`.
     pub(super) fn add_sentinel_group(&mut self, node: usize) {
-        self.listen(node, Role::Primary, SERVER_PORT, 1);
+        self.listen(node, Role::Primary(0), SERVER_PORT, 1);
         self.groups.push(Group {
             node,
             first_host: self.hosts.len(),
@@ -138,10 +138,10 @@ impl Net {
             FailoverStep::Promote => {
                 group.epoch += 1;
                 let port = SERVER_PORT + group.epoch;
-                let old = self.sockets.primary(node);
+                let old = self.sockets.primaries(node)[0];
                 let data = Box::new(self.servers[node].clone());
                 self.sockets.hosts[old].role = Role::OldPrimary(data);
-                self.sockets.listen(node, Role::Primary, port, 1);
+                self.sockets.listen(node, Role::Primary(0), port, 1);
                 self.servers[node].restart(Kept::All);
                 self.counts.add(Count::Failover);
                 self.schedule_step(at, node, (0, 1000), FailoverStep::Confirm);

@@ -29,8 +29,8 @@ pub(super) struct Host {
 
 /// What a process does for its node.
 pub(super) enum Role {
-    /// Serves the node's data, which is in `Net::servers`.
-    Primary,
+    /// Serves the node's data, which is in `Net::servers`. The number is the index of the shard, or 0.
+    Primary(u16),
     /// Still accepts writes after a Sentinel failover, on a copy of the data that will be discarded.
     OldPrimary(Box<Server>),
     /// Is the node's sentinel with this index.
@@ -76,8 +76,8 @@ impl Session {
         !self.input.is_empty()
     }
 
-    fn is_subscribed(&self, host: usize, channel: &[u8]) -> bool {
-        self.host == host && self.channels.iter().any(|own| own == channel)
+    fn is_subscribed(&self, channel: &[u8]) -> bool {
+        self.channels.iter().any(|own| own == channel)
     }
 }
 
@@ -86,7 +86,7 @@ impl Net {
     pub(super) fn health_of(&self, host: usize) -> Health {
         let host = &self.sockets.hosts[host];
         match host.role {
-            Role::Primary => self.servers[host.node].health,
+            Role::Primary(_) => self.servers[host.node].health,
             Role::OldPrimary(_) | Role::Sentinel(_) => Health::Up,
             Role::Stopped => Health::Down,
         }
@@ -111,8 +111,8 @@ impl Net {
 
     /// Closes the connections of a node that has crashed.
     pub(crate) fn crash_host(&mut self, at: u64, node: usize) {
-        // The worst case: another client gets both the same id and the same address. Only a run id shows the difference,
-        // so the engine has to assume that this does not happen on a server without one.
+        // The worst case: another client gets both the same id and the same address. Only a run id shows the
+        // difference, so the engine has to assume that this does not happen on a server without one.
         let profile = self.sockets.profiles.get(node);
         let reuses_ports = profile.is_some_and(|profile| !profile.hides_run_id);
         for socket in self.restart_host(node, reuses_ports) {
@@ -129,27 +129,30 @@ impl Net {
         }
     }
 
-    /// Resets the process state of the primary of `node`. Returns the sockets of its sessions.
+    /// Resets the process state of the primaries of `node`. Returns the sockets of their sessions.
     fn restart_host(&mut self, node: usize, reuses_ports: bool) -> Vec<usize> {
-        if self.sockets.hosts.is_empty() {
-            return Vec::new();
+        for host in self.sockets.primaries(node) {
+            let process = &mut self.sockets.hosts[host];
+            if !reuses_ports {
+                process.first_proxy_port += process.last_connection_id;
+            }
+            process.last_connection_id = 0;
+            process.scripts.clear();
         }
-        let host = self.sockets.primary(node);
-        let process = &mut self.sockets.hosts[host];
-        if !reuses_ports {
-            process.first_proxy_port += process.last_connection_id;
-        }
-        process.last_connection_id = 0;
-        process.scripts.clear();
-        self.sockets.sessions_of(host)
+        self.sessions_of_node(node)
+    }
+
+    /// Returns the sockets of the sessions of all primaries of `node`.
+    fn sessions_of_node(&self, node: usize) -> Vec<usize> {
+        let hosts = self.sockets.primaries(node).into_iter();
+        hosts
+            .flat_map(|host| self.sockets.sessions_of(host))
+            .collect()
     }
 
     /// Reads the input that arrived while `node` was hung. A real server reads its sockets in no particular order.
     pub(crate) fn resume_host(&mut self, at: u64, node: usize) {
-        if self.sockets.hosts.is_empty() {
-            return;
-        }
-        let mut sockets = self.sockets.sessions_of(self.sockets.primary(node));
+        let mut sockets = self.sessions_of_node(node);
         while !sockets.is_empty() {
             let socket = sockets.swap_remove(self.rng.index(sockets.len()));
             self.deliver_to_server(at, socket);
@@ -158,8 +161,9 @@ impl Net {
 
     /// Empties the script cache of `node`.
     pub(super) fn flush_scripts(&mut self, node: usize) {
-        let host = self.sockets.primary(node);
-        self.sockets.hosts[host].scripts.clear();
+        for host in self.sockets.primaries(node) {
+            self.sockets.hosts[host].scripts.clear();
+        }
     }
 
     /// Adds `bytes`, which the client wrote at `sent`, to a session's input, and runs every complete command.
@@ -242,7 +246,11 @@ impl Net {
             [b"HELLO", b"3"] => {
                 self.counts.add(Count::Handshake);
                 let (name, version) = profile.name_and_version();
-                let mode = sentinel.map_or("standalone", |_| "sentinel");
+                let mode = match sentinel {
+                    Some(_) => "sentinel",
+                    None if self.sockets.scenario.has_clusters() => "cluster",
+                    None => "standalone",
+                };
                 return Reply::Map(vec![
                     ("server", bulk(name)),
                     ("version", bulk(version)),
@@ -277,7 +285,13 @@ impl Net {
         if let Some(error) = profile.rejection(args) {
             return error;
         }
+        if let Role::Primary(shard) = self.sockets.hosts[host].role
+            && let Some(error) = self.redirect(node, shard, args)
+        {
+            return error;
+        }
         match args {
+            [b"CLUSTER", b"SLOTS"] => self.sockets.cluster_slots(node),
             [b"INFO", ..] => Reply::Verbatim(self.info(host)),
             [b"CONFIG", b"GET", _] => Reply::Map(vec![
                 (
@@ -309,10 +323,10 @@ impl Net {
             format!("redis_version:{version}\r\nrole:master\r\nconnected_slaves:{replicas}\r\n");
         let run = self.server_of(host).run_number();
         if !profile.hides_run_id {
-            info += &format!("run_id:a{node:019}{run:020}\r\n");
+            info += &format!("run_id:a{host:019}{run:020}\r\n");
         }
         if !self.plan.nameless {
-            info += &format!("master_replid:b{node:019}{run:020}\r\n");
+            info += &format!("master_replid:b{host:019}{run:020}\r\n");
         }
         info
     }
@@ -349,7 +363,8 @@ impl Net {
         Reply::count(others.len())
     }
 
-    /// Sends `message` to the subscribers of `channel` on `host`. Returns the number of subscribers.
+    /// Sends `message` to the subscribers of `channel` on `host`. A cluster also forwards it to the other shards.
+    /// Returns the number of subscribers on `host` alone, as Redis does.
     pub(super) fn publish(
         &mut self,
         at: u64,
@@ -359,11 +374,15 @@ impl Net {
     ) -> usize {
         let mut push = Vec::new();
         Reply::Push(vec![bulk("message"), bulk(channel), bulk(message)]).encode(&mut push);
-        let mut subscribers = self.sockets.sessions_of(host);
-        subscribers.retain(|socket| self.sockets.sessions[socket].is_subscribed(host, channel));
+        let mut subscribers = match self.sockets.scenario.has_clusters() {
+            true => self.sessions_of_node(self.sockets.hosts[host].node),
+            false => self.sockets.sessions_of(host),
+        };
+        subscribers.retain(|socket| self.sockets.sessions[socket].is_subscribed(channel));
         for &socket in &subscribers {
             self.send_to_client(at, socket, push.clone());
         }
+        subscribers.retain(|socket| self.sockets.sessions[socket].host == host);
         subscribers.len()
     }
 
@@ -427,7 +446,9 @@ impl Net {
         let sessions = std::mem::take(&mut self.sockets.sessions);
         let mut publish = |client: &ClientId, waiter: u64| {
             let channel = wake_channel("", &client.0);
-            let is_subscribed = |session: &Session| session.is_subscribed(host, channel.as_bytes());
+            let is_subscribed = |session: &Session| {
+                session.host == host && session.is_subscribed(channel.as_bytes())
+            };
             let has_subscriber = sessions.values().any(is_subscribed);
             wake_ups.push((channel, format!("{}:{waiter}", client.0)));
             has_subscriber
