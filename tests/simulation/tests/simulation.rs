@@ -127,3 +127,17 @@ fn readers_have_their_turn_before_a_writer_that_was_called() {
         "a reader waited for too many writers"
     );
 }
+
+/// In these runs a slot moves just before a handshake (16) or a check of the restart marker (74) uses it.
+#[test]
+fn moved_slots_cause_no_permanent_error() {
+    for seed in [16, 74] {
+        let outcome = run(&Order {
+            seed,
+            scenario: Scenario::resharding(),
+            bug: None,
+            verbose: false,
+        });
+        assert_eq!(outcome.violation, None, "seed {seed}");
+    }
+}

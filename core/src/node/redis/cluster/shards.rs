@@ -299,8 +299,29 @@ impl Shards {
         let servers = self.in_use();
         servers
             .iter()
-            .map(|node| node.connection_state().borrow().clone())
+            .map(|node| match node.connection_state().borrow().clone() {
+                ConnectionState::Down(fault) => {
+                    ConnectionState::Down(self.retryable_if_moved(fault))
+                }
+                state => state,
+            })
             .collect()
+    }
+
+    /// Makes a shard's `MOVED` fault transient if a new slot map will resolve it.
+    ///
+    /// The handshake and the restart marker use a key in one of the shard's slots. If that slot has moved, the shard
+    /// disconnects with this fault. The driver then fetches the map again, and gives the shard another tag.
+    fn retryable_if_moved(&self, fault: Fault) -> Fault {
+        if self.kind != ClusterKind::Announced || !fault.detail.starts_with("MOVED") {
+            return fault;
+        }
+        Fault {
+            class: FaultClass::Transient,
+            detail: "slots have moved within the cluster, and the slot map is being refreshed"
+                .into(),
+            ..fault
+        }
     }
 
     /// Returns the servers to query for the slot map: a window of the URL's seeds and the current shards, moved by
@@ -461,7 +482,7 @@ impl Listener for RoutedCommand {
                     ..fault
                 }));
             }
-            result => self.respond(result),
+            result => self.respond(result.map_err(|fault| self.shards.retryable_if_moved(fault))),
         }
     }
 }
