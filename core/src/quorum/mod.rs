@@ -43,7 +43,7 @@ mod round;
 
 pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
-pub use ballot::{Acquired, FailReason, Tally, Verdict, Vote, VoteFailure, reserve_tokens};
+pub use ballot::{Acquired, FailReason, VoteFailure, reserve_tokens};
 pub use claim::{ClaimFailure, ClaimTarget, Refusals, Strategy, claim};
 pub use cleanup::Cleanup;
 pub use environment::{
@@ -52,14 +52,14 @@ pub use environment::{
 pub use failure::{GRANTED_TOO_LATE, SlowNodeRetry, no_quorum_message, retry_on_slow_nodes};
 pub use fencing::TokenProposer;
 pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcome};
-pub use node_set::{Membership, NodeRanking, NodeSet};
+#[cfg(feature = "testing")]
+pub use node_set::NodeRanking;
+pub use node_set::{Membership, NodeSet};
 pub use once::{DoneCheckFailure, is_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node,
 };
 pub use release::{Released, downgrade, release_outcome, start_release, undo_claim};
-pub use renewal::{
-    Backing, ConnectionEpochs, LastRenewal, RenewalRound, record_restored, restore_keys,
-};
+pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};
 pub use restart_guard::{VotingChange, monitor_restarts};
-pub use round::{Round, RoundEvent, Sent};
+pub use round::{Round, Sent};
