@@ -58,7 +58,13 @@ build() { # platform target oldest policy
     local sbom=$CARGO_TARGET_DIR/sbom.cdx.json python
     mkdir -p "$CARGO_TARGET_DIR"
     python3 scripts/release/sbom.py quorlock-python "$target" pkg:pypi/quorlock >"$sbom"
-    local maturin=(maturin build --release --locked --zig --target "$target" --sbom-include "$sbom" --out "$packages" "${std[@]}")
+    local maturin=(maturin build --release --locked --target "$target" --sbom-include "$sbom" --out "$packages" "${std[@]}")
+    if [[ $platform == win32-* ]]; then
+        # With --zig, maturin exports a wrong symbol on Windows for a module inside a package. So cargo runs zig instead.
+        export CARGO=$root/scripts/release/cargo-with-zig.sh
+    else
+        maturin+=(--zig)
+    fi
     cd bindings-python
     if [[ $platform == linux-* ]]; then
         maturin+=(--compatibility "$policy")
