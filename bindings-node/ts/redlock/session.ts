@@ -110,7 +110,7 @@ export class Session {
   ): unknown {
     if (!(error instanceof QuorlockError)) return error
     if (error.field?.endsWith('.ttl_ms') === true) {
-      return invalid('duration', error.message.replace(/^.*ttlMs: /, ''))
+      return invalid('duration', error.message.replace(/^.*ttlMs(?::| \([^)]*\)) /, ''))
     }
     if (error.field !== null) return error
     const outcomes = nodes.urls.map((url) => error.outcomes[engine.urls.indexOf(url)])
