@@ -222,7 +222,7 @@ test('a misspelt option is not ignored', async () => {
   const ticket = await guard.detach()
   await assert.rejects(client.adopt(ticket, untyped({ lock: true })), /unknown option.* relock/)
   const pages = client.semaphore('a', 2)
-  await assert.rejects(pages.acquire(untyped({ permit: 2 })), /unknown option.* permits$/)
+  await assert.rejects(pages.acquire(untyped({ permit: 2 })), /Did you mean permits\?$/)
   await assert.rejects(
     client.mutex('a').acquire(untyped({ permit: 2 })),
     /unknown option.* signal$/,

@@ -29,7 +29,7 @@ from quorlock import (
     LeaseLostError,
     NotHeldError,
     _generators,
-    _work,
+    _scopes,
 )
 from quorlock._deferred_results import hold_for
 
@@ -354,7 +354,7 @@ def test_keep_until_takes_a_task(async_client: AsyncClient) -> None:
 
 def test_a_queued_job_fails_only_if_its_body_has_not_run(client: Client) -> None:
     with client.mutex("a") as guard:
-        _work.end(_work.begin(guard))
+        _scopes.end(_scopes.begin(guard))
         hold_for(held(), guard, function=lambda: held())
         hold_for(Future(), guard, inspect_result=False)
         with pytest.raises(InvalidArgumentError, match="generator function"):

@@ -247,7 +247,8 @@ fn a_key_of_another_type_is_told_and_never_deleted() {
         let error = client.mutex("a").acquire(within(100)).expect_err("held");
         assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
         assert!(
-            error.to_string().contains("\"a\"") && error.to_string().contains("foreign"),
+            error.to_string().contains("\"a\"")
+                && error.to_string().contains("not written by Quorlock"),
             "{error}"
         );
         assert!(

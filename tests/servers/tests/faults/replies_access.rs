@@ -196,7 +196,7 @@ fn a_right_that_is_missing_is_found_before_a_lock_is_given_out() {
             .acquire(within(60_000));
         let error = locked.expect_err("it could not be renewed, or not given back");
         assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{missing}");
-        assert!(error.to_string().contains("pexpire"), "{missing}: {error}");
+        assert!(error.to_string().contains("PEXPIRE"), "{missing}: {error}");
         nothing_held(&servers);
     }
 }
