@@ -18,12 +18,12 @@ in_folder() {
 from_npm() {
     in_folder npm
     npm init --yes >/dev/null
-    # Where something is missing it says so, and how to get it.
+    # Without cargo on PATH, the installation must fail and name the missing tool.
     local folder path=''
     for folder in ${PATH//:/ }; do
         [[ -e $folder/cargo ]] || path+=$folder:
     done
-    if PATH=${path%:} npm install "$url" >without 2>&1 || ! grep -q 'needs Rust' without; then
+    if PATH=${path%:} npm install "$url" >without 2>&1 || ! grep -q 'requires Rust' without; then
         cat without >&2
         return 1
     fi
