@@ -215,7 +215,7 @@ bench-engine: | $(SERVERS)
 	$(CARGO) run --release --locked -p quorlock-bench -- $(ARGS)
 
 .PHONY: simulate
-simulate: ## Simulate the engine in virtual time (SEEDS=100000)
+simulate: ## Simulate the engine in virtual time, plus a tenth as many seeds in the socket mode (SEEDS=100000)
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --seeds $(SEEDS)
 	$(CARGO) run --release --locked -p quorlock-simulation --bin simulate -- --mode sockets --seeds $$(($(SEEDS) / 10))
 

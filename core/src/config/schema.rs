@@ -1,8 +1,8 @@
 //! The types and the macro behind the option table in `options.rs`.
 //!
 //! An [`OptionSpec`] is a row of the table as data. Bindings use it to convert a value to an [`OptionValue`] of the
-//! right kind, and the generator in `core/api` uses it to write declarations. [`OptionType`] connects these dynamic
-//! values to the Rust types of the fields.
+//! right kind, and the generator in `core/generator` uses it to write declarations. [`OptionType`] connects these
+//! dynamic values to the Rust types of the fields.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
