@@ -67,8 +67,8 @@ options! {
         }
 
         /// Whether each acquired lock gets a fencing token, a number that increases with every holder. With `auto`, it
-        /// gets one if a majority of nodes allows the commands that fencing needs. With `required`, acquiring fails
-        /// without a token. `off` saves the servers that work.
+        /// gets one if the nodes that grant the lock and allow the fencing commands form a majority. With `required`,
+        /// acquiring fails without a token. `off` saves the servers that work.
         fencing(Fencing) -> Fencing {
             default: [auto],
         }

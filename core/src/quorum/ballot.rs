@@ -104,6 +104,7 @@ impl<'a> Ballot<'a> {
             nodes,
             // A split vote holds keys that block other clients, so do not wait long for the deciding node.
             round: Round::tracking_contention(nodes, timeout, keys)
+                .for_new_owner()
                 .with_grace(nodes.env.settings.stall_timeout(options.ttl)),
             tally: Tally::new(nodes.size(), nodes.quorum()),
             held: HeldLock {
@@ -337,6 +338,9 @@ impl<'a> Ballot<'a> {
                 Ok(Reply::Raised(Some(counter))) => {
                     self.counters[reply.node] = FenceStatus::Raised(counter);
                 }
+                // Another entry of the node list is the same server, whose counter must not count twice.
+                Ok(Reply::Granted(grant))
+                    if grant.already_owned && self.round.request_count(reply.node) == 1 => {}
                 // A grant that arrives after the majority can still contribute to the agreement.
                 Ok(Reply::Granted(grant)) => self.record_grant(reply.node, grant.fence),
                 _ => {}

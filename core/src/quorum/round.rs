@@ -31,6 +31,8 @@ pub struct Round<'a> {
     hard_deadline: Instant,
     /// How long the round continues after a majority has responded; see [`Round::with_grace`].
     grace: Option<Duration>,
+    /// See [`Round::for_new_owner`].
+    is_for_new_owner: bool,
     timer: Pin<Box<Sleep>>,
     cancel: CancelFlag,
     replies: Arc<ReplyListener>,
@@ -200,12 +202,20 @@ impl<'a> Round<'a> {
                 None => deadline,
             },
             grace: None,
+            is_for_new_owner: false,
             timer: Box::pin(sleep_until(deadline)),
             cancel: CancelFlag::default(),
             replies: Arc::new(replies),
             progress: vec![blank; nodes.size()],
             pending: 0,
         }
+    }
+
+    /// Declares that the requests install an owner that no server knows yet. A first reply of "already owned" then
+    /// means that the server has voted through another address.
+    pub fn for_new_owner(mut self) -> Self {
+        self.is_for_new_owner = true;
+        self
     }
 
     /// Replaces the round's cancel flag with `cancel`. Call this before sending a request.
@@ -336,6 +346,7 @@ impl<'a> Round<'a> {
         // Both addresses of a server are asked if the newer one reconnects during the round. That is not a mistake in
         // the node list, but the server must still have only one vote.
         if matches!(&reply.result, Ok(Reply::Granted(grant)) if grant.already_owned)
+            && self.is_for_new_owner
             && progress.requests == 1
             && self
                 .nodes
@@ -343,7 +354,8 @@ impl<'a> Round<'a> {
                 .may_be_alias(&*self.nodes.all[reply.node])
         {
             let reason = "the same server has already voted through another address";
-            reply.result = Err(Fault::unresolved(FaultClass::Transient, reason));
+            // The fault is definite. An unresolved one would be repeated, and the second reply would count as a vote.
+            reply.result = Err(Fault::refused(FaultClass::Transient, reason));
         }
         progress.pending -= 1;
         progress.answered = !matches!(&reply.result, Err(fault) if fault.may_have_run);

@@ -198,6 +198,27 @@ fn an_unidentified_address_has_no_second_vote_when_it_returns() {
 }
 
 #[test]
+fn an_expired_ticket_is_reacquired_while_an_unidentified_address_is_listed() {
+    let servers = Servers::start(3, anonymous());
+    let old = Proxy::start(servers[0].addr());
+    let mut nodes = vec![old.url(), servers[1].url(), servers[2].url()];
+    let builder = patient().ttl(TTL).restart_guard(RestartGuard::Off);
+    let client: Client = builder.connect(&nodes).expect("valid").into();
+    let guard = client.mutex("a").acquire(within(20_000)).expect("free");
+    let ticket = guard.detach().expect("held");
+    for server in &servers {
+        eventually(LONG, "the key", || value(server, "a").is_some());
+        server.command(&["PEXPIRE", "a", "1"]);
+    }
+    disconnect(&client, &old);
+    nodes.push(servers[0].url());
+    client.change_nodes(&nodes, LONG).expect("one more node");
+    // Three of the four entries must vote, so the new address is needed.
+    let guard = client.adopt_with(&ticket, within(20_000).relock(true));
+    guard.expect("free").release().expect("held");
+}
+
+#[test]
 fn only_the_same_server_and_database_count_as_a_rename() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let replica = ServerOptions::new(ServerKind::Valkey)
