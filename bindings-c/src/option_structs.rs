@@ -50,9 +50,10 @@ pub struct ClientOptions {
     /// a third of the TTL. Default: `1`.
     pub renew: i32,
     /// Whether each acquired lock gets a fencing token, a number that increases with every holder.
-    /// With `QUORLOCK_FENCING_AUTO`, it gets one if a majority of nodes allows the commands that
-    /// fencing needs. With `QUORLOCK_FENCING_REQUIRED`, acquiring fails without a token.
-    /// `QUORLOCK_FENCING_OFF` saves the servers that work. Default: `QUORLOCK_FENCING_AUTO`.
+    /// With `QUORLOCK_FENCING_AUTO`, it gets one if the nodes that grant the lock and allow the
+    /// fencing commands form a majority. With `QUORLOCK_FENCING_REQUIRED`, acquiring fails without
+    /// a token. `QUORLOCK_FENCING_OFF` saves the servers that work. Default:
+    /// `QUORLOCK_FENCING_AUTO`.
     pub fencing: i32,
     /// Whether server certificates are verified. With `0`, anyone on the network path can read and
     /// change the traffic, and the client emits an `unverified` event for each TLS node. Default:

@@ -1626,8 +1626,8 @@ export interface EngineClientOptions {
     readonly keyPrefix?: string | undefined;
     /**
      * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, it gets
-     * one if a majority of nodes allows the commands that fencing needs. With `'required'`, acquiring fails without a
-     * token. `'off'` saves the servers that work. Default: `'auto'`.
+     * one if the nodes that grant the lock and allow the fencing commands form a majority. With `'required'`, acquiring
+     * fails without a token. `'off'` saves the servers that work. Default: `'auto'`.
      */
     readonly fencing?: 'auto' | 'required' | 'off' | undefined;
     /**

@@ -69,9 +69,9 @@ class ClientOptions(TypedDict, total=False):
     Range: at most 256 bytes."""
     fencing: Literal["auto", "required", "off"] | None
     """Whether each acquired lock gets a fencing token, a number that increases with every holder. With
-    ``"auto"``, it gets one if a majority of nodes allows the commands that fencing needs. With
-    ``"required"``, acquiring fails without a token. ``"off"`` saves the servers that work. Default:
-    ``"auto"``."""
+    ``"auto"``, it gets one if the nodes that grant the lock and allow the fencing commands form a
+    majority. With ``"required"``, acquiring fails without a token. ``"off"`` saves the servers that
+    work. Default: ``"auto"``."""
     ticket_retention: Span | None
     """How long the nodes remember that the job of a ticket has completed. Set it to at least the time
     in which your queue can redeliver a job. Servers without persistence forget completed tickets when
