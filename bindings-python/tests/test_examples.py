@@ -16,7 +16,9 @@ ENDS = {
     "01-mutex.py": "balance 100 of 100",
     "02-auto-renew.py": "held four times the ttl, then released",
     "03-try-lock.py": "scheduler 2: free again",
-    "04-handoff.py": "delivered later: the ticket was already used and its work is done. Skip this duplicate",
+    "04-handoff.py": (
+        "delivered later: the ticket was already used and its work is done. Skip this duplicate"
+    ),
     "05-fencing.py": "stored: by quick",
     "06-decorator.py": "charged True",
     "07-semaphore.py": "maintenance has 3 printers",
