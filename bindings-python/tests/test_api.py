@@ -133,7 +133,7 @@ def _described(name: str, kind: type | ModuleType) -> str:
         returned = inspect.signature(member.fget).return_annotation if member.fget else "?"
         return f"{name}: {returned}"
     function = getattr(member, "__func__", member)
-    if inspect.isfunction(getattr(function, "__wrapped__", function)):
+    if inspect.isfunction(function):
         call = "async def" if inspect.iscoroutinefunction(function) else "def"
         return f"{call} {name}{inspect.signature(function)}"
     return f"{name}: {annotation or type(member).__name__}"

@@ -396,12 +396,3 @@ def test_the_requeue_delay_follows_the_count_in_the_message(options: Any, locks:
         assert delays[0] <= 0.2
         assert 2.5 <= delays[-1] <= 5
         assert len(set(delays)) == len(delays)
-
-
-def test_locked_task_as_base_without_a_call_shows_the_fix() -> None:
-    def work() -> None:
-        pass
-
-    app = Celery(broker="memory://", set_as_current=False)
-    with pytest.raises(TypeError, match=r"not a base class\. Call it: base=locked_task\(client\)"):
-        app.task(base=locked_task, lazy=False, shared=False)(work)

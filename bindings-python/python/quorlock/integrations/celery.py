@@ -45,7 +45,6 @@ from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from quorlock._events import logger
-from quorlock._parentheses import rejects_use_as_base
 from quorlock.client import Client
 from quorlock.errors import QuorlockError, invalid
 from quorlock.integrations._calls import (
@@ -494,7 +493,6 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         return lock is None or covers(guard, lock)
 
 
-@rejects_use_as_base
 def locked_task(
     client: Client,
     *,
