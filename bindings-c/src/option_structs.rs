@@ -52,7 +52,7 @@ pub struct ClientOptions {
     /// Whether each acquired lock gets a fencing token, a number that increases with every holder.
     /// With `QUORLOCK_FENCING_AUTO`, it gets one if the nodes that grant the lock and allow the
     /// fencing commands form a majority. With `QUORLOCK_FENCING_REQUIRED`, acquiring fails without
-    /// a token. `QUORLOCK_FENCING_OFF` saves the servers that work. Default:
+    /// a token. `QUORLOCK_FENCING_OFF` reduces the load on the servers. Default:
     /// `QUORLOCK_FENCING_AUTO`.
     pub fencing: i32,
     /// Whether server certificates are verified. With `0`, anyone on the network path can read and
@@ -115,15 +115,18 @@ pub struct ClientOptions {
     pub credentials_data: *mut c_void,
     /// Maximum total time to hold a lock, including renewals. The lock is lost after this time, so
     /// a deadlocked process cannot keep it forever. If `ttl_ms` is longer than the default, the
-    /// default is `ttl_ms`. The unit is milliseconds. Default: 1 h. Range: at least `ttl_ms`.
+    /// default is `ttl_ms`. A call with a `ttl_ms` longer than this limit holds its lock for that
+    /// `ttl_ms`. The unit is milliseconds. Default: 1 h. Range: at least `ttl_ms`.
     pub hold_max_ms: u64,
     /// Maximum time for which the event loop can be blocked before its locks are lost. Without this
     /// limit, a deadlocked process keeps its locks until `hold_max_ms`. Node.js and Python's
-    /// `AsyncClient` use 60 s by default. C and Rust watch an event loop only if this option is
-    /// set. The unit is milliseconds. Range: at least 100 ms.
+    /// `AsyncClient` use 60 s by default. Python's blocking `Client` does not have this option. C
+    /// and Rust watch an event loop only if it is set. The unit is milliseconds. Range: at least
+    /// 100 ms.
     pub silence_max_ms: u64,
     /// Free-form description of this client. Inspecting a lock shows it with the holder's host,
-    /// process ID and language. Default: empty.
+    /// process ID and language. That whole text is truncated to 96 characters, and non-ASCII
+    /// characters appear as `?`. Default: empty.
     pub label: *const c_char,
     /// Whether a released mutex passes directly to the next waiting call of this client, without a
     /// round trip to the servers. The client does this for 10 ms at a time, and at most 16 times
@@ -247,7 +250,8 @@ pub struct AcquireOptionsGiven {
     /// unit is milliseconds. Range: 10 ms to 24 h.
     pub ttl_ms: u64,
     /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's
-    /// option. The unit is milliseconds. Range: 0 s to 7 days.
+    /// option. A try-acquire never waits, whatever this option says. The unit is milliseconds.
+    /// Range: 0 s to 7 days.
     pub wait_ms: u64,
     /// Deprecated alias of `hold_max_ms`. Setting both is an error.
     pub hold_ms_max: u64,

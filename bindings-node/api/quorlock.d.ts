@@ -1599,8 +1599,8 @@ export interface EngineClientOptions {
     readonly renew?: boolean | undefined;
     /**
      * Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked process
-     * cannot keep it forever. If `ttlMs` is longer than the default, the default is `ttlMs`. The unit is milliseconds.
-     * Default: 1 h. Range: at least `ttlMs`.
+     * cannot keep it forever. If `ttlMs` is longer than the default, the default is `ttlMs`. A call with a `ttlMs` longer
+     * than this limit holds its lock for that `ttlMs`. The unit is milliseconds. Default: 1 h. Range: at least `ttlMs`.
      */
     readonly holdMaxMs?: number | undefined;
     /**
@@ -1627,7 +1627,7 @@ export interface EngineClientOptions {
     /**
      * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, it gets
      * one if the nodes that grant the lock and allow the fencing commands form a majority. With `'required'`, acquiring
-     * fails without a token. `'off'` saves the servers that work. Default: `'auto'`.
+     * fails without a token. `'off'` reduces the load on the servers. Default: `'auto'`.
      */
     readonly fencing?: 'auto' | 'required' | 'off' | undefined;
     /**
@@ -1642,7 +1642,7 @@ export interface EngineClientOptions {
     readonly waitersMax?: number | undefined;
     /**
      * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
-     * Default: empty.
+     * That whole text is truncated to 96 characters, and non-ASCII characters appear as `?`. Default: empty.
      */
     readonly label?: string | undefined;
     /**
@@ -1706,8 +1706,9 @@ export interface EngineClientOptions {
     readonly localHandover?: boolean | undefined;
     /**
      * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
-     * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. C and Rust watch
-     * an event loop only if this option is set. The unit is milliseconds. Range: at least 100 ms.
+     * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. Python's
+     * blocking `Client` does not have this option. C and Rust watch an event loop only if it is set. The unit is
+     * milliseconds. Range: at least 100 ms.
      */
     readonly hostSilenceMaxMs?: number | undefined;
     /**
@@ -1735,8 +1736,8 @@ export interface EngineAcquireOptions {
      */
     readonly ttlMs?: number | undefined;
     /**
-     * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. The unit is
-     * milliseconds. Range: 0 s to 7 days.
+     * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A try-acquire never
+     * waits, whatever this option says. The unit is milliseconds. Range: 0 s to 7 days.
      */
     readonly waitMs?: number | undefined;
     /**

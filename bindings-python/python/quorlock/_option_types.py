@@ -53,7 +53,8 @@ class ClientOptions(TypedDict, total=False):
     hold_max: Span | None
     """Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a
     deadlocked process cannot keep it forever. If ``ttl`` is longer than the default, the default is
-    ``ttl``. Default: 1 h. Range: at least ``ttl``."""
+    ``ttl``. A call with a ``ttl`` longer than this limit holds its lock for that ``ttl``. Default: 1 h.
+    Range: at least ``ttl``."""
     renewals_max: int | None
     """Maximum number of renewals per acquired lock. To turn renewal off, set ``renew`` to ``False``.
     Default: 100000. Range: 1 to 4294967295."""
@@ -70,8 +71,8 @@ class ClientOptions(TypedDict, total=False):
     fencing: Literal["auto", "required", "off"] | None
     """Whether each acquired lock gets a fencing token, a number that increases with every holder. With
     ``"auto"``, it gets one if the nodes that grant the lock and allow the fencing commands form a
-    majority. With ``"required"``, acquiring fails without a token. ``"off"`` saves the servers that
-    work. Default: ``"auto"``."""
+    majority. With ``"required"``, acquiring fails without a token. ``"off"`` reduces the load on the
+    servers. Default: ``"auto"``."""
     ticket_retention: Span | None
     """How long the nodes remember that the job of a ticket has completed. Set it to at least the time
     in which your queue can redeliver a job. Servers without persistence forget completed tickets when
@@ -81,7 +82,8 @@ class ClientOptions(TypedDict, total=False):
     Range: 1 to 10000."""
     label: str | None
     """Free-form description of this client. Inspecting a lock shows it with the holder's host, process
-    ID and language. Default: empty."""
+    ID and language. That whole text is truncated to 96 characters, and non-ASCII characters appear as
+    ``?``. Default: empty."""
     tls_ca_pem: str | None
     """Additional CA certificates to trust for ``rediss://``, in PEM format. The bundled roots, the
     system's store, ``SSL_CERT_FILE`` and ``SSL_CERT_DIR`` remain trusted."""
@@ -136,8 +138,8 @@ class LockOptions(TypedDict, total=False):
     """Time after which the lock expires unless it is renewed. Overrides the client's option. Range: 10
     ms to 24 h."""
     wait: Span | None
-    """Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option.
-    Range: 0 s to 7 days."""
+    """Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A
+    try-acquire never waits, whatever this option says. Range: 0 s to 7 days."""
     renew: bool | None
     """Whether the lock is renewed in the background until it is released. Overrides the client's
     option."""

@@ -38,7 +38,8 @@ options! {
         }
 
         /// Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked
-        /// process cannot keep it forever. If `ttl` is longer than the default, the default is `ttl`.
+        /// process cannot keep it forever. If `ttl` is longer than the default, the default is `ttl`. A call with a
+        /// `ttl` longer than this limit holds its lock for that `ttl`.
         hold_max(Duration) -> Duration {
             field: "hold_ms_max", default: [1 h], min: [ttl],
             aliases: [Node => "holdMsMax", C => "hold_ms_max"],
@@ -68,7 +69,7 @@ options! {
 
         /// Whether each acquired lock gets a fencing token, a number that increases with every holder. With `auto`, it
         /// gets one if the nodes that grant the lock and allow the fencing commands form a majority. With `required`,
-        /// acquiring fails without a token. `off` saves the servers that work.
+        /// acquiring fails without a token. `off` reduces the load on the servers.
         fencing(Fencing) -> Fencing {
             default: [auto],
         }
@@ -86,7 +87,7 @@ options! {
         }
 
         /// Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and
-        /// language.
+        /// language. That whole text is truncated to 96 characters, and non-ASCII characters appear as `?`.
         label(impl Into<String>) -> String {
             field: "owner", default: [empty],
             aliases: [Rust => "owner", Python => "owner", Node => "owner", C => "owner"],
@@ -151,7 +152,7 @@ options! {
 
         /// Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a
         /// deadlocked process keeps its locks until `hold_max`. Node.js and Python's `AsyncClient` use 60 s by default.
-        /// C and Rust watch an event loop only if this option is set.
+        /// Python's blocking `Client` does not have this option. C and Rust watch an event loop only if it is set.
         silence_max(Duration) -> Option<Duration> {
             field: "silence_ms_max", min: [100 ms],
             renamed: [Python => "host_silence_max", Node => "hostSilenceMaxMs"],
@@ -167,7 +168,8 @@ options! {
             field: "acquire.ttl_ms", min: [10 ms], max: [24 h],
         }
 
-        /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option.
+        /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A try-acquire
+        /// never waits, whatever this option says.
         wait(Duration) {
             field: "acquire.wait_ms", min: [0 s], max: [7 days],
             aliases: [Python => "timeout"],
