@@ -195,11 +195,17 @@ def test_a_cancelled_waiter_leaves_the_queue(r: redis.Redis, server: Server) -> 
 
 
 def test_a_dead_waiter_does_not_make_a_free_lock_look_held(r: redis.Redis) -> None:
-    with ThreadPoolExecutor() as pool, Lock(r, "a", 60):
-        pool.submit(Lock(r, "a", 60).acquire, None, True, 0.5)
-        eventually(lambda: has_waiter(r))
-        (queue,) = r.keys("quorlock:*queue*")
-        pool.shutdown()
+    def wait_and_release() -> None:
+        with Lock(r, "a", 60, blocking_timeout=30):
+            pass
+
+    # A live waiter reveals the name of the queue. It stays there until the holder releases the lock.
+    with ThreadPoolExecutor() as pool:
+        with Lock(r, "a", 60):
+            waiter = pool.submit(wait_and_release)
+            eventually(lambda: has_waiter(r))
+            (queue,) = r.keys("quorlock:*queue*")
+        waiter.result()
     assert isinstance(queue, bytes)
     r.zadd(queue, {"dead:1:p": 1})
     r.zadd(queue.replace(b"queue", b"beats"), {"dead:1:p": int((time.time() + 0.3) * 1e6)})
