@@ -1,4 +1,4 @@
-//! [`ClientBuilder`], which collects a client's options and validates them before any I/O.
+//! [`ClientBuilder`], which collects a client's options and validates them before it contacts any server.
 //!
 //! The methods for plain options are generated from the table in `config/options.rs`. This file has the methods that
 //! take a callback or a handle, and `connect`.

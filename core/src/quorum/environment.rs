@@ -4,10 +4,10 @@
 //! simulation tests can therefore replace all three and run the real engine deterministically. The environment also
 //! tracks running operations, so that closing the client can wait for them.
 //!
-//! The [`ContentionCache`] remembers for a short time which locks are contended. An acquire of such a lock joins the
-//! wait queue directly, instead of asking all nodes and undoing the failed attempt, and its release notifies the next
-//! waiter directly. The cache only affects performance. The engine uses the same type for other short-lived facts about
-//! locks.
+//! The [`ContentionCache`] remembers for a short time which locks are contended. An acquire of such a lock, except a
+//! read lock, first checks for waiters and queues behind them, instead of asking all nodes and undoing the failed
+//! attempt. Its release notifies the next waiter directly. The cache only affects performance. The engine uses the
+//! same type for other short-lived facts about locks.
 
 use std::collections::BTreeMap;
 use std::future::Future;

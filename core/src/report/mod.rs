@@ -1,6 +1,6 @@
 //! Everything that a client reports: events, statistics, node health, and who holds a lock.
 //!
-//! This module only observes. It never acquires, renews or releases a user's lock.
+//! This module never acquires, renews or releases a user's lock. `health` does lock a reserved key, to test each node.
 //!
 //! Each report is declared once, with the `report!` macro in `schema.rs`. The Python, Node.js and C bindings build
 //! their objects from that declaration, and `make api` generates their type declarations from it.
