@@ -174,7 +174,7 @@ impl Scenario {
         }
     }
 
-    /// Counters are lost where nobody holds a lock, and wall clocks disagree.
+    /// Fencing counters are lost while no lock is held, and wall clocks disagree.
     pub fn forgetful() -> Self {
         Scenario {
             nodes: (3, 3),
@@ -207,7 +207,7 @@ impl Scenario {
         }
     }
 
-    /// Nothing fails but what failed before: one server has keys that nobody holds, and that live for longer than
+    /// No new faults occur, but one server has stale keys that no client holds, and that live for longer than
     /// anybody waits.
     pub fn left_behind() -> Self {
         Scenario {

@@ -26,7 +26,7 @@ impl Scenario {
         }
     }
 
-    /// Read/write locks where nothing fails and nobody gives up: everybody has a turn.
+    /// Read/write locks without faults or cancellations. Every caller must get a turn.
     pub fn fair_sharing() -> Self {
         Scenario {
             calm: 1000,
@@ -51,7 +51,7 @@ impl Scenario {
         }
     }
 
-    /// Several locks at once by most, in any order and beside those who want one.
+    /// Most callers lock several resources in any order, while the others lock a single resource.
     pub fn multi() -> Self {
         Scenario {
             resources: (2, 4),

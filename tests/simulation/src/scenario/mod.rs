@@ -69,7 +69,7 @@ pub struct Scenario {
     pub crashes: Span,
     /// Processes that are frozen.
     pub freezes: Span,
-    /// Processes that end without a word.
+    /// Processes that are killed without releasing their locks.
     pub deaths: Span,
     /// Clients cut off from some servers for a while.
     pub cuts: Span,
@@ -81,7 +81,7 @@ pub struct Scenario {
     pub trouble_percent: Span,
     /// How far clocks run from true time, in millionths either way.
     pub drift_ppm: u64,
-    /// Wipes of one server at a moment when nobody holds or wants anything, which costs counters
+    /// Wipes of one server while no lock is held or requested, which costs counters
     /// only.
     pub idle_wipes: Span,
     /// Restarts without data: what the restart guard is for.
@@ -98,9 +98,9 @@ pub struct Scenario {
     pub saves: Span,
     /// Runs without the restart guard.
     pub unguarded: u64,
-    /// Clients whose leases are shorter than those of the others.
+    /// Clients that use a shorter TTL than the other clients.
     pub short_ttl: u64,
-    /// Steps whose lease has the longest ttl of the run, though its client uses shorter ones.
+    /// Steps that use the run's maximum TTL, although their client normally uses shorter TTLs.
     pub long_ttl: u64,
     /// Clients that keep markers as the first release did.
     pub first_release: u64,
@@ -126,7 +126,7 @@ pub struct Scenario {
     pub together: u64,
     /// Within how long the others come, in hundredths of the ttl.
     pub delivered_percent: u64,
-    /// Receivers that take the lock afresh where the ticket has run out.
+    /// Receivers that reacquire the lock if the ticket has expired.
     pub relock: u64,
     /// Holders that drop their guard instead of releasing it.
     pub forget: u64,
@@ -289,12 +289,12 @@ impl Scenario {
         ]
     }
 
-    /// True where clients reach their servers by proxies that keep connections.
+    /// Whether clients connect through proxies that keep connections open.
     pub fn has_proxies(&self) -> bool {
         self.replacements.1 > 0
     }
 
-    /// True where servers may come back with less than they acknowledged.
+    /// Whether servers can lose acknowledged writes in a restart.
     pub fn forgets(&self) -> bool {
         self.data_losses.1 > 0 || self.tails.1 > 0 || self.has_proxies()
     }

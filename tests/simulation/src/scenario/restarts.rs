@@ -70,7 +70,7 @@ impl Scenario {
             data_losses: (4, 16),
             twin_losses: 0,
             tails: (0, 0),
-            // Whoever has a long lease is away, and does not tell the next server of it.
+            // The holder of a long lease is unavailable, so the next server does not learn its TTL.
             freezes: (5, 15),
             cuts: (4, 12),
             trouble_percent: (30, 150),

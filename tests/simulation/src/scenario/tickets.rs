@@ -52,7 +52,7 @@ impl Scenario {
         }
     }
 
-    /// Tickets that run out on their way, of which each delivery locks afresh.
+    /// Tickets expire before they are delivered, and each delivery reacquires the lock.
     pub fn relocking() -> Self {
         Scenario {
             relock: 1000,
