@@ -199,13 +199,15 @@ def test_a_dead_waiter_does_not_make_a_free_lock_look_held(r: redis.Redis) -> No
         with Lock(r, "a", 60, blocking_timeout=30):
             pass
 
-    # A live waiter reveals the name of the queue. It stays there until the holder releases the lock.
+    # A live waiter reveals the name of the queue. The key is deleted between the waiter's first
+    # attempt and its wait, so keep the name from the read that finds it.
+    queues = []
     with ThreadPoolExecutor() as pool:
         with Lock(r, "a", 60):
             waiter = pool.submit(wait_and_release)
-            eventually(lambda: has_waiter(r))
-            (queue,) = r.keys("quorlock:*queue*")
+            eventually(lambda: queues.extend(r.keys("quorlock:*queue*")) or queues)
         waiter.result()
+    (queue,) = queues
     assert isinstance(queue, bytes)
     r.zadd(queue, {"dead:1:p": 1})
     r.zadd(queue.replace(b"queue", b"beats"), {"dead:1:p": int((time.time() + 0.3) * 1e6)})
