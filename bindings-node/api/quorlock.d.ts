@@ -458,7 +458,7 @@ export declare class Client {
      *
      * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
      * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client
-     * uses the old list until then. `docs/operations.md` has the procedure for a fleet.
+     * uses the old list until then. `docs/operations/restarts-and-upgrades.md` has the procedure for a fleet.
      *
      * ```ts
      * const client = new Client(['memory://change-a', 'memory://change-b'])
@@ -1042,7 +1042,7 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
      *
      * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
-     * that work finishes. Start reading such a result within 10 s. See docs/return-values.md.
+     * that work finishes. Start reading such a result within 10 s. See docs/guides/return-values.md.
      *
      * ```ts
      * const status = await client.mutex('sync').using(async (guard, signal) => {
@@ -1562,7 +1562,7 @@ export declare class Once {
      * error is passed through and the next caller runs the job.
      *
      * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
-     * The result itself is discarded. See docs/return-values.md.
+     * The result itself is discarded. See docs/guides/return-values.md.
      *
      * @returns `true` if this call ran the job, and `false` if it was already done
      * @throws {LeaseLostError} if the lock was lost before the job was recorded as done

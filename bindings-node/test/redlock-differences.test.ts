@@ -1,4 +1,4 @@
-// Demonstrates each difference that docs/migrating-from-redlock.md lists, on the original and on `quorlock/redlock`.
+// Demonstrates each difference that docs/guides/migrating-from-redlock.md lists, on the original and on `quorlock/redlock`.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { createRequire } from 'node:module'

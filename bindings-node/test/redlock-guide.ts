@@ -3,7 +3,7 @@ import { join } from 'node:path'
 
 /** The text of the migration guide for redlock. */
 export const GUIDE = readFileSync(
-  join(__dirname, '../../../docs/migrating-from-redlock.md'),
+  join(__dirname, '../../../docs/guides/migrating-from-redlock.md'),
   'utf8',
 )
 

@@ -453,8 +453,8 @@ test('waiting for a loss keeps the process alive, and a renewed lock does not', 
   assert.equal(output, 'false true\n')
 })
 
-test('the examples in docs/return-values.md run', () => {
-  const page = readFileSync(resolve(BINDING, '../docs/return-values.md'), 'utf8')
+test('the examples in docs/guides/return-values.md run', () => {
+  const page = readFileSync(resolve(BINDING, '../docs/guides/return-values.md'), 'utf8')
   const blocks = [...page.matchAll(/^```js\n(.*?)^```/gms)].map(([, block = '']) => block)
   assert.ok(blocks.length > 0)
   for (const block of blocks) run(block)

@@ -3,7 +3,7 @@
  *
  * A function may return a stream, a generator or a child process that still uses the protected resource. This module
  * finds such unfinished work in the result (the detectors are in `deferred/`), and delays the release until it
- * finishes. docs/return-values.md describes the rules for users.
+ * finishes. docs/guides/return-values.md describes the rules for users.
  */
 import { ReadableStream } from 'node:stream/web'
 import { inspect, types } from 'node:util'

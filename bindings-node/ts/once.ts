@@ -58,7 +58,7 @@ export class Once {
    * error is passed through and the next caller runs the job.
    *
    * If `work` returns running work, such as a child process or a pipe, the job is done when that work has succeeded.
-   * The result itself is discarded. See docs/return-values.md.
+   * The result itself is discarded. See docs/guides/return-values.md.
    *
    * @returns `true` if this call ran the job, and `false` if it was already done
    * @throws {LeaseLostError} if the lock was lost before the job was recorded as done

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/migrating-from-redis-py.md with RedBeat, django-redis and fakeredis."""
+"""Runs the examples of docs/guides/migrating-from-redis-py.md with RedBeat, django-redis and fakeredis."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from servers import Server, eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PAGE = Path(__file__).parents[2] / "docs" / "migrating-from-redis-py.md"
+PAGE = Path(__file__).parents[2] / "docs" / "guides" / "migrating-from-redis-py.md"
 FIRST, CLIENT_CLASS, SETTINGS, DEFAULT_CLASS, FAKE = re.findall(
     r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL
 )

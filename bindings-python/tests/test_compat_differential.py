@@ -1,6 +1,6 @@
 """Runs the same calls against the original locks and the drop-ins, and compares the outcomes.
 
-Every difference must be in the table of docs/migrating-from-redis-py.md, and every row must be real.
+Every difference must be in the table of docs/guides/migrating-from-redis-py.md, and every row must be real.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from servers import Server, eventually
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-PAGE = Path(__file__).parents[2] / "docs" / "migrating-from-redis-py.md"
+PAGE = Path(__file__).parents[2] / "docs" / "guides" / "migrating-from-redis-py.md"
 DOCUMENTED = set(re.findall(r"^\| \*\*(.+?)\*\* \|", PAGE.read_text(), re.MULTILINE))
 
 # Timeouts and extensions are multiples of this many seconds, so that TTLs compare despite delays.

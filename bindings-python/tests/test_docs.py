@@ -16,7 +16,7 @@ import quorlock
 
 BINDING = Path(__file__).parents[1]
 ROOT = BINDING.parent
-DOCUMENTS = [BINDING / "README.md", ROOT / "README.md", ROOT / "docs" / "web-applications.md"]
+DOCUMENTS = [BINDING / "README.md", ROOT / "README.md", ROOT / "docs" / "guides" / "web-requests.md"]
 BLOCKS = [
     block
     for document in DOCUMENTS

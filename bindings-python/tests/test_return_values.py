@@ -1,4 +1,4 @@
-"""The rule of docs/return-values.md: unfinished work keeps the lock, and no result fails a call."""
+"""The rule of docs/guides/return-values.md: unfinished work keeps the lock, and no result fails a call."""
 
 from __future__ import annotations
 
@@ -365,7 +365,7 @@ def test_a_queued_job_fails_only_if_its_body_has_not_run(client: Client) -> None
 
 
 def test_the_examples_in_the_manual_run() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "return-values.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "guides" / "return-values.md").read_text()
     blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     assert blocks
     for block in blocks:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws docs/benchmarks.svg from tests/bench/results/engine.json. Standard library only.
+"""Draws docs/internals/benchmarks.svg from tests/bench/results/engine.json. Standard library only.
 
 usage: plot.py [results.json] [picture.svg]
 """
@@ -153,7 +153,7 @@ def draw(results):
 
 def main():
     source = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "tests/bench/results/engine.json"
-    target = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/benchmarks.svg"
+    target = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/internals/benchmarks.svg"
     target.write_text(draw(json.loads(source.read_text())))
     print(target)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the tables of docs/benchmarks.md from the files in tests/bench/results. Standard library only.
+"""Writes the tables of docs/internals/benchmarks.md from the files in tests/bench/results. Standard library only.
 
 usage: tables.py [engine.json] [page.md]; node.json and python.json stand beside the first.
 """
@@ -163,7 +163,7 @@ that is beside `rslock`, more is better)
 def main() -> None:
     """Writes the page anew, but for what stands around the tables."""
     source = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "tests/bench/results/engine.json"
-    page = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/benchmarks.md"
+    page = Path(sys.argv[2]) if len(sys.argv) > 2 else ROOT / "docs/internals/benchmarks.md"
     written = BEGIN + tables(json.loads(source.read_text())) + bindings(source.parent) + END
     text, count = re.subn(f"{BEGIN}.*?{END}", lambda _: written, page.read_text(), flags=re.DOTALL)
     if count != 1:

@@ -1,6 +1,6 @@
 """Keeps a lock for work that continues after the locked function has returned.
 
-docs/return-values.md states the rule.
+docs/guides/return-values.md states the rule.
 """
 
 from __future__ import annotations

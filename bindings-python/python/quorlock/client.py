@@ -282,7 +282,7 @@ class Client(_Closable):
         holders.
 
         An added node cannot vote until the largest TTL in use has passed. The client uses the old list
-        until then. `docs/operations.md` describes the procedure for a fleet.
+        until then. `docs/operations/restarts-and-upgrades.md` describes the procedure for a fleet.
 
         Args:
             nodes: The complete new list of URLs, in any order. If it equals the current list, the call
@@ -381,7 +381,7 @@ class Client(_Closable):
             hold_max: The maximum total time for which the lock is held, in seconds.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether unfinished work in the result, such as a future or a generator,
-                keeps the lock. See docs/return-values.md.
+                keeps the lock. See docs/guides/return-values.md.
 
         Raises:
             InvalidArgumentError: When decorating, if the key uses an unknown parameter, or the function

@@ -116,7 +116,7 @@ class Lock(Described):
             hold_max: The maximum total time to hold the lock, in seconds.
             on_lost: Called with the guard if the lock is lost.
             inspect_result: Whether unfinished work in a decorated function's result keeps the lock.
-                See docs/return-values.md.
+                See docs/guides/return-values.md.
 
         Raises:
             LeaseLostError: The lock was lost before the block or function ended.

@@ -1,4 +1,4 @@
-"""Runs the examples of `docs/celery.md`, with a worker for the Flask and Django applications."""
+"""Runs the examples of `docs/guides/celery.md`, with a worker for the Flask and Django applications."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-GUIDE = (Path(__file__).parents[3] / "docs" / "celery.md").read_text()
+GUIDE = (Path(__file__).parents[3] / "docs" / "guides" / "celery.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 (FLASK,) = (block for block in BLOCKS if "from flask" in block)
 (DJANGO,) = (block for block in BLOCKS if "from django" in block)

@@ -2,7 +2,7 @@
 //!
 //! A row is the only definition of its option. The `options!` macro in `schema.rs` explains the keys of a row, and
 //! expands it to a struct field, a builder method, a range check and an entry for the bindings. `make api` generates
-//! the declarations for Python, TypeScript and C from the table, and `docs/options.md`.
+//! the declarations for Python, TypeScript and C from the table, and `docs/reference/options.md`.
 //!
 //! Add new rows at the end of a section, because the C structs can only grow at their end. In a doc comment, put
 //! other options, `true` and `false` in backticks, so that the generator can spell them in each language.

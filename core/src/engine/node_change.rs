@@ -6,7 +6,7 @@
 //! change.
 //!
 //! A *rename* replaces the address of a server. The client compares a new address with the existing nodes, so that a
-//! renamed server keeps its locks and never has two votes. See "Another list of servers" in `docs/proofs.md`.
+//! renamed server keeps its locks and never has two votes. See "Another list of servers" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //! (show no earlier use), the deployment is new, and the nodes can be *opened* (allowed to vote) immediately.
 //!
 //! This file defines the input and the result of `scripts/marker.lua`. The `quorum` module compares the markers of all
-//! nodes and decides when a node votes again. See "Restarted servers" in `docs/proofs.md`.
+//! nodes and decides when a node votes again. See "Restarted servers" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
 

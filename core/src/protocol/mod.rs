@@ -2,7 +2,7 @@
 //!
 //! The client describes an operation as a [`Command`]. [`Request::encode`] turns it into Redis commands or Lua script
 //! calls, depending on the server's [`Capabilities`]. The `node` module sends them, and [`parse()`] turns the responses
-//! into a [`Reply`]. `docs/wire-format.md` specifies the keys and commands.
+//! into a [`Reply`]. `docs/internals/wire-format.md` specifies the keys and commands.
 
 mod capabilities;
 mod command;

@@ -10,7 +10,7 @@
 //!
 //! A ticket must have one worker at a time, even if it expired and its lock was reacquired. A mutex ensures that
 //! anyway. A semaphore or a read/write lock admits several holders, so its ticket has a *worker lock*: a mutex that the
-//! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/proofs.md`.
+//! worker acquires, renews and releases together with its lease. See "Tickets" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! with the node list. If a comparison is inconclusive, the two addresses share one vote until a background check shows
 //! two servers. Omitting a vote is always safe, because it cannot create a majority.
 //!
-//! See "Two addresses of one server" in `docs/proofs.md`.
+//! See "Two addresses of one server" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,7 +5,7 @@
 //!
 //! On one connection, the cleanup runs after the request that it undoes. But a request on a broken connection may reach
 //! the server later than the cleanup. In that case the cleanup writes a *tombstone*: a temporary key that makes the
-//! server reject the late request. See "Nothing is left behind" in `docs/proofs.md`.
+//! server reject the late request. See "Nothing is left behind" in `docs/internals/proofs.md`.
 //!
 //! A release can also write a *mark*, which records that a job is done or that a ticket cannot be adopted again. Marks
 //! outlive the lock, so undelivered marks go to the node's queue in `backlog.rs` and are sent when it reconnects.

@@ -7,7 +7,7 @@
 //! Taking the largest counter among the grants can repeat a token. Writing that value back to an arbitrary majority can
 //! still make tokens decrease. A value is therefore accepted only if a majority of the nodes reached exactly that value
 //! while they had our key. Two successive holders share such a node, and its counter increased for the later holder.
-//! See "Fencing tokens" in `docs/proofs.md`. The requests are sent by `ballot.rs`.
+//! See "Fencing tokens" in `docs/internals/proofs.md`. The requests are sent by `ballot.rs`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

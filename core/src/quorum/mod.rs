@@ -1,7 +1,7 @@
 //! The Redlock algorithm: acquires, renews and releases locks by majority vote.
 //!
 //! A client has a list of independent *nodes*, usually Redis servers. An operation succeeds if more than half of the
-//! configured nodes confirm it. Any two majorities share a node, and every safety argument in `docs/proofs.md` rests on
+//! configured nodes confirm it. Any two majorities share a node, and every safety argument in `docs/internals/proofs.md` rests on
 //! that fact.
 //!
 //! This module makes single attempts. Waiting, and scheduling renewals, are left to the modules above it. It uses typed

@@ -14,7 +14,7 @@
 //! 2. [`Membership::switch_to`] makes new operations use that list.
 //! 3. [`Membership::clear_previous`] drops the old list after all votes on it have finished and all leases have moved.
 //!
-//! `engine/node_change.rs` drives these stages. See "Another list of servers" in `docs/proofs.md`.
+//! `engine/node_change.rs` drives these stages. See "Another list of servers" in `docs/internals/proofs.md`.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -5,7 +5,7 @@
 //! majorities, and there the mark was written before the next holder's key.
 //!
 //! A client that finds the mark copies it to a majority before reporting it. A later check therefore cannot report "not
-//! done" after an earlier check reported "done". See "Jobs that run once" in `docs/proofs.md`.
+//! done" after an earlier check reported "done". See "Jobs that run once" in `docs/internals/proofs.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

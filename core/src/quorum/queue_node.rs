@@ -10,7 +10,7 @@
 //! possible together with the release.
 //!
 //! The queue and the flag only provide fairness. Mutual exclusion does not depend on them. See "The order of waiters"
-//! in `docs/proofs.md`.
+//! in `docs/internals/proofs.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

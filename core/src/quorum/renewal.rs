@@ -13,7 +13,7 @@
 //!
 //! [`LastRenewal`] remembers which nodes confirmed a lease, because its next renewal there needs no script.
 //!
-//! See "Renewal" in `docs/proofs.md`.
+//! See "Renewal" in `docs/internals/proofs.md`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -321,7 +321,7 @@ pub fn record_restored(sent: &mut Vec<Sent>, nodes: &NodeSet, restored: &[Sent])
 /// A guarded node may have lost a grant to another client, and may still have a stale key of this lease. Its key alone
 /// therefore proves nothing. But a node that confirmed the current deadline grants the lock to no other client before
 /// that deadline: either the node has the key, or the restart guard blocks it. Such a node may extend its own
-/// confirmation. See "Renewal on a guarded node" in `docs/proofs.md`.
+/// confirmation. See "Renewal on a guarded node" in `docs/internals/proofs.md`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Backing {
     /// One bit for each node of the list that the lease uses.

@@ -6,7 +6,7 @@
 //! All other state of a lock, such as its waiter queue, is stored in *companion keys*. They start with the same prefix,
 //! so one ACL pattern covers them, and they hash to the same Redis Cluster slot as the lock key.
 //!
-//! Key names and hashes are part of the stored format (`docs/wire-format.md`). Changing them would stop clients of
+//! Key names and hashes are part of the stored format (`docs/internals/wire-format.md`). Changing them would stop clients of
 //! different versions from excluding each other.
 //!
 //! "Slot" has two meanings here: a *semaphore slot* is one permit, and a *cluster slot* is a Redis Cluster hash slot.

@@ -2,7 +2,7 @@
 //!
 //! A holder detaches its lock and sends the ticket along with a job. The worker adopts the ticket and becomes the
 //! holder, so the lock is never free in between. Encoded tickets are stored in job queues and read by other Quorlock
-//! versions, so the encoding must not change (`docs/wire-format.md`).
+//! versions, so the encoding must not change (`docs/internals/wire-format.md`).
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `tests/vectors/formats.json` pins what stands on servers and in queues without a number of its own: every release
 //! has to find there what the ones before it wrote.
 //!
-//! `QUORLOCK_BLESS=1` fills in new rows. A row that is there already never changes: `docs/wire-format.md` says how a
+//! `QUORLOCK_BLESS=1` fills in new rows. A row that is there already never changes: `docs/internals/wire-format.md` says how a
 //! format is changed.
 
 use quorlock::Ticket;

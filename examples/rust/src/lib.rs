@@ -5,7 +5,7 @@
 
 /// The Rust in the documents compiles.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/locks.md")]
+#[doc = include_str!("../../../docs/concepts/lock-types.md")]
 mod locks {}
 
 /// The nodes to lock on.

@@ -210,7 +210,7 @@ fn locks(server: &Server) -> Vec<String> {
     found
 }
 
-/// The node with the highest score for the key, as `docs/wire-format.md` says.
+/// The node with the highest score for the key, as `docs/internals/wire-format.md` says.
 fn home_of(key: &str, servers: &[Server]) -> usize {
     let fnv_1a = |text: &str| {
         text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

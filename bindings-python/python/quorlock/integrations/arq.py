@@ -250,7 +250,7 @@ def locked_job(
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
             for the retry's delay plus `busy_delay`. A later attempt acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See `docs/return-values.md`.
+            lock until it finishes. See `docs/guides/return-values.md`.
     """
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)

@@ -1,4 +1,4 @@
-"""Locked Celery tasks. See `docs/celery.md` and `quorlock.integrations`.
+"""Locked Celery tasks. See `docs/guides/celery.md` and `quorlock.integrations`.
 
 Examples:
     >>> from celery import Celery
@@ -522,7 +522,7 @@ def locked_task(
         busy_delay: A fixed delay in seconds for requeued tasks. By default, the delay has jitter and
             grows from 0.2 s to 5 s.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See `docs/return-values.md`.
+            lock until it finishes. See `docs/guides/return-values.md`.
     """
     check_client(client, Client)
     settings = {

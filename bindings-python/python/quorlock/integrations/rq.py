@@ -267,7 +267,7 @@ def locked_job(
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. A later
             attempt acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
-            lock until it finishes. See `docs/return-values.md`.
+            lock until it finishes. See `docs/guides/return-values.md`.
     """
     check_client(client, Client)
     delay = check_delay(busy_delay)

@@ -13,7 +13,7 @@ use crate::rig::{Running, run};
 
 /// Returns the first shell block of the section "Rolling restart".
 fn documented_script() -> &'static str {
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/operations/restarts-and-upgrades.md");
     let (_, section) = page
         .split_once("### Rolling restart\n")
         .expect("the section");

@@ -1,4 +1,4 @@
-//! Generates `docs/options.md` by filling in the tables of the template `page.md.in`.
+//! Generates `docs/reference/options.md` by filling in the tables of the template `page.md.in`.
 
 use quorlock::option_schema::Language::{C, Node, Python, Rust};
 use quorlock::option_schema::{ACQUIRE_OPTIONS, CLIENT_OPTIONS, Language, OptionKind, OptionSpec};
@@ -13,7 +13,7 @@ const LANGUAGES: [(Language, &str); 4] = [
     (Rust, "Rust"),
 ];
 
-/// Returns the content of `docs/options.md`.
+/// Returns the content of `docs/reference/options.md`.
 pub(super) fn page() -> String {
     let client = section(CLIENT_OPTIONS, "", |_| "none");
     let acquire = section(ACQUIRE_OPTIONS, " per call", |row| {

@@ -30,7 +30,7 @@ pub(crate) fn files() -> Vec<Generated> {
             "bindings-python/python/quorlock/_option_types.py",
             python::module(),
         ),
-        ("docs/options.md", markdown::page()),
+        ("docs/reference/options.md", markdown::page()),
         ("tests/vectors/options.json", vectors::json()),
     ];
     files

@@ -3,7 +3,7 @@
 //! In a planned failover the old primary stays writable for about ten seconds, and the replica becomes writable about a
 //! second before any sentinel announces it. Following `+switch-master` alone is therefore too late. The node stops
 //! using its primary as soon as any sentinel *starts* a failover, which is at least 100 ms before the promotion, and
-//! reconnects when a majority names a primary that no sentinel is replacing. See `docs/proofs.md`.
+//! reconnects when a majority names a primary that no sentinel is replacing. See `docs/internals/proofs.md`.
 //!
 //! This file does no I/O. `sentinel_watcher` connects to the sentinels and records their reports here.
 

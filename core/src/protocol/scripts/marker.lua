@@ -1,5 +1,5 @@
 -- Reads and updates the restart marker, which keeps a server that lost data from voting until its locks have expired. A
--- run is the ID of one server process. See "The marker" in docs/wire-format.md.
+-- run is the ID of one server process. See "The marker" in docs/internals/wire-format.md.
 -- KEYS 1 marker
 -- ARGV 1 'look' | 'open' | 'guard' | 'admit'  2 run, '?run' if a proxy may have switched servers, or ''
 --      3 durable: '1', '0' or '' = unknown  4 maximum TTL of any client, in ms  5 new node ID if data was lost

@@ -12,7 +12,7 @@
 //!   restart was detected, because a cached marker may lack a TTL that was recorded since.
 //!
 //! The node measures the waiting period on its own clock. `decision.rs` has the rules, and this file does the I/O. See
-//! "Restarted servers" in `docs/proofs.md`.
+//! "Restarted servers" in `docs/internals/proofs.md`.
 
 mod decision;
 
