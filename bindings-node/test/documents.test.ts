@@ -1,116 +1,161 @@
+/**
+ * Type-checks the `ts` blocks of every Markdown page, and runs the `ts` and `js` blocks against real servers.
+ *
+ * - A block is a complete ES module, or CommonJS if it calls `require`. It must finish without help.
+ * - A first line such as `// locks.ts` names the block's file. Other blocks of the page can import `./locks.js`.
+ * - The ports 7001, 7002, 7003 and 6379 are replaced with the ports of test servers, which are emptied for each page.
+ * - A block after `<!-- needs a cloud account -->` is only type-checked.
+ * - A block after `<!-- test: PATH -->` is run by that test. It is type-checked here if it names its file.
+ *
+ * `QUORLOCK_PAGES=bullmq,guides/node.md` selects the pages whose paths contain one of these strings.
+ */
+
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { join, resolve } from 'node:path'
-import { test } from 'node:test'
-import { compileFunction } from 'node:vm'
+import { basename, dirname, join } from 'node:path'
+import { after, before, test } from 'node:test'
 
-import { Client, NotHeldError } from 'quorlock'
+import { Redis } from 'ioredis'
+import { startServers, type Server } from 'quorlock-test-servers'
 
-import { memory } from './nodes.js'
+import { blocksOf, pages, ROOT, type Block } from './markdown.js'
+import { repeatIfPaused } from './pauses.js'
 
-const BINDING = resolve(__dirname, '../..')
-const DOCUMENTS = ['README.md', '../examples/payments/README.md']
+/** The ports of the three lock nodes and of the queue's broker, as the pages write them. */
+const PORTS = ['7001', '7002', '7003', '6379']
+const PORT = new RegExp(`\\b(${PORTS.join('|')})\\b`, 'g')
+const NODE_URL = /\b(?:rediss?|valkeys?|unix)(?:\+\w+)?:\/\/[^\s'"`,]*/g
+const TEST_URL = new RegExp(`^redis://(?:[^@/]*@)?127\\.0\\.0\\.1:(?:${PORTS.join('|')})(?:/|$)`)
 
-/** What the reader has already: the examples do not say where it is from. */
-const GIVEN = `
-import { Injectable, Module } from '@nestjs/common'
-import { Worker, type Queue } from 'bullmq'
-import type * as quorlock from 'quorlock'
-interface Order { id: string }
-interface Receipt { sum: number }
-interface Rate { rate: number }
-interface Price { price: number }
-declare class ConfigService { getOrThrow(name: string): string }
-declare const client: quorlock.Client, locks: quorlock.Client
-declare const queue: Queue & { send(job: object): Promise<void> }
-declare const order: Order, id: string, job: { ticket: string }
-declare const app: { post(path: string, work: (request: any, response: any) => unknown): void }
-declare const server: import('node:http').Server
-declare const invoice: any, bank: any, store: any, work: any, connection: any
-`
+const selection = (process.env.QUORLOCK_PAGES ?? '').split(',')
+const blocks = pages()
+  .filter((page) => selection.some((part) => page.includes(part)))
+  .flatMap(blocksOf)
+const directory = mkdtempSync(join(ROOT, 'bindings-node/build/documents-'))
+let servers: Server[] = []
+let compilerOutput = ''
 
-/** A block as a module: its imports, and the rest inside a function, where it may return. */
-function moduleOf(block: string): string {
-  const lines = block.replaceAll('…', "throw new Error('left out')").split('\n')
-  const isImport = (line: string): boolean => line.trimStart().startsWith('import ')
-  const body = lines.filter((line) => !isImport(line)).map((line) => line.replace(/^export /, ''))
-  return [GIVEN, ...lines.filter(isImport), 'export async function example() {', ...body, '}'].join(
-    '\n',
-  )
+function declaredName(block: Block): string | undefined {
+  return /^\/\/ ([\w.-]+\.[cm]?[jt]s)\n/.exec(block.code)?.[1]
 }
 
-/** The block of `document` that hands a lock over, as functions of what it uses: one for each of its parts. */
-function handOver(document: string): ((given: object) => Promise<unknown>)[] {
-  const text = readFileSync(join(BINDING, document), 'utf8')
-  const blocks = [...text.matchAll(/^```ts\n(.*?)^```/gms)].map(([, block = '']) => block)
-  const [block = ''] = blocks.filter((one) => one.includes('guard.detach('))
-  return block.split('// In the worker').map((part, index) => {
-    const body = index === 0 ? part : `//${part}`
-    const names = ['client', 'locks', 'queue', 'order', 'id', 'job', 'work']
-    const run = compileFunction(`return (async () => {${body}})()`, names) as (
-      ...values: unknown[]
-    ) => Promise<unknown>
-    return (given) => run(...names.map((name) => Reflect.get(given, name) as unknown))
-  })
+function sourceOf(block: Block): string {
+  const isCommonJs = /(?<![\w.])require\(/.test(block.code) && !/^import /m.test(block.code)
+  const extension = block.needsCloud ? 'ts' : `${isCommonJs ? 'c' : ''}${block.language}`
+  return join(directory, block.page, declaredName(block) ?? `line-${block.line}.${extension}`)
 }
 
-test('the hand-over in the documents loses no job when the queue or the work fails', async () => {
-  for (const document of ['README.md', '../examples/payments/README.md']) {
-    const client = new Client(memory())
-    const jobs: { ticket: string }[] = []
-    let isDown = true
-    const send = (...job: unknown[]): Promise<void> => {
-      if (isDown) return Promise.reject(new Error('the queue is down'))
-      jobs.push(job.at(-1) as { ticket: string })
-      return Promise.resolve()
-    }
-    const given = { client, locks: client, queue: { send, add: send }, order: {}, id: '42' }
-    const [schedule, deliver] = handOver(document)
-    assert.ok(schedule)
-    await assert.rejects(schedule(given), /the queue is down/)
-    isDown = false
-    await schedule(given)
-    await schedule(given)
-    assert.equal(jobs.length, 1, 'the second try is scheduled, the third was already')
-    if (deliver === undefined) continue
-    let works = 0
-    const work = (): void => {
-      if (++works === 1) throw new Error('the bank is down')
-    }
-    const [job] = jobs
-    await assert.rejects(deliver({ client, job, work }), /the bank is down/)
-    await deliver({ client, job, work })
-    const isSpent = (error: unknown): boolean =>
-      error instanceof NotHeldError && error.ticketState === 'spent'
-    await assert.rejects(deliver({ client, job, work }), isSpent)
-    assert.equal(works, 2)
-  }
-})
+function isRunHere(block: Block): boolean {
+  return block.test === undefined && !block.needsCloud
+}
 
-test('the TypeScript in the documents compiles', () => {
-  const folder = join(BINDING, 'build/documents')
-  rmSync(folder, { recursive: true, force: true })
-  mkdirSync(folder, { recursive: true })
-  const blocks = DOCUMENTS.flatMap((document) => {
-    const text = readFileSync(join(BINDING, document), 'utf8')
-    return [...text.matchAll(/^ *```ts\n(.*?)^ *```/gms)].map(([, block = '']) => block)
-  })
-  assert.ok(blocks.length > 5, `only ${blocks.length} blocks`)
-  for (const [index, block] of blocks.entries()) {
-    writeFileSync(join(folder, `block-${index}.ts`), moduleOf(block))
+function write(block: Block): void {
+  const code = block.code.replace(PORT, (port) => String(servers[PORTS.indexOf(port)]?.port))
+  mkdirSync(dirname(sourceOf(block)), { recursive: true })
+  // The padding makes the line numbers in errors match the page.
+  writeFileSync(sourceOf(block), '\n'.repeat(block.line) + code)
+}
+
+/** Compiles all TypeScript files in one pass, and returns the compiler's errors. */
+function compile(sources: readonly string[]): string {
+  if (sources.length === 0) return ''
+  const project = {
+    extends: '../../tsconfig.json',
+    compilerOptions: {
+      rootDir: '.',
+      outDir: '.',
+      declaration: false,
+      incremental: false,
+      tsBuildInfoFile: null,
+      noUnusedLocals: false,
+      noUnusedParameters: false,
+    },
+    files: [...sources, '../../test/documents-cloud.d.ts'],
+    include: [],
   }
-  const compilerOptions = {
-    rootDir: '.',
-    noEmit: true,
-    incremental: false,
-    noUnusedLocals: false,
-    noUnusedParameters: false,
-  }
-  const project = { extends: '../../tsconfig.json', compilerOptions, include: ['*.ts'] }
-  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(project))
+  writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(project))
   const tsc = createRequire(__filename).resolve('typescript/bin/tsc')
-  const { stdout, status } = spawnSync(process.execPath, [tsc, '-p', folder], { encoding: 'utf8' })
-  assert.equal(status, 0, stdout)
+  const { stdout, status } = spawnSync(process.execPath, [tsc], {
+    cwd: directory,
+    encoding: 'utf8',
+  })
+  return status === 0 ? '' : `tsc failed:\n${stdout}`
+}
+
+async function emptyServers(): Promise<void> {
+  for (const server of servers) {
+    const redis = new Redis(server.url)
+    await redis.flushall()
+    await redis.quit()
+  }
+}
+
+function run(page: string, files: readonly string[]): void {
+  const ports = servers.map((server) => server.port).join(',')
+  const nodes = servers.slice(0, 3).map((server) => server.url)
+  const { stdout, stderr, status, error } = spawnSync(
+    process.execPath,
+    [join(__dirname, 'documents-runner.js'), ports, ...files],
+    {
+      cwd: join(directory, page),
+      env: { ...process.env, QUORLOCK_NODES: nodes.join(','), NODE_TEST_CONTEXT: undefined },
+      encoding: 'utf8',
+      timeout: 60_000,
+      killSignal: 'SIGKILL',
+    },
+  )
+  const output = `${stdout}${stderr}${error?.message ?? ''}`
+  assert.equal(status, 0, output)
+  assert.ok(stdout.includes('all blocks finished\n'), `a block did not finish:\n${output}`)
+}
+
+before(async () => {
+  servers = await startServers(PORTS.length)
+  writeFileSync(join(directory, 'package.json'), '{ "type": "module" }')
+  const written = blocks.filter((block) => block.test === undefined || declaredName(block))
+  written.forEach(write)
+  compilerOutput = compile(written.map(sourceOf).filter((file) => file.endsWith('ts')))
 })
+
+after(async () => {
+  await Promise.all(servers.map((server) => server.stop()))
+  rmSync(directory, { recursive: true })
+})
+
+test('the TypeScript blocks compile', () => {
+  assert.ok(blocks.length > 0, 'the selected pages have no ts or js blocks')
+  assert.ok(compilerOutput === '', compilerOutput)
+})
+
+test('each dedicated test exists and mentions its page', () => {
+  for (const { page, test: path } of blocks) {
+    if (path === undefined) continue
+    const source = readFileSync(join(ROOT, path), 'utf8')
+    assert.ok(source.includes(basename(page)), `${path} does not mention ${page}`)
+  }
+})
+
+for (const page of new Set(blocks.filter(isRunHere).map((block) => block.page))) {
+  test(`the blocks of ${page} run`, async (t) => {
+    const ofPage = blocks.filter((block) => block.page === page)
+    const sources = ofPage.filter(isRunHere).map(sourceOf)
+    assert.equal(new Set(sources).size, sources.length, 'two blocks have the same file name')
+    // A block that names its file can be imported, so its addresses are checked too.
+    for (const { code, line } of ofPage.filter(
+      (block) => isRunHere(block) || declaredName(block),
+    )) {
+      for (const url of code.match(NODE_URL) ?? []) {
+        assert.match(url, TEST_URL, `line ${line}: ${url} is not the address of a test server`)
+      }
+    }
+    await repeatIfPaused(t, async () => {
+      await emptyServers()
+      run(
+        page,
+        sources.map((file) => file.replace(/ts$/, 'js')),
+      )
+    })
+  })
+}

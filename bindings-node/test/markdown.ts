@@ -1,0 +1,50 @@
+/** Finds the TypeScript and JavaScript code blocks in the repository's Markdown pages. */
+
+import { readdirSync, readFileSync } from 'node:fs'
+import { join, posix, resolve } from 'node:path'
+
+/** The root directory of the repository. */
+export const ROOT = resolve(__dirname, '../../..')
+
+/** One fenced code block. */
+export interface Block {
+  /** The path of the page, relative to the repository root. */
+  readonly page: string
+  /** The line number of the opening fence. */
+  readonly line: number
+  readonly language: 'ts' | 'js'
+  readonly code: string
+  /** The path of the dedicated test, from a preceding `<!-- test: PATH -->` line. */
+  readonly test: string | undefined
+  /** Whether the line `<!-- needs a cloud account -->` precedes the block. */
+  readonly needsCloud: boolean
+}
+
+const GENERATED_DIRECTORIES = new Set(['node_modules', 'target', 'build', 'dist', 'site'])
+const FENCE = /^(?: *<!-- (.*) -->\n+)?( *)```(ts|typescript|js|javascript)\b.*\n([^]*?)^ *```/gm
+
+/** Returns the paths of all Markdown pages below `directory`, relative to the repository root. */
+export function pages(directory = ''): string[] {
+  return readdirSync(join(ROOT, directory), { withFileTypes: true }).flatMap((entry) => {
+    const path = posix.join(directory, entry.name)
+    if (entry.name.startsWith('.') || GENERATED_DIRECTORIES.has(entry.name)) return []
+    if (entry.isDirectory()) return pages(path)
+    return path.endsWith('.md') ? [path] : []
+  })
+}
+
+/** Returns the TypeScript and JavaScript blocks of `page`, in order. */
+export function blocksOf(page: string): Block[] {
+  const text = readFileSync(join(ROOT, page), 'utf8')
+  return [...text.matchAll(FENCE)].map((match) => {
+    const [, comment = '', indent = '', language = '', code = ''] = match
+    return {
+      page,
+      line: text.slice(0, text.indexOf('```', match.index)).split('\n').length,
+      language: language.startsWith('t') ? 'ts' : 'js',
+      code: code.replace(new RegExp(`^${indent}`, 'gm'), ''),
+      test: /^test: (\S+)$/.exec(comment)?.[1],
+      needsCloud: comment === 'needs a cloud account',
+    }
+  })
+}
