@@ -1,4 +1,11 @@
-"""Every example in the documentation runs."""
+"""Runs the examples in the docstrings, and every `python` block of every Markdown page.
+
+Select a page with `-k`, for example `pytest tests/test_docs.py -k guides/celery.md`.
+
+Each block runs as a program in an empty directory. Test servers replace `127.0.0.1:7001` to `:7003`
+and `:6379`, and a block that names another server fails. If a different test runs a block, put the
+line `<!-- test: PATH -->` before the block. That test must mention the page's file name.
+"""
 
 from __future__ import annotations
 
@@ -7,21 +14,17 @@ import importlib
 import pkgutil
 import re
 import sqlite3
-import subprocess
-import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 import quorlock
+from pages import ROOT, Block, Runner, blocks, pages, start_runner
 
-BINDING = Path(__file__).parents[1]
-ROOT = BINDING.parent
-DOCUMENTS = [BINDING / "README.md", ROOT / "README.md", ROOT / "docs" / "guides" / "web-requests.md"]
-BLOCKS = [
-    block
-    for document in DOCUMENTS
-    for block in re.findall(r"```python\n(.*?)```", document.read_text(), re.DOTALL)
-]
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+BLOCKS = [block for page in pages() for block in blocks(page)]
 MODULES = [
     module.name
     for module in pkgutil.walk_packages(quorlock.__path__, "quorlock.")
@@ -35,12 +38,39 @@ def test_docstrings(name: str) -> None:
     assert doctest.testmod(importlib.import_module(name)).failed == 0
 
 
-@pytest.mark.parametrize("block", BLOCKS)
-def test_documents(block: str) -> None:
-    # Each in a process of its own, as its reader runs it: what one example
-    # leaves locked in memory does not keep the next one waiting.
-    done = subprocess.run([sys.executable, "-c", block], capture_output=True, text=True, timeout=60)
-    assert done.returncode == 0, done.stderr
+@pytest.fixture(scope="module")
+def runner() -> Iterator[Runner]:
+    with start_runner() as runner:
+        yield runner
+
+
+@pytest.mark.parametrize("block", [block for block in BLOCKS if not block.test], ids=str)
+def test_block_runs(block: Block, runner: Runner, tmp_path: Path) -> None:
+    # The blank lines make the line numbers in a traceback match the page.
+    runner.run("\n" * block.line + block.code, tmp_path)
+
+
+@pytest.mark.parametrize("block", [block for block in BLOCKS if block.test], ids=str)
+def test_dedicated_test_mentions_the_page(block: Block) -> None:
+    assert block.test is not None
+    assert Path(block.page).name in (ROOT / block.test).read_text()
+
+
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [
+        ("assert 1 == 2", "AssertionError"),
+        ("raise SystemExit(3)", "SystemExit: 3"),
+        ("import threading; threading.Thread(target=lambda: 1 / 0).start()", "ZeroDivisionError"),
+        ("print('redis://127.0.0.1:7004')", "not a test server"),
+        # Raises only the audit event, and opens no connection.
+        ("import sys; sys.audit('socket.connect', None, ('127.0.0.1', 0))", "not a test server"),
+    ],
+    ids=["exception", "exit-status", "thread", "url", "connection"],
+)
+def test_runner_reports_failure(code: str, message: str, runner: Runner, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match=message):
+        runner.run(code, tmp_path)
 
 
 def test_the_fencing_statement_tells_a_late_writer() -> None:

@@ -8,13 +8,11 @@ import contextlib
 import functools
 import itertools
 import multiprocessing
-import re
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import Future
-from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import MagicMock, Mock
@@ -362,11 +360,3 @@ def test_a_queued_job_fails_only_if_its_body_has_not_run(client: Client) -> None
         with pytest.raises(InvalidArgumentError, match="never awaited"):
             hold_for(asyncio.sleep(0), guard)
     assert is_free(client)
-
-
-def test_the_examples_in_the_manual_run() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "guides" / "return-values.md").read_text()
-    blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    assert blocks
-    for block in blocks:
-        subprocess.run([sys.executable, "-c", block], check=True, timeout=60)

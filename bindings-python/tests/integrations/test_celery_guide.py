@@ -1,4 +1,4 @@
-"""Runs the examples of `docs/guides/celery.md`, with a worker for the Flask and Django applications."""
+"""Runs the Flask and Django applications of `docs/guides/celery.md` with a worker."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-
-import pytest
 
 GUIDE = (Path(__file__).parents[3] / "docs" / "guides" / "celery.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
@@ -71,8 +69,3 @@ def test_django_tasks_are_sent_on_commit_and_locked(tmp_path: Path) -> None:
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "settings.py").write_text(DJANGO_SETTINGS)
     run(DJANGO + WORKER + USE_DJANGO, tmp_path)
-
-
-@pytest.mark.parametrize("block", [block for block in BLOCKS if block not in (FLASK, DJANGO)], ids=len)
-def test_the_other_examples_run(block: str, tmp_path: Path) -> None:
-    run(block, tmp_path)

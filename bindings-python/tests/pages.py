@@ -1,0 +1,129 @@
+"""Finds the `python` blocks of the Markdown pages, and runs them against servers of the test.
+
+Each block runs as a program in a separate process. The processes are forked from `fork_server.py`,
+so that large libraries are imported only once.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+import textwrap
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from servers import Servers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+ROOT = Path(__file__).resolve().parents[2]
+#: The ports that the pages use: three lock nodes and a queue's broker.
+PORTS = ("7001", "7002", "7003", "6379")
+
+_GENERATED_DIRECTORIES = {"build", "dist", "node_modules", "site", "target"}
+_BLOCK = re.compile(
+    r"(?:<!-- test: (?P<test>\S+) -->\s*?\n)?"
+    r"^(?P<indent> *)```python\b[^\n]*\n(?P<code>.*?)^(?P=indent)```",
+    re.DOTALL | re.MULTILINE,
+)
+# The engine's connections are invisible to the audit hook of `fork_server.py`, so check the source.
+_ADDRESS = re.compile(
+    r"\b(?:(?:redis|valkey)[\w+-]*|unix)://(?:[^\s\"'@/]*@)?(?P<server>[^\s\"',?/]*)"
+    r"|\b(?:Strict)?(?:Redis|Valkey)\(\)"
+)
+
+
+@dataclass(frozen=True)
+class Block:
+    """A fenced block of Python code."""
+
+    page: str
+    line: int
+    code: str
+    #: The path in the `<!-- test: PATH -->` comment before the block, if there is such a comment.
+    test: str | None
+
+    def __str__(self) -> str:
+        return f"{self.page}:{self.line}"
+
+
+def pages() -> Iterator[str]:
+    """Yields the path of every Markdown page, relative to the repository."""
+    for directory, children, files in os.walk(ROOT):
+        children[:] = sorted(
+            name for name in children if name not in _GENERATED_DIRECTORIES and name[0] != "."
+        )
+        for name in sorted(files):
+            if name.endswith(".md"):
+                yield Path(directory, name).relative_to(ROOT).as_posix()
+
+
+def blocks(page: str) -> list[Block]:
+    """Returns the `python` blocks of a page."""
+    text = (ROOT / page).read_text()
+    return [
+        Block(
+            page,
+            text.count("\n", 0, found.start("code")),
+            textwrap.dedent(found["code"]),
+            found["test"],
+        )
+        for found in _BLOCK.finditer(text)
+    ]
+
+
+class Runner:
+    """Runs programs after replacing the ports of the pages with the ports of its servers."""
+
+    def __init__(self, servers: Servers, fork_server: subprocess.Popen[str]) -> None:
+        self._servers = servers.servers
+        self._fork_server = fork_server
+
+    def run(self, code: str, directory: Path) -> str:
+        """Runs `code` in `directory` on empty servers, and returns its output. It must exit with 0."""
+        allowed = {f"127.0.0.1:{port}" for port in PORTS}
+        without_comments = ast.unparse(ast.parse(code))
+        for address in _ADDRESS.finditer(without_comments):
+            assert address["server"] in allowed, (
+                f"{address[0]} is not a test server. Use 127.0.0.1 with a port of {PORTS}"
+            )
+        ports = {port: str(server.port) for port, server in zip(PORTS, self._servers, strict=True)}
+        program = directory / "example.py"
+        program.write_text(re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code))
+        for server in self._servers:
+            assert server.command("FLUSHALL") == b"+OK"
+
+        assert self._fork_server.stdin is not None
+        assert self._fork_server.stdout is not None
+        print(program, file=self._fork_server.stdin, flush=True)
+        status = int(self._fork_server.stdout.readline())
+        output = program.with_suffix(".log").read_text()
+        assert status == 0, f"exit status {status}\n{output}"
+        return output
+
+
+@contextlib.contextmanager
+def start_runner() -> Iterator[Runner]:
+    """Starts the servers and the fork server, and stops them at the end of the block."""
+    with Servers(len(PORTS)) as servers:
+        script = Path(__file__).with_name("fork_server.py")
+        with subprocess.Popen(
+            [sys.executable, str(script), *(str(server.port) for server in servers.servers)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env={**os.environ, "QUORLOCK_NODES": ",".join(servers.urls[:3])},
+            start_new_session=True,
+        ) as fork_server:
+            try:
+                yield Runner(servers, fork_server)
+            finally:
+                # The group includes any process that an example left running.
+                os.killpg(fork_server.pid, signal.SIGKILL)
