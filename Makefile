@@ -46,7 +46,7 @@ endif
 # what it needs, with features of its own. Tests share the engine of Rust's tests, which has test doors; `demo` does not.
 # (One test is among the first, since cargo adds the features of tests only where it builds one.) The libraries are put
 # aside at once, because other builds give theirs the same names. Node's types are written while its addon is built.
-BUILT := $(TESTED) --lib --bin quorlock --bin quorlock-generator --bin scenarios --bin quorlock-driver-rust --test layering
+BUILT := $(TESTED) --lib --bin quorlock --bin quorlock-generator --bin scenarios --bin quorlock-driver-rust --bin quick-start --test layering
 BUILT_WITH_TESTS := $(TESTED) --lib --bins --tests --examples
 BUILT_AS_RELEASED := --locked -p quorlock-python -p quorlock-node -p quorlock-c -p quorlock-cli
 NODE_TYPES := target/node-types
@@ -182,6 +182,7 @@ include bindings-python/rules.mk
 include bindings-node/rules.mk
 include bindings-c/rules.mk
 include tests/scenarios/rules.mk
+include tests/quick-start/rules.mk
 include examples/payments/rules.mk
 include scripts/release/rules.mk
 

@@ -199,7 +199,7 @@ function checkDocumentation({ name, packages, ways }) {
   const version = packages[0].split('@').at(-1)
   const needs = documented.get(`${name} ${version}`)
   if (needs === undefined) throw new Error(`docs/install.md has no row for ${name} ${version}`)
-  for (const { line } of ways) expect(needs, line ? `\`${line}\`` : 'nothing')
+  for (const { line } of ways) expect(needs, line ? `\`${line}\`` : 'None')
 }
 
 const known = TOOLS.map(({ name }) => name)

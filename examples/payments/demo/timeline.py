@@ -157,5 +157,6 @@ class Timeline:
             self._parts.append(f'<line class="fault" {line}/>')
             self._text(x2 + 4, y + 24, f"{hold.worker} notices", "small")
         if hold.how != "locked":
-            label = f"{hold.worker} {hold.how}" + (f", lost: {hold.lost}" if hold.lost else "")
+            how = "reacquired" if hold.how == "afresh" else hold.how
+            label = f"{hold.worker} {how}" + (f", lost: {hold.lost}" if hold.lost else "")
             self._text(x, y + 32, label, "small")

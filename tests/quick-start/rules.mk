@@ -1,0 +1,14 @@
+# Rules for the tests of docs/quick-start, included by the top-level Makefile.
+
+suites: test-quick-start
+checks: check-quick-start
+
+.PHONY: test-quick-start
+test-quick-start: build-python build-node build-c $(PYTHON_TOOLS)
+	.venv/bin/python3 -m pytest -q -p no:valkey -p no:cacheprovider tests/quick-start
+
+.PHONY: check-quick-start
+check-quick-start: $(PYTHON_TOOLS)
+	$(IN_PYTHON) ruff format --config pyproject.toml --check ../tests/quick-start
+	$(IN_PYTHON) ruff check --config pyproject.toml --ignore D102,D103 ../tests/quick-start
+	$(IN_PYTHON) mypy --cache-dir ../target/mypy-quick-start ../tests/quick-start/test_pages.py

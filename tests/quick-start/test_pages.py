@@ -1,0 +1,276 @@
+"""Follows each quick start in two terminals, on servers that the commands of the servers page start.
+
+The tests replace the documented ports with free ports. They use the packages that are built in this
+repository instead of running the installation commands, which `make test-git` covers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import re
+import select
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import termios
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+ROOT = Path(__file__).resolve().parents[2]
+COMMAND = ROOT / "target/debug/quorlock"
+SERVERS_PAGE = "docs/quick-start/servers.md"
+SHELL_PAGE = "docs/quick-start/shell.md"
+RUST_PAGE = "docs/quick-start/rust.md"
+#: The file in which the reader saves each page's program.
+PROGRAMS = {
+    "docs/quick-start/python.md": "worker.py",
+    "docs/quick-start/node.md": "worker.mjs",
+    "docs/quick-start/nestjs.md": "main.ts",
+    "docs/quick-start/c.md": "worker.c",
+    RUST_PAGE: "src/main.rs",
+    SHELL_PAGE: "work.sh",
+}
+TIMEOUT = 60
+TOKEN = re.compile(r"(?<=fencing token )\d+")
+
+
+def blocks(page: str, heading: str) -> list[str]:
+    """Returns the code blocks of the section whose heading starts with `heading`."""
+    sections = (ROOT / page).read_text().split("\n## ")
+    (section,) = [section for section in sections if section.startswith(heading)]
+    return re.findall(r"^```\w+\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+
+
+def wait_until(condition: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.02)
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as connection:
+        return connection.connect_ex(("127.0.0.1", port)) == 0
+
+
+def write_script(path: Path, body: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{body}\n")
+    path.chmod(0o755)
+
+
+def link(path: Path, target: Path) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.symlink_to(target)
+
+
+class Workspace:
+    """The reader's directory, with every package installed and three ports for the servers."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        with contextlib.ExitStack() as stack:
+            sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
+            self.ports: list[int] = [bound.getsockname()[1] for bound in sockets]
+        self.env = {key: value for key, value in os.environ.items() if not key.startswith("QUORLOCK_")}
+        self.env |= {"HOME": str(directory), "PATH": f"{directory}/bin:{os.environ['PATH']}"}
+        choose = ["bash", str(ROOT / "scripts/servers.sh"), "choose", "VALKEY"]
+        server = subprocess.check_output(choose, text=True).strip()
+        assert server, "no Valkey server found: run `make setup`"
+        node = subprocess.check_output(["node", "--print", "process.execPath"], text=True).strip()
+        link(directory / "bin/valkey-server", Path(server))
+        link(directory / "bin/quorlock", COMMAND)
+        link(directory / "bin/node", Path(node))
+        link(directory / "node_modules", ROOT / "node_modules")
+        link(directory / ".local/include", ROOT / "bindings-c/include")
+        for name in ("libquorlock.so", "libquorlock.so.0"):
+            link(directory / ".local/lib" / name, ROOT / "target/c/libquorlock.so")
+        write_script(directory / ".venv/bin/python", f'exec {shlex.quote(sys.executable)} "$@"')
+        # Unlike npx, this script never downloads a missing tool.
+        write_script(directory / "bin/npx", 'tool=$1; shift; exec "node_modules/.bin/$tool" "$@"')
+        # The workspace's build has compiled the Rust program already.
+        program = shlex.quote(str(ROOT / "target/debug/quick-start"))
+        write_script(directory / "bin/cargo", f'[ "$1" = run ] && exec {program}')
+
+    def localize(self, code: str) -> str:
+        """Replaces the documented ports with this workspace's ports."""
+        return re.sub(r"\b700([123])\b", lambda match: str(self.ports[int(match[1]) - 1]), code)
+
+    def run(self, code: str) -> None:
+        command = ["bash", "-ec", self.localize(code)]
+        subprocess.run(command, cwd=self.directory, env=self.env, check=True, timeout=TIMEOUT)
+
+    def quorlock(self, subcommand: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        nodes = ",".join(f"redis://127.0.0.1:{port}" for port in self.ports)
+        command = [str(COMMAND), subcommand, "--nodes", nodes, *arguments]
+        return subprocess.run(command, env=self.env, capture_output=True, text=True, timeout=TIMEOUT)
+
+    def inspect(self) -> Any:
+        return json.loads(self.quorlock("inspect", "invoice:42", "--json").stdout)
+
+    def prepare(self, page: str) -> None:
+        """Saves the page's program and compiles it if the page has a command for that."""
+        program, *build = blocks(page, "3.")
+        assert f"`{PROGRAMS[page]}`" in (ROOT / page).read_text()
+        path = self.directory / PROGRAMS[page]
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(self.localize(program))
+        for command in build:
+            self.run(command)
+
+
+class Terminal:
+    """A shell command that runs on a pseudo-terminal."""
+
+    def __init__(self, workspace: Workspace, code: str) -> None:
+        self._output = ""
+        self._screen, device = os.openpty()
+        self._process = subprocess.Popen(
+            ["bash", "-ec", workspace.localize(code)],
+            cwd=workspace.directory,
+            env=workspace.env,
+            stdin=device,
+            stdout=device,
+            stderr=device,
+            start_new_session=True,
+            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
+        )
+        os.close(device)
+
+    def lines(self) -> list[str]:
+        """Returns the complete, non-empty lines printed so far, without escape sequences."""
+        # Reading fails with EIO after the command has exited.
+        with contextlib.suppress(OSError):
+            while select.select([self._screen], [], [], 0)[0] and (data := os.read(self._screen, 4096)):
+                self._output += data.decode()
+        text = re.sub(r"\x1b\[[0-9;]*[A-Za-z]|\r", "", self._output)
+        return [line for line in text.split("\n")[:-1] if line.strip()]
+
+    def expect(self, output: str) -> None:
+        """Checks that the terminal shows exactly `output`, with any fencing token."""
+        expected = TOKEN.sub("N", output).splitlines()
+        wait_until(
+            lambda: len(self.lines()) >= len(expected) or self._process.poll() is not None,
+            f"the terminal shows {expected}",
+        )
+        assert [TOKEN.sub("N", line) for line in self.lines()] == expected
+
+    def token(self) -> int:
+        (token,) = TOKEN.findall("\n".join(self.lines()))
+        return int(token)
+
+    def press_enter(self) -> None:
+        """Presses Enter and checks that the command exits successfully."""
+        os.write(self._screen, b"\r")
+        assert self._process.wait(TIMEOUT) == 0, self.lines()
+
+    def close(self) -> None:
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+        os.close(self._screen)
+
+
+@contextlib.contextmanager
+def running_servers(directory: Path) -> Iterator[Workspace]:
+    """Starts and stops three servers with the commands of the servers page."""
+    workspace = Workspace(directory)
+    (start,) = blocks(SERVERS_PAGE, "Without Docker")
+    (stop,) = blocks(SERVERS_PAGE, "Stop the servers")
+    command = ["bash", "-ec", workspace.localize(start) + "wait"]
+    shell = subprocess.Popen(command, cwd=directory, env=workspace.env, start_new_session=True)
+    try:
+        wait_until(lambda: all(map(is_listening, workspace.ports)), "the servers listen")
+        wait_until(lambda: workspace.quorlock("health", "--all").returncode == 0, "all nodes vote")
+        yield workspace
+        workspace.run(stop)
+        shell.wait(TIMEOUT)
+    finally:
+        if shell.poll() is None:
+            os.killpg(shell.pid, signal.SIGKILL)
+            shell.wait()
+
+
+@pytest.fixture(scope="module")
+def workspace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workspace]:
+    with running_servers(tmp_path_factory.mktemp("quick-start")) as workspace:
+        yield workspace
+
+
+def compete(workspace: Workspace, first_page: str, second_page: str) -> None:
+    """Runs the last step of the quick starts, and checks the terminals against the pages."""
+    for page in {first_page, second_page}:
+        workspace.prepare(page)
+    first_command, holding, _, _ = blocks(first_page, "4.")
+    second_command, _, waiting, acquired = blocks(second_page, "4.")
+    with contextlib.closing(Terminal(workspace, first_command)) as first:
+        first.expect(holding)
+        with contextlib.closing(Terminal(workspace, second_command)) as second:
+            second.expect(waiting)
+            wait_until(lambda: workspace.inspect()["waiters"] == 1, "the second process is queued")
+            assert workspace.inspect()["state"] == "held"
+            second.expect(waiting)
+
+            first.press_enter()
+            first.expect(holding)
+            second.expect(waiting + acquired)
+            assert second.token() > first.token()
+            second.press_enter()
+            second.expect(waiting + acquired)
+    assert workspace.inspect()["state"] == "free"
+
+
+@pytest.mark.parametrize("page", PROGRAMS)
+def test_two_processes_take_turns(workspace: Workspace, page: str) -> None:
+    compete(workspace, page, page)
+
+
+def test_different_languages_share_the_lock(workspace: Workspace) -> None:
+    compete(workspace, "docs/quick-start/python.md", "docs/quick-start/node.md")
+
+
+def test_the_servers_have_no_health_warnings(workspace: Workspace) -> None:
+    assert json.loads(workspace.quorlock("health", "--json").stdout)["warnings"] == []
+
+
+def test_locking_survives_one_stopped_server_but_not_two(tmp_path: Path) -> None:
+    (stop_one,) = blocks(SERVERS_PAGE, "Try a server failure")
+    with running_servers(tmp_path) as workspace:
+        compete(workspace, SHELL_PAGE, SHELL_PAGE)
+        workspace.run(stop_one)
+        wait_until(lambda: not is_listening(workspace.ports[2]), "the third server has stopped")
+        compete(workspace, RUST_PAGE, RUST_PAGE)
+        workspace.run(stop_one.replace("7003", "7002"))
+        pid_file = tmp_path / workspace.localize("servers/7002/pid")
+        wait_until(lambda: not pid_file.exists(), "the second server has stopped")
+        assert workspace.quorlock("run", "invoice:42", "--wait", "0", "--", "true").returncode == 69
+
+
+def test_the_rust_page_shows_the_compiled_program() -> None:
+    assert blocks(RUST_PAGE, "3.") == [(ROOT / "examples/rust/src/bin/quick-start.rs").read_text()]
+
+
+def test_the_compose_file_matches_the_page_and_the_tested_settings() -> None:
+    compose = (ROOT / "docs/quick-start/compose.yaml").read_text()
+    assert blocks(SERVERS_PAGE, "With Docker Compose")[0] == compose
+    (settings,) = re.findall(r"command: valkey-server (.+)", compose)
+    assert f" {settings} &" in blocks(SERVERS_PAGE, "Without Docker")[0]
+    assert re.findall(r'"127\.0\.0\.1:(\d+):6379"', compose) == ["7001", "7002", "7003"]
+
+
+@pytest.mark.parametrize("page", PROGRAMS)
+def test_the_installation_command_matches_the_installation_page(page: str) -> None:
+    (block,) = blocks(page, "2.")
+    (command,) = [line for line in block.splitlines() if "github.com" in line]
+    assert command.removeprefix(".venv/bin/") in (ROOT / "docs/install.md").read_text()
