@@ -44,7 +44,7 @@ export function stageNative(folder, platform, addon, sbom) {
   cpSync(addon, join(folder, 'quorlock.node'))
   if (sbom) cpSync(sbom, join(folder, 'sbom.cdx.json'))
   const [os, cpu, abi] = platform.split('-')
-  const { version, license, repository, engines } = manifest
+  const { version, license, homepage, repository, engines } = manifest
   writeFileSync(
     join(folder, 'README.md'),
     `The native module of [quorlock](https://www.npmjs.com/package/quorlock) for ${platform}. Install that package, not this one.\n`,
@@ -54,6 +54,7 @@ export function stageNative(folder, platform, addon, sbom) {
     version,
     description: `The native module of quorlock for ${platform}`,
     license,
+    homepage,
     repository,
     engines,
     os: [os],
