@@ -185,6 +185,7 @@ include tests/scenarios/rules.mk
 include tests/quick-start/rules.mk
 include examples/payments/rules.mk
 include scripts/release/rules.mk
+include scripts/docs/rules.mk
 
 .PHONY: package
 package: ## Build the wheel, the npm package and the C library, and use them from a clean folder
@@ -198,6 +199,17 @@ test-git: ## Install from this clone's git URL as people do it, and take a lock 
 .PHONY: release
 release: build-node $(TRUST_TOOLS) ## Packages for all platforms, into target/release-packages (ARGS="linux-x64-gnu linux-x64-musl")
 	bash scripts/release/release.sh $(ARGS)
+
+.PHONY: docs
+docs: build-docs ## Build the documentation site into target/docs/site, and check its links
+
+.PHONY: docs-serve
+docs-serve: docs ## Build the documentation site and serve it on 127.0.0.1 (DOCS_PORT=8000)
+	python3 -m http.server --bind 127.0.0.1 --directory target/docs/site $(DOCS_PORT)
+
+.PHONY: test-docs
+test-docs: docs ## Test the documentation site in a browser; needs Chromium on PATH, or CHROMIUM=/path/to/browser
+	node --test scripts/docs/browser.test.mjs
 
 .PHONY: demo
 demo: ## Payments through queues in three languages while things fail (ARGS="...")
