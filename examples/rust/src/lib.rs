@@ -5,8 +5,8 @@
 
 /// The Rust in the documents compiles.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/concepts/lock-types.md")]
-mod locks {}
+#[doc = include_str!("../../../docs/guides/tickets.md")]
+mod tickets {}
 
 /// The nodes to lock on.
 pub fn nodes() -> Vec<String> {
