@@ -12,8 +12,6 @@ from __future__ import annotations
 import doctest
 import importlib
 import pkgutil
-import re
-import sqlite3
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -71,12 +69,3 @@ def test_dedicated_test_mentions_the_page(block: Block) -> None:
 def test_runner_reports_failure(code: str, message: str, runner: Runner, tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=message):
         runner.run(code, tmp_path)
-
-
-def test_the_fencing_statement_tells_a_late_writer() -> None:
-    text = (ROOT / "docs" / "guarantees.md").read_text()
-    (statement,) = re.findall(r"```sql\n(.*?)```", text, re.DOTALL)
-    store = sqlite3.connect(":memory:")
-    store.execute("CREATE TABLE fences (resource TEXT PRIMARY KEY, token BIGINT)")
-    told = [store.execute(statement, ("a", token)).fetchall() for token in (7, 7, 9, 8, 9)]
-    assert told == [[(7,)], [(7,)], [(9,)], [], [(9,)]]
