@@ -1,7 +1,8 @@
 /** Finds the TypeScript and JavaScript code blocks in the repository's Markdown pages. */
 
-import { readdirSync, readFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, posix, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
 
 /** The root directory of the repository. */
 export const ROOT = resolve(__dirname, '../../..')
@@ -47,4 +48,16 @@ export function blocksOf(page: string): Block[] {
       needsCloud: comment === 'needs a cloud account',
     }
   })
+}
+
+/** Imports JavaScript source code as an ES module that can use the repository's packages. */
+export async function importExample<Exports>(code: string): Promise<Exports> {
+  const directory = mkdtempSync(join(ROOT, 'bindings-node/build/example-'))
+  try {
+    const file = join(directory, 'example.mjs')
+    writeFileSync(file, code)
+    return (await import(pathToFileURL(file).href)) as Exports
+  } finally {
+    rmSync(directory, { recursive: true })
+  }
 }

@@ -1,14 +1,13 @@
 // Demonstrates each difference that docs/guides/migrating-from-redlock.md lists, on the original and on `quorlock/redlock`.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { createRequire } from 'node:module'
 import { before, test } from 'node:test'
 import { promisify } from 'node:util'
-import { compileFunction } from 'node:vm'
 
-import type { Redis } from 'ioredis'
-import type { Server } from 'quorlock-test-servers'
+import { Redis } from 'ioredis'
+import { startServers, type Server } from 'quorlock-test-servers'
 
+import { blocksOf, importExample } from './markdown.js'
 import { later } from './nodes.js'
 import {
   ioredis,
@@ -20,7 +19,7 @@ import {
   until,
   type Library,
 } from './redlock-fixtures.js'
-import { documentedDifferences, GUIDE } from './redlock-guide.js'
+import { documentedDifferences } from './redlock-guide.js'
 
 const LONG_MS = 60_000
 const INVALID = 'InvalidArgumentError'
@@ -267,14 +266,24 @@ test('ids and durations are converted as in redlock 4', async () => {
   }
 })
 
-test('the examples in the guide run', async () => {
-  const blocks = [...GUIDE.matchAll(/^```js\n(.*?)^```/gms)].map(([, block = '']) => block)
+test('the examples in the guide release their locks', async () => {
+  const blocks = blocksOf('docs/guides/migrating-from-redlock.md')
   assert.equal(blocks.length, 3)
-  const redis = isolated()
-  let runs = 0
-  const given = { require: createRequire(__filename), redis, work: () => ++runs }
-  const run = compileFunction(`return (async () => {${blocks.join('\n')}})()`, Object.keys(given))
-  await (run as (...values: unknown[]) => Promise<void>)(...Object.values(given))
-  assert.equal(runs, 2)
-  assert.equal(await redis.exists('account:1', 'invoice:42', 'workflow:9'), 0)
+  const [server] = await startServers(1)
+  const redis = new Redis(server.url)
+  try {
+    for (const { code } of blocks) {
+      // Without `quit()`, which would release a lock that the example forgot.
+      const example = code
+        .replaceAll('redis://127.0.0.1:7001', server.url)
+        .replace('await redlock.quit()', 'export { redlock }')
+      const { redlock } = await importExample<{ redlock: { quit(): Promise<void> } }>(example)
+      const remaining = await redis.exists('account:1', 'invoice:42', 'workflow:9')
+      await redlock.quit()
+      assert.equal(remaining, 0)
+    }
+  } finally {
+    await redis.quit()
+    await server.stop()
+  }
 })

@@ -1,44 +1,34 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import { request } from 'node:http'
-import { resolve } from 'node:path'
 import { test } from 'node:test'
 
 import { Client } from 'quorlock'
 import { startServers } from 'quorlock-test-servers'
 import { ModuleKind, ScriptTarget, transpile } from 'typescript'
 
+import { blocksOf, importExample } from './markdown.js'
 import { later, PATIENT } from './nodes.js'
 
-/** What the README tells web applications to write. */
-function example(): string {
-  const text = readFileSync(resolve(__dirname, '../../README.md'), 'utf8')
-  const blocks = [...text.matchAll(/^```ts\n(.*?)^```/gms)].map(([, block = '']) => block)
-  const block = blocks.find((one) => one.includes('SIGTERM'))
+/** Returns the server of the Express guide. It uses `nodes`, listens on a free port and prints that port. */
+function expressExample(nodes: readonly string[]): string {
+  const [block] = blocksOf('docs/guides/express.md')
   assert.ok(block)
-  return transpile(block, { target: ScriptTarget.ES2022, module: ModuleKind.CommonJS })
+  const code = block.code
+    .replace(
+      /new Client\(\[.*?\]\)/s,
+      `new Client(${JSON.stringify(nodes)}, ${JSON.stringify({ ...PATIENT, ttlMs: 60_000 })})`,
+    )
+    .replace('listen(3000)', "listen(0, '127.0.0.1', () => console.log(server.address().port))")
+  assert.doesNotMatch(code, /:700\d\b|\(3000/)
+  return transpile(code, { target: ScriptTarget.ES2022, module: ModuleKind.CommonJS })
 }
 
-test('the web application in the README waits for nobody who has gone, and ends without a lock', async () => {
+test('the server in the Express guide cancels disconnected waiters and exits without a lock', async () => {
   const [redis] = await startServers(1)
   const client = new Client([redis.url], PATIENT)
-  const program = `
-    const { createServer } = require('node:http')
-    const { Client } = require('quorlock')
-    const client = new Client([${JSON.stringify(redis.url)}], { ttlMs: 60_000, nodeTimeoutMs: 1_000 })
-    const work = () => new Promise((resolve) => setTimeout(resolve, 1_500, 'paid'))
-    const server = createServer((request, response) => {
-      response.json = (value) => response.end(value)
-      request.params = { id: request.url.split('/')[2] }
-      route(request, response).catch((error) => response.end(error.name))
-    })
-    let route
-    const app = { post: (_, work) => (route = work) }
-    server.listen(0, '127.0.0.1', () => console.log(server.address().port))
-    ${example()}
-  `
+  const program = expressExample([redis.url])
   const child = spawn(process.execPath, ['-e', program], { stdio: ['ignore', 'pipe', 'inherit'] })
   const exited = once(child, 'exit')
   const [port] = (await once(child.stdout, 'data')) as [Buffer]
@@ -58,11 +48,30 @@ test('the web application in the README waits for nobody who has gone, and ends 
   const answer = fetch(url, { method: 'POST', headers }).then((response) => response.text())
   while ((await client.inspect('invoice:7')).holder === null) await later(5)
   child.kill('SIGTERM')
-  assert.equal(await answer, 'paid')
+  assert.equal(await answer, '{"paid":true}')
   const [code] = (await exited) as [number]
   assert.equal(code, 0)
   const free = await client.mutex('invoice:7').tryAcquire()
   assert.ok(free)
   await client.close()
+  await redis.stop()
+})
+
+interface Worker {
+  fetch(request: null, env: { QUORLOCK_NODES: string }): Promise<Response>
+}
+
+// This runs the handler in Node.js. `webassembly/cloudflare.test.ts` tests the package in workerd.
+test('the handler in the Cloudflare guide locks once per request', async () => {
+  const [block] = blocksOf('docs/guides/cloudflare-workers.md')
+  assert.ok(block)
+  const { default: worker } = await importExample<{ default: Worker }>(block.code)
+  const [redis] = await startServers(1)
+  const token = async (): Promise<number> => {
+    const response = await worker.fetch(null, { QUORLOCK_NODES: redis.url })
+    return ((await response.json()) as { fencingToken: number }).fencingToken
+  }
+  const first = await token()
+  assert.ok((await token()) > first)
   await redis.stop()
 })
