@@ -127,7 +127,7 @@ pub unsafe extern "C" fn quorlock_client_connect(
         // string in it is NULL or NUL-terminated.
         let (builder, callbacks) = unsafe { ClientOptions::read(options) }?;
         install_panic_hook();
-        // C programs may close the library's descriptors. See "Closed descriptors" in the README.
+        // C programs may close the library's descriptors. See `docs/guides/c-threads-and-fork.md`.
         engine::enable_fd_guard();
         let client = builder.connect(urls)?;
         out.set(CLIENTS.insert(ClientEntry { client, callbacks })?);
