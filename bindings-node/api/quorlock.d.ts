@@ -458,7 +458,7 @@ export declare class Client {
      *
      * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
      * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client
-     * uses the old list until then. `docs/operations/restarts-and-upgrades.md` has the procedure for a fleet.
+     * uses the old list until then. `docs/operations/changing-servers.md` has the procedure for a fleet.
      *
      * ```ts
      * const client = new Client(['memory://change-a', 'memory://change-b'])

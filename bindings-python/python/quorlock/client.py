@@ -282,7 +282,7 @@ class Client(_Closable):
         holders.
 
         An added node cannot vote until the largest TTL in use has passed. The client uses the old list
-        until then. `docs/operations/restarts-and-upgrades.md` describes the procedure for a fleet.
+        until then. `docs/operations/changing-servers.md` describes the procedure for a fleet.
 
         Args:
             nodes: The complete new list of URLs, in any order. If it equals the current list, the call

@@ -1,4 +1,4 @@
-//! `health --all --wait`, and the rolling restart of the operations guide.
+//! `health --all --wait`, and the rolling restart of `docs/operations/restarts-and-upgrades.md`.
 
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -15,7 +15,7 @@ use crate::rig::{Running, run};
 fn documented_script() -> &'static str {
     let page = include_str!("../../../../docs/operations/restarts-and-upgrades.md");
     let (_, section) = page
-        .split_once("### Rolling restart\n")
+        .split_once("\n## Rolling restart\n")
         .expect("the section");
     let (_, block) = section.split_once("```sh\n").expect("a shell block");
     block.split_once("```").expect("the end of the block").0

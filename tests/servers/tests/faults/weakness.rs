@@ -128,9 +128,9 @@ fn scripts_refused_in_unknown_words_leave_plain_locks_and_a_warning() {
     }
 }
 
-/// The rule as people copy it from the page about running Quorlock.
+/// Returns the ACL rule that users copy from the documentation.
 pub(crate) fn documented_rule() -> Vec<String> {
-    let page = include_str!("../../../../docs/operations/restarts-and-upgrades.md");
+    let page = include_str!("../../../../docs/operations/acl.md");
     let mut lines = page.lines();
     let rule = lines.find(|line| line.starts_with("ACL SETUSER app "));
     let rule = rule
