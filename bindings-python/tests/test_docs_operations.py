@@ -34,6 +34,8 @@ def generate_iam_auth_token(*, replication_group_id: str, user_id: str, region: 
 
 
 class DefaultAzureCredential:
+    """A stub of the class in `azure.identity`."""
+
     def get_token(self, scope: str) -> SimpleNamespace:
         return SimpleNamespace(token=TOKEN, expires_on=int(time.time()) + 3600)
 
