@@ -86,8 +86,8 @@ class Runner:
         self._servers = servers.servers
         self._fork_server = fork_server
 
-    def run(self, code: str, directory: Path) -> str:
-        """Runs `code` in `directory` on empty servers, and returns its output. It must exit with 0."""
+    def write(self, code: str, path: Path) -> None:
+        """Writes `code` to `path` with the test's ports. Fails if `code` names another server."""
         allowed = {f"127.0.0.1:{port}" for port in PORTS}
         without_comments = ast.unparse(ast.parse(code))
         for address in _ADDRESS.finditer(without_comments):
@@ -95,8 +95,13 @@ class Runner:
                 f"{address[0]} is not a test server. Use 127.0.0.1 with a port of {PORTS}"
             )
         ports = {port: str(server.port) for port, server in zip(PORTS, self._servers, strict=True)}
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code))
+
+    def run(self, code: str, directory: Path) -> str:
+        """Runs `code` in `directory` on empty servers, and returns its output. It must exit with 0."""
         program = directory / "example.py"
-        program.write_text(re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: ports[port[0]], code))
+        self.write(code, program)
         for server in self._servers:
             assert server.command("FLUSHALL") == b"+OK"
 

@@ -144,9 +144,9 @@ def test_locks_are_given_back_at_the_end(five: Servers, name: str) -> None:
     check_release_at_exit(BEFORE + HOLDING, five, name)
 
 
-def test_locks_are_given_back_on_sigterm_as_the_readme_says(five: Servers, name: str) -> None:
-    readme = (Path(__file__).parents[1] / "README.md").read_text()
-    found = re.search(r"`(signal\.signal\(signal\.SIGTERM, .*?)`", readme)
+def test_sigterm_handler_from_the_guide_releases_locks(five: Servers, name: str) -> None:
+    guide = (Path(__file__).parents[2] / "docs" / "guides" / "python-runtime.md").read_text()
+    found = re.search(r"`(signal\.signal\(signal\.SIGTERM, .*?)`", guide)
     assert found
     end = "os.kill(os.getpid(), signal.SIGTERM)\ntime.sleep(60)"
     script = f"import signal\n{found[1]}\n{BEFORE}{HOLDING}{end}"

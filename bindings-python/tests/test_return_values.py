@@ -1,4 +1,4 @@
-"""The rule of docs/guides/return-values.md: unfinished work keeps the lock, and no result fails a call."""
+"""Unfinished work keeps the lock, and no result fails a call. See docs/guides/return-values.md."""
 
 from __future__ import annotations
 

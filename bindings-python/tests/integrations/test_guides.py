@@ -1,0 +1,225 @@
+"""Runs the applications in the framework guides, with real workers and requests."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from pages import Runner, blocks, start_runner
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+CELERY_WORKER = """
+import queue
+from celery import signals
+from celery.contrib.testing.worker import start_worker
+
+app.conf.broker_transport_options = {"polling_interval": 0.01}
+outcomes = queue.Queue()
+signals.task_postrun.connect(lambda state, retval, **_: outcomes.put((state, retval)), weak=False)
+
+def next_result():
+    while (outcome := outcomes.get(timeout=30))[0] == "IGNORED":
+        pass
+    return outcome[1]
+
+with start_worker(app, perform_ping_check=False):
+"""
+
+CELERY_FLASK = """
+    with client.mutex("report:monday"):
+        assert flask_app.test_client().post("/reports/monday").json["id"]
+        assert outcomes.get(timeout=30)[0] == "IGNORED"
+    assert next_result() == "shop holds report:monday"
+"""
+
+CELERY_DJANGO = """
+    with transaction.atomic():
+        pay(1)
+        transaction.set_rollback(True)
+    with client.mutex("order:2"):
+        pay(2)
+        assert outcomes.get(timeout=30)[0] == "IGNORED"
+    assert next_result() == "order:2"
+    pay_without_duplicates(3)
+    assert next_result() == "order:3"
+"""
+
+CELERY_DJANGO_SETTINGS = """
+SECRET_KEY = "test"
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3"}}
+CELERY_BROKER_URL = "redis://127.0.0.1:6379"
+"""
+
+
+RQ_WORKER = """
+import publish
+from rq import SimpleWorker
+
+SimpleWorker([publish.queue], connection=publish.queue.connection).work(burst=True)
+"""
+
+ARQ_WORKER = """
+import asyncio
+import jobs, publish
+from arq.worker import run_worker
+
+asyncio.set_event_loop(asyncio.new_event_loop())
+run_worker(jobs.WorkerSettings, burst=True, poll_delay=0.01)
+"""
+
+DRAMATIQ_WORKER = """
+import dramatiq
+import jobs, publish
+
+worker = dramatiq.Worker(jobs.broker, worker_threads=1, worker_timeout=50)
+worker.start()
+jobs.broker.join("default", interval=10, timeout=30_000)
+worker.stop()
+"""
+
+DJANGO_MODELS = """
+from django.db import models
+
+class Account(models.Model):
+    balance = models.IntegerField()
+"""
+
+DJANGO_REQUESTS = """
+import django
+from django.conf import settings
+from django.db import connection, transaction
+from django.db.models.signals import post_save
+from django.test import Client
+from django.urls import path
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3", "ATOMIC_REQUESTS": True}
+settings.configure(
+    DATABASES={"default": database}, INSTALLED_APPS=["shop"], ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"]
+)
+django.setup()
+from shop import models, views
+
+urlpatterns = [path("<int:account_id>", views.debit)]
+with connection.schema_editor() as editor:
+    editor.create_model(models.Account)
+models.Account.objects.create(pk=7, balance=100)
+
+mutex = views.client.mutex("account:7")
+locked_at_commit = []
+def check_at_commit(**_):
+    transaction.on_commit(lambda: locked_at_commit.append(mutex.locked()))
+post_save.connect(check_at_commit)
+
+assert Client().post("/7", {"amount": 30}).json() == {"balance": 70}
+assert locked_at_commit == [True]
+
+# Raise the error directly, instead of waiting five seconds for it.
+def time_out(name):
+    raise views.LockTimeoutError
+views.client = type("BusyClient", (), {"mutex": time_out})
+assert Client().post("/7", {"amount": 30}).status_code == 409
+"""
+
+FASTAPI_REQUESTS = """
+import asyncio
+import httpx
+from fastapi import BackgroundTasks, Depends
+from fastapi.responses import StreamingResponse
+from main import app, client, lifespan
+from quorlock import QuorumUnavailableError
+
+locked_in = {}
+async def record(step):
+    locked_in[step] = await client.mutex("steps").locked()
+
+async def dependency():
+    await record("setup")
+    yield
+    await record("teardown")
+
+@app.post("/steps", dependencies=[Depends(dependency)])
+@client.locked("steps")
+async def steps(tasks: BackgroundTasks):
+    await record("route")
+    tasks.add_task(record, "background")
+
+@app.post("/stream")
+@client.locked("stream")
+async def stream():
+    async def body():
+        yield str(await client.mutex("stream").locked())
+    return StreamingResponse(body())
+
+@app.post("/outage")
+async def outage():
+    raise QuorumUnavailableError
+
+async def main():
+    http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app")
+    async with lifespan(app), http:
+        assert (await http.post("/invoices/42/charge")).json() == {"locked": "invoice:42"}
+        async with client.mutex("invoice:42"):
+            assert (await http.post("/invoices/42/charge")).status_code == 409
+        assert (await http.post("/outage")).status_code == 503
+        assert (await http.post("/stream")).text == "True"
+        await http.post("/steps")
+        assert locked_in == {"setup": False, "route": True, "teardown": False, "background": False}
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture(scope="module")
+def runner() -> Iterator[Runner]:
+    with start_runner() as runner:
+        yield runner
+
+
+def examples(guide: str) -> list[str]:
+    """Returns the blocks of a guide that `test_docs.py` does not run."""
+    return [block.code for block in blocks(f"docs/guides/{guide}") if block.test]
+
+
+def write_modules(guide: str, runner: Runner, directory: Path) -> None:
+    """Writes each example to the file that is named in its first line."""
+    for code in examples(guide):
+        runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
+
+
+def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
+    flask, _ = examples("celery.md")
+    runner.run(flask + CELERY_WORKER + CELERY_FLASK, tmp_path)
+
+
+def test_celery_with_django_sends_locked_tasks_on_commit(runner: Runner, tmp_path: Path) -> None:
+    _, django = examples("celery.md")
+    runner.write(CELERY_DJANGO_SETTINGS, tmp_path / "shop" / "settings.py")
+    runner.run(django + CELERY_WORKER + CELERY_DJANGO, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("guide", "worker"),
+    [("rq.md", RQ_WORKER), ("arq.md", ARQ_WORKER), ("dramatiq.md", DRAMATIQ_WORKER)],
+    ids=["rq", "arq", "dramatiq"],
+)
+def test_each_job_runs_once_under_its_lock(
+    guide: str, worker: str, runner: Runner, tmp_path: Path
+) -> None:
+    write_modules(guide, runner, tmp_path)
+    output = runner.run(worker, tmp_path)
+    held = sorted(line for line in output.splitlines() if line.startswith("holding"))
+    assert held == ["holding account:7", "holding invoice:42"], output
+
+
+def test_django_view_commits_under_the_lock(runner: Runner, tmp_path: Path) -> None:
+    write_modules("django.md", runner, tmp_path)
+    runner.write(DJANGO_MODELS, tmp_path / "shop" / "models.py")
+    runner.run(DJANGO_REQUESTS, tmp_path)
+
+
+def test_fastapi_route_is_locked(runner: Runner, tmp_path: Path) -> None:
+    write_modules("fastapi.md", runner, tmp_path)
+    runner.run(FASTAPI_REQUESTS, tmp_path)
