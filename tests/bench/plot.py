@@ -79,12 +79,12 @@ def draw(results):
     machine = results["machine"]
     picture = Picture()
     picture.y = 30
-    picture.text(20, picture.y, "Quorlock beside rslock", 18, weight="bold")
+    picture.text(20, picture.y, "Quorlock compared with rslock", 18, weight="bold")
     picture.y += 20
     where = f"{machine['cores']} cores of {machine['processor']}, {machine['server']}, all on one machine"
     picture.text(20, picture.y, where, 12, FAINT)
 
-    for lanes in ("one after the other", "100 at once"):
+    for lanes, callers in (("one after the other", "1 caller"), ("100 at once", "100 callers")):
         rows = []
         for (bench, case, who), values in table.items():
             if bench != "uncontended" or who != "async" or not case.endswith(lanes):
@@ -94,7 +94,7 @@ def draw(results):
             note = f"{values['throughput']:,.0f}/s"
             rows.append((case.removesuffix(f", {lanes}"), value, GOOD if value >= target else BAD, note))
         if rows:
-            title = f"Acquire + release, {lanes}: speed beside rslock (more is better)"
+            title = f"Acquire + release, {callers}: speed relative to rslock (higher is better)"
             picture.bars(title, rows, "×", 1.0, "rslock = 1")
     gaps = [
         (
@@ -107,7 +107,7 @@ def draw(results):
         if bench == "handover" and who != "floor"
     ]
     if gaps:
-        title = "From one holder to the next, 5 nodes: p50 in round trips of the bare client"
+        title = "Handover between processes, 5 nodes: median time in round trips of the bare client"
         picture.bars(title, gaps, "round trips", 3, "target: at most 3")
     costs = [
         (
@@ -120,10 +120,10 @@ def draw(results):
         if bench == "renewal"
     ]
     if costs:
-        picture.bars("Leases of ttl 5 s renewed on 5 nodes: all servers' CPU as a share of one core", costs, "%")
+        picture.bars("Renewing leases with a 5 s TTL, 5 nodes: total server CPU in % of one core", costs, "%")
     turns = [
         (
-            f"8 processes of 16 callers, {case}",
+            f"8 processes of 16 callers, {case.replace('cohorts', 'local handover')}",
             values["sections"],
             GOOD if case == "with cohorts" else FLOOR,
             f"longest wait {values['longest wait of a process']:.0f} ms",
@@ -133,7 +133,7 @@ def draw(results):
     ]
     if turns:
         picture.bars(
-            "One lock that many callers of each process want, 5 nodes: sections per second", turns, "/s"
+            "One contended lock, 5 nodes: acquisitions per second", turns, "/s"
         )
     multi = [
         (
@@ -146,7 +146,7 @@ def draw(results):
         if bench == "multi" and who != "one lock"
     ]
     if multi:
-        title = "Ten resources, acquire + release: p50 as a multiple of one lock's"
+        title = "Ten resources, acquire + release: median time relative to one lock"
         picture.bars(title, multi, "×", 1.5, "target: at most 1.5")
     return picture.svg()
 
