@@ -1,4 +1,4 @@
-"""Runs the examples of docs/guides/migrating-from-redis-py.md with RedBeat, django-redis and fakeredis."""
+"""Runs the examples of docs/guides/migrating-from-redis-py.md with the libraries that it names."""
 
 from __future__ import annotations
 

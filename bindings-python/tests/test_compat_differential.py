@@ -1,6 +1,6 @@
 """Runs the same calls against the original locks and the drop-ins, and compares the outcomes.
 
-Every difference must be in the table of docs/guides/migrating-from-redis-py.md, and every row must be real.
+The differences must be exactly the rows of the table in docs/guides/migrating-from-redis-py.md.
 """
 
 from __future__ import annotations
