@@ -54,8 +54,10 @@ pub(crate) fn count(field: &str, number: f64) -> Result<u32> {
     if number.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&number) {
         return Ok(number as u32);
     }
-    Err(Error::invalid(
-        field,
-        "must be an integer from 0 to 2^32 - 1",
-    ))
+    let problem = match number {
+        ..0.0 => "must not be negative",
+        _ if number > f64::from(u32::MAX) => "is too large",
+        _ => "must be an integer",
+    };
+    Err(Error::invalid(field, problem))
 }

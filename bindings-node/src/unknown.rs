@@ -20,6 +20,9 @@ const SYNONYMS: [(&str, &str); 4] = [
 #[napi]
 pub fn unknown_option(field: String, typed: String, known: Vec<String>) -> Failure {
     let message = match suggestion(&typed, &known) {
+        Some(name) if name.ends_with("Ms") => {
+            format!("unknown option. Did you mean {name}, in milliseconds?")
+        }
         Some(name) => format!("unknown option. Did you mean {name}?"),
         None => format!("unknown option. The options are {}", known.join(", ")),
     };

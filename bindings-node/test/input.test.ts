@@ -210,7 +210,8 @@ test('a misspelt option is not ignored', async () => {
     ['prefix', 'keyPrefix'],
     ['TLS_CA_FILE', 'tlsCaFile'],
   ] as const) {
-    const message = `${typed}: unknown option. Did you mean ${meant}?`
+    const unit = meant.endsWith('Ms') ? ', in milliseconds' : ''
+    const message = `${typed}: unknown option. Did you mean ${meant}${unit}?`
     assert.throws(() => new Client(memory(), untyped({ [typed]: 5 })), { message, argument: typed })
   }
   // A file with a password is something else than a password.

@@ -26,6 +26,12 @@ export function strings(field: string, value: readonly unknown[]): string[] {
   return Array.from(value, (element, index) => string(`${field}[${index}]`, element))
 }
 
+/** Throws an error that lists `choices` if `value` is not a string. The engine checks which string it is. */
+export function choice(field: string, value: unknown, choices: readonly string[]): void {
+  if (typeof value !== 'string')
+    throw invalid(field, mustBe(`one of '${choices.join("', '")}'`, value))
+}
+
 export function optionalString(field: string, value: unknown, alias?: string): string | undefined {
   return value === undefined ? undefined : string(field, value, alias)
 }

@@ -26,6 +26,8 @@ export interface OptionSpec {
   /** The `field` of errors about the option. */
   readonly field: string
   readonly alias?: string
+  /** The valid values, if the option takes one of a few strings. */
+  readonly choices?: readonly string[]
 }
 
 /** The engine's options for a client. */
@@ -187,7 +189,7 @@ export const CLIENT_SPECS: readonly OptionSpec[] = [
   { name: 'nodeTimeoutMs', type: 'number', field: 'node_timeout_ms' },
   { name: 'connectTimeoutMs', type: 'number', field: 'connect_timeout_ms' },
   { name: 'keyPrefix', type: 'string', field: 'key_prefix' },
-  { name: 'fencing', type: 'string', field: 'fencing' },
+  { name: 'fencing', type: 'string', field: 'fencing', choices: ['auto', 'required', 'off'] },
   { name: 'ticketRetentionMs', type: 'number', field: 'ticket_retention_ms' },
   { name: 'waitersMax', type: 'number', field: 'waiters_max' },
   { name: 'label', type: 'string', field: 'owner', alias: 'owner' },
@@ -200,7 +202,7 @@ export const CLIENT_SPECS: readonly OptionSpec[] = [
   { name: 'userFile', type: 'string', field: 'user_file' },
   { name: 'passwordFile', type: 'string', field: 'password_file' },
   { name: 'tlsVerify', type: 'boolean', field: 'tls_verify' },
-  { name: 'restartGuard', type: 'string', field: 'restart_guard' },
+  { name: 'restartGuard', type: 'string', field: 'restart_guard', choices: ['auto', 'on', 'off'] },
   { name: 'assumeFresh', type: 'boolean', field: 'assume_fresh' },
   { name: 'localHandover', type: 'boolean', field: 'cohort', alias: 'cohort' },
   { name: 'hostSilenceMaxMs', type: 'number', field: 'silence_ms_max', alias: 'hostSilenceMsMax' },

@@ -83,10 +83,11 @@ export function engineOptions(
   { specs }: OptionSet,
 ): NativeClientOptions & NativeTerms {
   const checked: Record<string, unknown> = {}
-  for (const { name, type, field } of specs) {
+  for (const { name, type, field, choices } of specs) {
     const value = (given as Record<string, unknown>)[name]
     if (value === undefined) continue
     const alias = input.aliasOf(given, name)
+    if (choices !== undefined) input.choice(field, value, choices)
     checked[alias ?? name] = CHECKS[type](field, value, alias)
   }
   return checked

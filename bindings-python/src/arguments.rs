@@ -93,7 +93,10 @@ pub(crate) fn count<T: TryFrom<u64>>(field: &str, value: &Bound<'_, PyAny>) -> R
     let number: Option<u64> = value.extract().ok();
     number
         .and_then(|number| T::try_from(number).ok())
-        .ok_or_else(|| Error::invalid(field.to_owned(), "is negative or too large"))
+        .ok_or_else(|| match value.lt(0) {
+            Ok(true) => Error::invalid(field.to_owned(), "must not be negative"),
+            _ => Error::invalid(field.to_owned(), "is too large"),
+        })
 }
 
 /// Converts an iterable of node URLs. Rejects a `str` or `dict`, whose iteration is never what the caller meant.
@@ -161,6 +164,9 @@ fn convert(option: &OptionSpec, value: &Bound<'_, PyAny>) -> Result<OptionValue>
         OptionKind::Duration => span(field, value)?.into(),
         OptionKind::Count => OptionValue::Count(count(field, value)?),
         OptionKind::Flag => flag(field, value)?.into(),
+        OptionKind::Choice(choices) if !value.is_instance_of::<PyString>() => {
+            return Err(wrong_type(field, &format!("one of {choices:?}"), value));
+        }
         OptionKind::Text | OptionKind::Pem | OptionKind::Choice(_) => text(field, value)?.into(),
         OptionKind::Path => path(field, value)?.into(),
     })

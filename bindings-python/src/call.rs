@@ -53,7 +53,7 @@ impl NativeCall {
     fn take(&self) -> PyResult<Box<dyn PendingCall>> {
         self.call()
             .take()
-            .ok_or_else(|| PyRuntimeError::new_err("the result of this call was already taken"))
+            .ok_or_else(|| PyRuntimeError::new_err("the result of this call was already consumed"))
     }
 
     /// Registers `sink` for the result. It runs on the engine's thread, or immediately if the call has finished.

@@ -353,7 +353,7 @@ def test_a_callback_that_raises_harms_nobody(
                 pass
             assert heard.wait(10)
             heard.clear()
-    assert "a callback raised" in caplog.text
+    assert "a callback that was passed to Quorlock raised an exception" in caplog.text
 
 
 def test_too_few_nodes_is_not_contention(five: Servers, name: str) -> None:

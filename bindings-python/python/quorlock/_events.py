@@ -75,7 +75,7 @@ def run_callback(callback: Callable[[Any], object], argument: object) -> None:
     try:
         callback(argument)
     except (Exception, CancelledError, SystemExit):
-        logger.exception("a callback raised")
+        logger.exception("a callback that was passed to Quorlock raised an exception")
 
 
 class Reporter:

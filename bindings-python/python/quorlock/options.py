@@ -56,7 +56,9 @@ def check_names(options: Mapping[str, object], *, has_loop: bool) -> None:
         wanted = _normalize(typed)
         close = difflib.get_close_matches(_SYNONYMS.get(wanted, wanted), suggestions, n=1, cutoff=0.85)
         if close:
-            raise invalid(typed, f"unknown option. Did you mean {suggestions[close[0]]}?")
+            name = suggestions[close[0]]
+            unit = ", in seconds" if "Span" in str(ClientOptions.__annotations__.get(name)) else ""
+            raise invalid(typed, f"unknown option. Did you mean {name}{unit}?")
         raise invalid(typed, f"unknown option. The options are {', '.join(known)}")
 
 

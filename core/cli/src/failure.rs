@@ -213,14 +213,11 @@ mod tests {
 
     #[test]
     fn options_in_the_middle_of_a_message_are_flags() {
-        let error = Error::invalid(
-            "tls_key_pem",
-            "is missing: tls_cert_pem needs its private key",
-        );
+        let error = Error::invalid("tls_key_pem", "is required if tls_cert_pem is set");
         let failure = Failure::from(error);
         assert_eq!(
             failure.message.as_deref(),
-            Some("--tls-key-file: is missing: --tls-cert-file needs its private key")
+            Some("--tls-key-file: is required if --tls-cert-file is set")
         );
     }
 }

@@ -122,7 +122,8 @@ impl<'a> HeldLock<'a> {
 
     /// Explains why the lock was lost, including node errors. The result continues the phrase `the lock on "KEY"`.
     pub(crate) fn loss_reason(&self, loss: Loss) -> String {
-        format!("was lost ({loss}{})", self.node_errors())
+        let reason = crate::failure::with_flags(&loss.to_string());
+        format!("was lost ({reason}{})", self.node_errors())
     }
 
     fn node_errors(&self) -> String {

@@ -361,7 +361,10 @@ fn check_ms(field: &str, ms: f64) -> Result<()> {
         return Err(Error::invalid(field, "must not be negative"));
     }
     if ms > MS_MAX {
-        return Err(Error::invalid(field, "must be finite and at most 2^53 ms"));
+        return Err(Error::invalid(
+            field,
+            "is infinite or too large. Pass a finite duration within the option's range",
+        ));
     }
     Ok(())
 }

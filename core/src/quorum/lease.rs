@@ -56,9 +56,9 @@ impl fmt::Display for Loss {
         f.write_str(match self {
             Loss::Majority => "the lock's key is missing or has another owner on a majority of the nodes",
             Loss::Expired => "the lease expired, because renewal is off or no majority confirmed a renewal in time",
-            Loss::HoldLimit => "the lock reached its maximum hold time; raise that limit for longer work",
-            Loss::RenewalLimit => "the lease reached its maximum number of renewals; raise that limit or use a longer \
-                TTL",
+            Loss::HoldLimit => "the lock reached its maximum hold time. Increase hold_max for longer work",
+            Loss::RenewalLimit => "the lease reached its maximum number of renewals. Increase renewals_max or use a \
+                longer TTL",
             Loss::HostSilent => "renewal stopped because the event loop was unresponsive for too long; check for \
                 blocking calls",
             Loss::Resigned => "the leader resigned",

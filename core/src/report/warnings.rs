@@ -168,7 +168,7 @@ impl fmt::Display for Warning {
                 write!(
                     f,
                     "{node} denies this user scripts, or commands that they call, so its locks have {missing}. Grant \
-                     the user the ACL permissions listed in Quorlock's operations guide"
+                     the user the ACL permissions listed on the page docs/operations/acl.md"
                 )
             }
             Warning::NoChannels(node, channels) => write!(
@@ -202,7 +202,7 @@ impl fmt::Display for Warning {
             ),
             Warning::FewReplicas(node, connected, required) => write!(
                 f,
-                "{node} has {connected} connected replica(s) but min_replicas is {required}, so it cannot vote. \
+                "{node} cannot vote: min_replicas is {required}, but the number of connected replicas is {connected}. \
                  Restore the replicas, or lower min_replicas in the URL"
             ),
             Warning::Unreachable(node, fault) => write!(f, "{node} cannot vote: {fault}"),
@@ -228,7 +228,8 @@ impl fmt::Display for Warning {
             ),
             Warning::NoSpare(count) => write!(
                 f,
-                "with {count} node(s), a single failure stops all locking. To tolerate failures, use 3 or 5 nodes"
+                "with only {count} node{}, a single failure stops all locking. To tolerate failures, use 3 or 5 nodes",
+                if *count == 1 { "" } else { "s" }
             ),
             Warning::UnreadableCa(node, reason) => {
                 write!(f, "some CA certificates are not used for {node}: {reason}")

@@ -175,7 +175,7 @@ impl<T: Clone> ProcessLocal<T> {
         self.get().ok_or_else(|| {
             Error::new(
                 ErrorKind::Internal,
-                "the engine was lost while it was starting",
+                "Quorlock's background thread stopped while it was starting. Retry the call",
             )
         })
     }

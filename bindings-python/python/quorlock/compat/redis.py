@@ -8,7 +8,7 @@ Add `lock_class=Lock`, or `lock_class=AsyncLock` with `redis.asyncio`:
         ...
 
 The lock is the same key on the same server, so it excludes redis-py's locks, and processes can migrate
-one at a time. `docs/guides/migrating-from-redis-py.md` lists the differences and the supported settings.
+one at a time. `docs/guides/migrating-from-redis-py.md` lists the differences and supported settings.
 """
 
 from __future__ import annotations

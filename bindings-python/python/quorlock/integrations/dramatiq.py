@@ -464,7 +464,7 @@ def _broker_of(message: Message[Any]) -> Broker:
     gc.collect()
     found = candidates()
     if len(found) > 1:
-        raise invalid("broker", f"is needed: several brokers have an actor {message.actor_name!r}")
+        raise invalid("broker", f"is required: several brokers have an actor {message.actor_name!r}")
     return found[0]
 
 

@@ -17,6 +17,8 @@ export interface OptionSpec {
   /** The `field` of errors about the option. */
   readonly field: string
   readonly alias?: string
+  /** The valid values, if the option takes one of a few strings. */
+  readonly choices?: readonly string[]
 }
 ";
 
@@ -88,7 +90,13 @@ fn specs(group: &str, rows: &[&OptionSpec]) -> String {
             .alias_in(Node)
             .map(|alias| format!(", alias: '{alias}'"));
         let alias = alias.unwrap_or_default();
-        text += &format!("  {{ name: '{name}', type: '{js_type}', field: '{field}'{alias} }},\n");
+        let choices = match row.kind {
+            OptionKind::Choice(choices) => format!(", choices: ['{}']", choices.join("', '")),
+            _ => String::new(),
+        };
+        text += &format!(
+            "  {{ name: '{name}', type: '{js_type}', field: '{field}'{alias}{choices} }},\n"
+        );
     }
     text + "]\n"
 }

@@ -63,7 +63,10 @@ pub(super) async fn fetch_slots(
         }
     });
     let mut replies: FuturesUnordered<_> = replies.collect();
-    let mut last = Fault::refused(FaultClass::Unreachable, "no server of the cluster is known");
+    let mut last = Fault::refused(
+        FaultClass::Unreachable,
+        "the cluster has no known server to connect to",
+    );
     let mut reports: Vec<(Vec<ReportedRange>, &Endpoint)> = Vec::new();
     while let Some(reply) = replies.next().await {
         match reply {

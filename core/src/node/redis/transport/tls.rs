@@ -580,11 +580,11 @@ mod tests {
             ),
             (
                 [None, Some(EMPTY), None],
-                "tls_key_pem: is missing: tls_cert_pem needs its private key",
+                "tls_key_pem: is required if tls_cert_pem is set",
             ),
             (
                 [None, None, Some("secret")],
-                "tls_cert_pem: is missing: tls_key_pem needs its certificate",
+                "tls_cert_pem: is required if tls_key_pem is set",
             ),
             (
                 [None, Some("hello"), Some("secret")],

@@ -109,11 +109,11 @@ pub(super) fn client_identity(settings: &TlsSettings) -> Result<Option<Identity>
         (None, None) => return Ok(None),
         (Some(cert), Some(key)) => (cert, key),
         (Some(_), None) => {
-            let detail = "is missing: tls_cert_pem needs its private key";
+            let detail = "is required if tls_cert_pem is set";
             return Err(Error::config("tls_key_pem", detail));
         }
         (None, Some(_)) => {
-            let detail = "is missing: tls_key_pem needs its certificate";
+            let detail = "is required if tls_key_pem is set";
             return Err(Error::config("tls_cert_pem", detail));
         }
     };
