@@ -69,7 +69,7 @@ check: ## Formatting, lints, types, documentation, house rules; changes nothing
 	@$(MAKE) --no-print-directory --jobs=3 --keep-going --output-sync=target checks
 
 .PHONY: checks
-checks: check-rust check-api check-generated check-house
+checks: check-rust check-api check-generated check-messages check-house
 
 .PHONY: check-house
 check-house:
@@ -94,9 +94,14 @@ check-api:
 check-generated: languages
 	target/debug/quorlock-generator
 
+.PHONY: check-messages
+check-messages:
+	python3 scripts/messages.py
+
 # The bindings are built again after the generator has run, because their recorded interfaces come from the build.
 .PHONY: api
-api: languages ## Regenerate declarations and recorded interfaces after a change to an option, a report or the API
+api: languages ## Regenerate declarations and snapshots after a change to an option, a report, a message or the API
+	python3 scripts/messages.py --write
 	target/debug/quorlock-generator --write
 	$(MAKE) --no-print-directory header-c build-python build-node $(PYTHON_TOOLS)
 	$(CARGO) run -q --locked -p quorlock-api -- --write

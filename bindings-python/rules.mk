@@ -6,7 +6,7 @@ ready: $(PYTHON_TOOLS)
 IN_PYTHON := cd bindings-python && VIRTUAL_ENV=$(CURDIR)/.venv PATH=$(CURDIR)/.venv/bin:$$PATH
 
 # All Python that is kept by the binding's rules, as seen from bindings-python.
-PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/release ../scripts/release ../scripts/docs
+PYTHON_SOURCES := . ../tests/scenarios/drivers/python ../examples/python ../tests/bench/python ../tests/release ../scripts
 
 checks: check-python
 suites: test-python
@@ -33,6 +33,7 @@ check-python: build-python $(PYTHON_TOOLS)
 	$(IN_PYTHON) mypy ../tests/scenarios/drivers/python
 	$(IN_PYTHON) mypy --scripts-are-modules ../examples/python/nodes.py ../examples/python/[01]*.py
 	$(IN_PYTHON) mypy ../tests/bench/python
+	$(IN_PYTHON) mypy ../scripts/messages.py
 	$(IN_PYTHON) basedpyright --level error
 	cd bindings-python/python && $(CURDIR)/.venv/bin/python3 -m mypy.stubtest quorlock --allowlist ../stubtest-allowlist.txt --mypy-config-file ../pyproject.toml
 
