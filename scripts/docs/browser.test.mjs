@@ -96,27 +96,20 @@ test('search finds "fencing token"', () =>
     assert.match(await page.locator('article').innerText(), /fencing token/i)
   }))
 
-test('a language tab shows its example, and stays selected on other pages', async () => {
-  const tabbed = []
-  for (const path of pages) {
-    const html = await readFile(join(SITE, path, 'index.html'), 'utf8')
-    if (/>Python<\/label>\s*<label[^>]*>Node\.js</.test(html)) tabbed.push(path)
-  }
-  assert.ok(tabbed.length >= 2, 'fewer than two pages have Python and Node.js tabs')
-  await withPage(DESKTOP, async (page) => {
-    const tabs = page.locator('.tabbed-set', { has: page.locator('label:text-is("Node.js")') })
-    const example = (languages) => tabs.first().locator(languages).first()
-    const python = example('.language-python')
-    const node = example('.language-js, .language-ts, .language-javascript, .language-typescript')
-    await page.goto(`${origin}/${tabbed[0]}`)
+test('a language tab shows its example, and stays selected on other pages', () =>
+  withPage(DESKTOP, async (page) => {
+    const tabs = page.locator('.tabbed-set').first()
+    const python = tabs.locator('.language-python').first()
+    const node = tabs.locator('.language-js, .language-ts').first()
+    await page.goto(origin)
     assert.deepEqual([await python.isVisible(), await node.isVisible()], [true, false])
-    await tabs.first().locator('label', { hasText: 'Node.js' }).click()
+    await tabs.locator('label', { hasText: 'Node.js' }).click()
     await node.waitFor()
     assert.equal(await python.isVisible(), false)
-    await page.goto(`${origin}/${tabbed[1]}`)
+    await page.goto(`${origin}/guides/tickets/`)
     await node.waitFor()
-  })
-})
+    assert.equal(await python.isVisible(), false)
+  }))
 
 test('the Rust reference opens from the site', () =>
   withPage(DESKTOP, async (page) => {

@@ -22,7 +22,7 @@ class ChecksTest(unittest.TestCase):
         return root
 
     def expect(self, problems: list[str], *parts: str) -> None:
-        """Asserts that each problem contains the corresponding part, and that no other problem exists."""
+        """Asserts that each problem contains the corresponding part."""
         assert len(problems) == len(parts), problems
         for problem, part in zip(problems, parts, strict=True):
             assert part in problem, problems
