@@ -3,6 +3,8 @@
 
 use std::process::Command;
 
+use quorlock_test_support::{CodeBlock, read_source};
+
 use crate::program::{binding, folder, library, succeed};
 
 #[test]
@@ -56,4 +58,32 @@ fn a_package_is_staged_below_destdir() {
     let pc = std::fs::read_to_string(root.join("lib64/pkgconfig/quorlock.pc")).expect("installed");
     assert!(pc.contains("libdir=/opt/quorlock/lib64\n"), "{pc}");
     assert!(!pc.contains(&*stage.to_string_lossy()), "{pc}");
+}
+
+/// `programs_are_built_against_an_installed_copy` runs these two files, so it also tests the guide's commands.
+#[test]
+fn the_linking_guide_shows_only_tested_commands() {
+    let mut tested = read_source("bindings-c/install/use.sh");
+    tested += &read_source("bindings-c/install/CMakeLists.txt");
+    for (in_test, in_guide) in [
+        ("\"$cc\"", "cc"),
+        ("use.c", "program.c"),
+        (" -o with-pkg-config", ""),
+        (" -o static", ""),
+        (" -o all-static", ""),
+        ("quorlock 0.1", "quorlock"),
+        ("(use ", "(program "),
+        ("TARGET use ", "TARGET program "),
+        (":use>", ":program>"),
+    ] {
+        tested = tested.replace(in_test, in_guide);
+    }
+    let mut blocks = CodeBlock::of_page("docs/guides/c-linking.md");
+    blocks.retain(|block| block.test.is_some() || block.language == "cmake");
+    assert!(blocks.len() > 5, "only {} blocks", blocks.len());
+    for block in blocks {
+        for line in block.code.lines() {
+            assert!(tested.contains(line.trim()), "{block}: untested: {line}");
+        }
+    }
 }

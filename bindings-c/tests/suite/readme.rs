@@ -1,14 +1,11 @@
-//! Runs every C example of the guide on real servers.
+//! Runs every `c` block of every Markdown page on real servers.
 //!
 //! A block without `main` runs in a function that has a connected `client`. Each `puts("…")` in a
 //! block marks work that must happen, so the test requires its text in the output.
 
-use quorlock_test_support::{ServerKind, Servers};
+use quorlock_test_support::{CodeBlock, ServerKind, Servers};
 
-use crate::program::{binding, command, compile, folder, succeed};
-
-/// The node list in the guide, which the test replaces with its own servers.
-const GUIDE_NODES: &str = r#""redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3""#;
+use crate::program::{command, compile, folder, succeed};
 
 const PROGRAM: &str = r#"
 #pragma GCC diagnostic ignored "-Wunused-parameter"
@@ -38,33 +35,32 @@ fn enclosed<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn every_example_in_the_guide_does_its_work() {
-    let guide = std::fs::read_to_string(binding().join("README.md")).expect("the guide exists");
-    let blocks = enclosed(&guide, "```c\n", "```");
-    assert!(blocks.len() > 7, "only {} blocks", blocks.len());
+fn every_c_block_does_its_work() {
+    let mut blocks = CodeBlock::all();
+    blocks.retain(|block| block.language == "c" && !block.has_dedicated_test());
+    assert!(blocks.len() > 10, "only {} blocks", blocks.len());
     let servers = Servers::start(3, ServerKind::Valkey);
     let nodes = format!("\"{}\"", servers.urls().join("\", \""));
     let sources = folder("readme-source");
-    for (index, block) in blocks.into_iter().enumerate() {
-        let local = block.replace(GUIDE_NODES, "@NODES@");
-        assert!(!local.contains("://"), "unknown server in:\n{block}");
-        let source = match local.contains("int main(") {
-            true => local,
-            false => PROGRAM.replace("@BLOCK@", &local),
+    for (index, block) in blocks.iter().enumerate() {
+        // Shown if the block fails to compile or run.
+        println!("{block}");
+        let code = block.with_nodes(&servers.urls());
+        let source = match code.contains("int main(") {
+            true => code,
+            false => PROGRAM.replace("@BLOCK@", &code).replace("@NODES@", &nodes),
         };
         let path = sources.join(format!("{index}.c"));
-        std::fs::write(&path, source.replace("@NODES@", &nodes)).expect("an empty folder");
+        std::fs::write(&path, source).expect("an empty directory");
         let output = succeed(&mut command(&compile(&format!("readme-{index}"), &path)));
-        let expected = enclosed(block, "puts(\"", "\"");
-        assert!(
-            !expected.is_empty(),
-            "no puts() shows the work of:\n{block}"
-        );
+        let expected = enclosed(&block.code, "puts(\"", "\"");
+        assert!(!expected.is_empty(), "{block}: no puts() shows its work");
         for line in expected {
-            assert!(
-                output.contains(line),
-                "{line:?} is not printed by:\n{block}"
-            );
+            assert!(output.contains(line), "{block} does not print {line:?}");
+        }
+        // Remove tickets and completed jobs, which would affect the next block.
+        for server in &servers {
+            server.command(&["FLUSHALL"]);
         }
     }
 }

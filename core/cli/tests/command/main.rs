@@ -1,6 +1,8 @@
 //! The real `quorlock` binary against real servers.
 
 mod admitting;
+mod docs;
+mod docs_installation;
 mod env_file;
 mod holding;
 mod lock_kinds;
@@ -12,4 +14,5 @@ mod running;
 mod signals;
 mod terminal;
 mod tickets;
+mod troubleshooting;
 mod usage;
