@@ -1,4 +1,4 @@
-# Rules of the payments example, included by the Makefile at the top.
+# Rules for the payments example, included by the root Makefile.
 
 PAYMENTS := examples/payments
 PAYMENTS_TOOLS := .venv/.payments-tools-ready
@@ -8,12 +8,12 @@ PAYMENTS_C_FLAGS := -std=gnu11 -O2 -Wall -Wextra -Ibindings-c/include -I$(HIREDI
 suites: test-payments
 checks: check-payments
 
-# What the Python worker uses.
+# Dependencies of the Python worker.
 $(PAYMENTS_TOOLS): $(PAYMENTS)/python/requirements.txt | $(SERVERS)
 	.venv/bin/python3 -m pip install --quiet --requirement $<
 	@touch $@
 
-# Two at a time would disturb each other in .venv.
+# Concurrent pip installs into .venv would conflict.
 $(PYTHON_TOOLS): | $(PAYMENTS_TOOLS)
 
 $(PAYMENTS_C)/libhiredis.a: $(HIREDIS_READY)

@@ -1,4 +1,4 @@
-/* A client for the ledger's three calls: HTTP/1.1 over a connection that is kept. */
+/* An HTTP/1.1 client for the ledger, using a persistent connection. */
 
 #include "ledger.h"
 
@@ -43,7 +43,7 @@ static ledger_state give_up(ledger *self) {
     return LEDGER_FAILED;
 }
 
-/* Sends `path` and reads the one line of the answer, whose length the ledger always tells. */
+/* Posts to `path` and reads the one-line response. The ledger always sends Content-Length. */
 static bool post(ledger *self, const char *path, char *line, size_t size) {
     char request[512], answer[1024];
     int length = snprintf(request, sizeof request,

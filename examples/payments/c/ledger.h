@@ -1,4 +1,4 @@
-/* The ledger service, over one connection. */
+/* A client for the ledger service. It reuses one connection. */
 
 #ifndef LEDGER_H
 #define LEDGER_H
@@ -13,10 +13,10 @@ typedef struct {
 
 typedef enum { LEDGER_OPEN, LEDGER_CHARGED, LEDGER_STALE, LEDGER_FAILED } ledger_state;
 
-/* Begins a payment; `begun_out` is how often that was done, this time included. */
+/* Begins a payment. Sets `begun_out` to the number of attempts, including this one. */
 ledger_state ledger_begin(ledger *self, const char *order, uint64_t token, long *begun_out);
 
-/* Books the charge: LEDGER_CHARGED, or LEDGER_STALE where the token came too late. */
+/* Records the charge. Returns LEDGER_CHARGED, or LEDGER_STALE if the fencing token is stale. */
 ledger_state ledger_charge(ledger *self, const char *order, uint64_t token, const char *worker,
                            const char *amount_cents);
 

@@ -1,5 +1,5 @@
-/* The settlement service: a payment worker in C. It pops jobs from the Redis stream with hiredis,
- * adopts the lock that came with each, and charges under it. */
+/* The settlement service: a payment worker in C. It reads jobs from the Redis stream with hiredis,
+ * adopts each job's lock, and charges the payment while holding the lock. */
 
 #include <errno.h>
 #include <hiredis.h>
@@ -50,8 +50,9 @@ static void pause_ms(long ms) {
     }
 }
 
-/* Tells the demo what happened: one line of JSON. `more` is further members, or empty. */
-static void tell(const char *event, const char *order, const char *more) {
+/* Prints an event for the demo as one line of JSON. `more` contains extra JSON members, or is
+ * empty. */
+static void emit(const char *event, const char *order, const char *more) {
     printf("{\"t\":%.3f,\"e\":\"%s\",\"o\":\"%s\"%s}\n", now_ms(CLOCK_REALTIME), event, order, more);
     fflush(stdout);
 }
@@ -65,18 +66,18 @@ static const char *setting(const char *name) {
     return value;
 }
 
-/* Why a ticket was refused, in the same words in every language. */
+/* Returns the reason why a ticket was rejected. All workers use the same strings. */
 static const char *why(void) {
-    const char *reason = "the ticket has run out";
+    const char *reason = "the ticket expired";
     quorlock_outcome outcome = QUORLOCK_OUTCOME_INIT;
     for (size_t index = 0; quorlock_last_error_outcome(index, &outcome) == QUORLOCK_OK; index++) {
-        if (strcmp(outcome.status, "spent") == 0) return "the ticket is used up";
-        if (strcmp(outcome.status, "held_by_another") == 0) reason = "another worker is at it";
+        if (strcmp(outcome.status, "spent") == 0) return "the job was already completed";
+        if (strcmp(outcome.status, "held_by_another") == 0) reason = "another worker holds the lock";
     }
     return reason;
 }
 
-/* The publisher's lock, or a new one where the ticket is dead. */
+/* Adopts the publisher's lock, or tries to acquire a new lock if the ticket is rejected. */
 static quorlock_status take(worker *self, const job *work, quorlock_guard **guard_out) {
     double begun = now_ms(CLOCK_MONOTONIC);
     quorlock_ticket *ticket = NULL;
@@ -88,81 +89,82 @@ static quorlock_status take(worker *self, const job *work, quorlock_guard **guar
     if (status == QUORLOCK_OK) status = quorlock_client_adopt(self->client, ticket, &options, guard_out);
     if (status == QUORLOCK_NOT_HELD) {
         snprintf(more, sizeof more, ",\"why\":\"%s\"", why());
-        tell("refused", work->order, more);
+        emit("refused", work->order, more);
         char name[128];
         snprintf(name, sizeof name, "payment:%s", work->order);
-        event = "afresh";
+        event = "reacquired";
         status = quorlock_mutex_try_acquire(self->client, name, NULL, guard_out);
     }
     quorlock_ticket_free(ticket);
     if (status == QUORLOCK_OK) {
         snprintf(more, sizeof more, ",\"wait_ms\":%.3f", now_ms(CLOCK_MONOTONIC) - begun);
-        tell(event, work->order, more);
+        emit(event, work->order, more);
     }
     return status;
 }
 
-/* Somebody else has begun since; whether they come to an end, a redelivery will tell. */
-static bool came_too_late(const job *work) {
-    tell("stale", work->order, "");
-    tell("lost", work->order, ",\"how\":\"the ledger, by its token\"");
+/* Reports a stale token. The job is redelivered in case the newer holder fails. */
+static bool report_stale_token(const job *work) {
+    emit("stale", work->order, "");
+    emit("lost", work->order, ",\"how\":\"the ledger rejected a stale fencing token\"");
     return false;
 }
 
-/* Charges, under `guard` if there is one. False where the job has to be delivered again. */
+/* Charges the payment. `guard` is NULL without locks. Returns false if the job must be
+ * redelivered. */
 static bool charge(worker *self, const job *work, const quorlock_guard *guard) {
     uint64_t token = 0;
     long begun = 0;
     if (guard && quorlock_guard_fencing_token(guard, &token) != QUORLOCK_OK) return false;
     switch (ledger_begin(&self->ledger, work->order, token, &begun)) {
     case LEDGER_OPEN: break;
-    case LEDGER_CHARGED: tell("already", work->order, ""); return true;
-    case LEDGER_STALE: return came_too_late(work);
-    case LEDGER_FAILED: tell("failed", work->order, ""); return false;
+    case LEDGER_CHARGED: emit("already", work->order, ""); return true;
+    case LEDGER_STALE: return report_stale_token(work);
+    case LEDGER_FAILED: emit("failed", work->order, ""); return false;
     }
-    bool stand_still = strcmp(work->drill, "stand-still") == 0;
-    if ((stand_still || strcmp(work->drill, "freeze") == 0) && begun == 1) {
-        /* The demo kills this worker here, or stops it for longer than the ttl: in the middle of a
-         * payment, with the lock in its hand. */
-        tell("standing", work->order, "");
-        pause_ms(stand_still ? 60000 : 1000);
+    bool will_be_killed = strcmp(work->drill, "kill") == 0;
+    if ((will_be_killed || strcmp(work->drill, "freeze") == 0) && begun == 1) {
+        /* At this point, the demo kills the worker or suspends it for longer than the TTL. The
+         * worker is holding the lock and has not charged yet. */
+        emit("awaiting_fault", work->order, "");
+        pause_ms(will_be_killed ? 60000 : 1000);
     }
-    /* The payment provider takes its time. A real one is given the order's id as an idempotency key:
-     * whoever died between here and the ledger may have paid. */
+    /* Simulate the call to the payment provider. With a real provider, send the order ID as an
+     * idempotency key: a worker can crash after paying but before it records the charge. */
     pause_ms(work->provider_ms);
     if (guard && quorlock_guard_check(guard) != QUORLOCK_OK) {
-        tell("lost", work->order, ",\"how\":\"the check before the write\"");
+        emit("lost", work->order, ",\"how\":\"detected by the lock check before the write\"");
         return false;
     }
     switch (ledger_charge(&self->ledger, work->order, token, self->name, work->amount_cents)) {
-    case LEDGER_CHARGED: tell("charged", work->order, ""); return true;
-    case LEDGER_STALE: return came_too_late(work);
-    default: tell("failed", work->order, ""); return false;
+    case LEDGER_CHARGED: emit("charged", work->order, ""); return true;
+    case LEDGER_STALE: return report_stale_token(work);
+    default: emit("failed", work->order, ""); return false;
     }
 }
 
-/* True where the job is done with; if not, it has to be delivered again. */
+/* Processes a job. Returns false if the job must be redelivered. */
 static bool pay(worker *self, const job *work) {
     if (!self->locks) return charge(self, work, NULL);
     quorlock_guard *guard = NULL;
     quorlock_status status = take(self, work, &guard);
     if (status == QUORLOCK_CONTENDED) {
-        tell("retry", work->order, "");
+        emit("retry", work->order, "");
         return false;
     }
     if (status != QUORLOCK_OK) {
         fprintf(stderr, "%s: %s: %s\n", self->name, work->order, quorlock_last_error_message());
-        tell("failed", work->order, "");
+        emit("failed", work->order, "");
         return false;
     }
     bool done = charge(self, work, guard);
     quorlock_guard_release(guard, NULL);
     quorlock_guard_free(guard);
-    tell("released", work->order, "");
+    emit("released", work->order, "");
     return done;
 }
 
-/* One entry of the stream: its id and a flat list of names and values. */
+/* Parses a stream entry, which has an ID and a flat list of field names and values. */
 static bool read_job(const redisReply *entry, job *work) {
     if (!entry || entry->type != REDIS_REPLY_ARRAY || entry->elements != 2) return false;
     const redisReply *fields = entry->element[1];
@@ -188,11 +190,11 @@ static void work_off(worker *self, const redisReply *entries) {
 }
 
 static void consume(worker *self) {
-    double look_at = now_ms(CLOCK_MONOTONIC);
+    double next_claim = now_ms(CLOCK_MONOTONIC);
     while (!stopping && !self->queue->err) {
-        if (now_ms(CLOCK_MONOTONIC) >= look_at) {
-            /* What a worker took and did not finish in time. */
-            look_at = now_ms(CLOCK_MONOTONIC) + 1000;
+        if (now_ms(CLOCK_MONOTONIC) >= next_claim) {
+            /* Claim jobs that a worker received but did not acknowledge in time. */
+            next_claim = now_ms(CLOCK_MONOTONIC) + 1000;
             redisReply *left = redisCommand(
                 self->queue, "XAUTOCLAIM %s " GROUP " %s " REDELIVER_AFTER_MS " 0-0 COUNT 5", self->stream, self->name);
             if (left && left->type == REDIS_REPLY_ARRAY && left->elements >= 2) work_off(self, left->element[1]);
@@ -233,7 +235,7 @@ static redisContext *connect_queue(const char *url) {
     }
     redisContext *queue = redisConnect(host, port);
     if (!queue || queue->err) {
-        fprintf(stderr, "settlement: no queue at %s:%d\n", host, port);
+        fprintf(stderr, "settlement: cannot connect to the queue at %s:%d\n", host, port);
         exit(1);
     }
     return queue;
@@ -253,7 +255,7 @@ int main(void) {
     char *nodes = strdup(setting("QUORLOCK_NODES"));
     self.client = connect_nodes(&self, nodes);
     free(nodes);
-    tell("ready", "", "");
+    emit("ready", "", "");
     consume(&self);
     bool finished = false;
     quorlock_client_close(self.client, 5000, &finished);

@@ -1,8 +1,12 @@
-"""Payments through real queues in three languages, with locks and without.
+"""Runs payments through real queues and workers in three languages, with and without locks.
 
-Starts five lock nodes and a queue server, a NestJS publisher, two NestJS processors, two Python workers and a
-C settlement service, sends them the orders, and lets things go wrong meanwhile. Exit code 0: every payment
-was charged exactly once. 1: not so. 2: an argument or the orders are wrong, and nothing was charged.
+Starts five lock nodes, a queue server, a NestJS publisher and five workers (NestJS, Python and C).
+Sends the orders while injecting failures.
+
+Exit codes:
+  0  With locks, every payment was charged exactly once.
+  1  A payment was not charged exactly once, or a server or worker failed.
+  2  An argument or the orders file is invalid. Nothing was charged.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ import tempfile
 from pathlib import Path
 
 import report
-from crew import WORKERS, Crew, CrewError
+from cluster import WORKERS, Cluster, ClusterError
 from generate import generate
 from orders import Order, OrdersError, read
 from run import Run, Runner
@@ -28,11 +32,11 @@ QUICK_PACE = 0.45
 
 
 class UsageError(ValueError):
-    """An argument is wrong."""
+    """A command-line argument is invalid."""
 
 
 def main() -> int:
-    """The exit code."""
+    """Runs the demo and returns the exit code."""
     arguments = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     folder = Path(tempfile.mkdtemp(prefix="quorlock-payments-"))
@@ -43,7 +47,7 @@ def main() -> int:
     except (OrdersError, UsageError) as error:
         print(f"payments: {error}", file=sys.stderr)
         return 2
-    except (ServerError, CrewError) as error:
+    except (ServerError, ClusterError) as error:
         print(f"payments: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
@@ -53,30 +57,41 @@ def main() -> int:
 
 
 def parse() -> argparse.Namespace:
-    """The arguments."""
+    """Parses the command line."""
     parser = argparse.ArgumentParser(
         prog="payments", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--orders", type=Path, metavar="FILE", help="JSON lines, or a table, .csv [default: the example's]")
-    add("--seed", type=int, help="make orders from this seed instead")
     add(
-        "--nodes", default="", metavar="URL,URL", help="lock nodes of yours; the demo then does not harm them"
+        "--orders",
+        type=Path,
+        metavar="FILE",
+        help="JSON Lines or CSV file of orders [default: bundled orders.jsonl]",
     )
-    add("--queue", metavar="URL", help="a queue server of yours, redis://host:port")
-    add("--ledger", metavar="URL", help="a postgresql:// database for the ledger [default: SQLite]")
-    add("--quick", action="store_true", help="a few hundred orders only, in half a minute")
+    add("--seed", type=int, help="generate the orders from this random seed")
     add(
-        "--out", type=Path, default=ROOT / "target/payments", help="where the timeline goes [target/payments]"
+        "--nodes",
+        default="",
+        metavar="URL,URL",
+        help="use your lock nodes; the demo does not stop or pause them",
+    )
+    add("--queue", metavar="URL", help="use your queue server (redis://host:port)")
+    add("--ledger", metavar="URL", help="postgresql:// URL of the ledger database [default: SQLite]")
+    add("--quick", action="store_true", help="send only a few hundred orders (about 30 s per run)")
+    add(
+        "--out",
+        type=Path,
+        default=ROOT / "target/payments",
+        help="directory for timeline.svg [default: target/payments]",
     )
     return parser.parse_args()
 
 
 def orders_of(arguments: argparse.Namespace) -> list[Order]:
-    """The orders to send."""
+    """Reads or generates the orders to send."""
     if arguments.seed is not None:
         if arguments.orders:
-            raise UsageError("--orders and --seed: only one of them")
+            raise UsageError("--orders and --seed cannot be used together")
         rows = generate(arguments.seed)
         orders = [Order(line=line, **row) for line, row in enumerate(rows, 1)]
     else:
@@ -85,7 +100,7 @@ def orders_of(arguments: argparse.Namespace) -> list[Order]:
 
 
 def check(arguments: argparse.Namespace) -> None:
-    """Everything that is given is there, before anything is started."""
+    """Checks that the user's servers are reachable before any process starts."""
     from quorlock import Client, QuorlockError
 
     nodes = [url.strip() for url in arguments.nodes.split(",")] if arguments.nodes else []
@@ -98,38 +113,40 @@ def check(arguments: argparse.Namespace) -> None:
             raise UsageError(f"--nodes: {error}") from error
         if not health.has_quorum:
             silent = [f"{node.node} ({node.fault})" for node in health.nodes if node.fault]
-            raise UsageError(f"--nodes: no majority answers; these do not: {', '.join(silent)}")
+            raise UsageError(f"--nodes: no quorum. These nodes failed: {', '.join(silent)}")
     if arguments.queue is not None and not ping(arguments.queue):
-        raise UsageError("--queue: no server answers there; it must be redis://host:port")
+        raise UsageError("--queue: no server responded. Pass redis://host:port, without a password")
     if arguments.ledger is not None:
         check_ledger(arguments.ledger)
 
 
 def check_ledger(url: str) -> None:
-    """A database that can be reached."""
+    """Raises UsageError unless the URL is a reachable PostgreSQL database."""
     if not url.startswith(("postgresql://", "postgres://")):
         raise UsageError("--ledger: must be a postgresql:// URL")
     try:
         import psycopg
     except ImportError as error:
-        raise UsageError("--ledger: needs psycopg: .venv/bin/pip install 'psycopg[binary]'") from error
+        raise UsageError(
+            "--ledger: psycopg is missing. Run: .venv/bin/pip install 'psycopg[binary]'"
+        ) from error
     try:
         psycopg.connect(url, connect_timeout=5).close()
     except psycopg.Error as error:
-        # The text of the driver may repeat the password.
-        raise UsageError(f"--ledger: cannot be reached ({type(error).__name__})") from error
+        # Omit the driver's message, because it can contain the password.
+        raise UsageError(f"--ledger: cannot connect to the database ({type(error).__name__})") from error
 
 
 def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> int:
-    """Both runs, and what came of them."""
+    """Runs the orders with and without locks, prints the reports, and returns the exit code."""
     pace = QUICK_PACE if arguments.quick else 1.0
     locked = run_once("With Quorlock", arguments, orders, folder / "locked", pace, locks=True)
     print(report.with_locks(locked.outcome, locked.journal, locked.retried))
     arguments.out.mkdir(parents=True, exist_ok=True)
     picture = arguments.out / "timeline.svg"
     Timeline(locked.journal, WORKERS, locked.stories).write(picture)
-    print(f"\nWho held what, as a picture: {picture}\n", flush=True)
-    # The same requests, twice as fast, as nothing has to wait for a lock to run out.
+    print(f"\nLock timeline written to {picture}\n", flush=True)
+    # Send the same requests twice as fast, because this run never waits for a lock to expire.
     unlocked = run_once("Without locks", arguments, orders, folder / "unlocked", pace * 2, locks=False)
     print(report.without_locks(unlocked.outcome))
     print(report.verdict(locked.outcome))
@@ -139,16 +156,16 @@ def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> in
 def run_once(
     title: str, arguments: argparse.Namespace, orders: list[Order], folder: Path, pace: float, locks: bool
 ) -> Run:
-    """One run with servers and processes of its own."""
+    """Runs the orders once, with new servers and processes."""
     servers = Servers(ROOT, folder / "servers", arguments.node_urls, arguments.queue)
     try:
         ledger = arguments.ledger or str(folder / "ledger.sqlite")
-        crew = Crew(ROOT, sys.executable, folder / "logs", servers, ledger, locks)
+        cluster = Cluster(ROOT, sys.executable, folder / "logs", servers, ledger, locks)
         try:
-            crew.start()
-            return Runner(title, orders, pace, crew, servers).run()
+            cluster.start()
+            return Runner(title, orders, pace, cluster, servers).run()
         finally:
-            crew.close()
+            cluster.close()
     finally:
         servers.close()
 

@@ -1,4 +1,4 @@
-"""What goes wrong during a run, and when."""
+"""The schedule of injected failures."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from journal import Journal, Outage
 from orders import Order
 from servers import Server
 
-# Which order gets which treatment, by the share of the run at which it is sent.
+# Each drill is a failure injected into one order. The number is its position in the run, from 0 to 1.
 DRILLS = [
     ("twice", 0.25),
-    ("stand-still", 0.42),
+    ("kill", 0.42),
     ("block", 0.60),
     ("freeze", 0.75),
 ]
 
 
 def drills(orders: list[Order], span_ms: int) -> dict[str, str]:
-    """The orders chosen for a drill: each is asked for once, so that only the drill repeats it."""
+    """Maps order IDs to drills. Picks only orders that are sent once and without a delay."""
     times = Counter(order.id for order in orders)
     chosen: dict[str, str] = {}
     for drill, share in DRILLS:
@@ -32,7 +32,7 @@ def drills(orders: list[Order], span_ms: int) -> dict[str, str]:
 
 
 class Faults:
-    """The plan for the lock nodes; only for nodes that the demo started itself."""
+    """Injects lock node failures. Affects only the nodes that the demo started."""
 
     def __init__(self, servers: list[Server], span_seconds: float, journal: Journal) -> None:
         self._journal = journal
@@ -48,7 +48,7 @@ class Faults:
         ]
 
     def act(self) -> None:
-        """Does what is due."""
+        """Injects the failures that are due."""
         while self._due and self._journal.now() >= self._due[0][0]:
             self._due.pop(0)[1]()
 
@@ -56,17 +56,17 @@ class Faults:
         outage = self._outage(server)
         server.restart_empty()
         outage.end = self._journal.now()
-        self._journal.happened(f"{server.name} was killed and came back empty")
+        self._journal.add_incident(f"{server.name} was killed and restarted without its data")
 
     def _pause(self, server: Server) -> None:
         self._outage(server)
         server.pause()
-        self._journal.happened(f"{server.name} was paused")
+        self._journal.add_incident(f"{server.name} was paused")
 
     def _resume(self, server: Server) -> None:
         server.resume()
         self._journal.outages[-1].end = self._journal.now()
-        self._journal.happened(f"{server.name} went on", is_fault=False)
+        self._journal.add_incident(f"{server.name} resumed", is_fault=False)
 
     def _outage(self, server: Server) -> Outage:
         outage = Outage(server.name, self._journal.now())

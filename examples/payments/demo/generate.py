@@ -1,4 +1,4 @@
-"""Makes orders.jsonl: the same seed gives the same file, byte for byte.
+"""Generates orders.jsonl. The same seed always produces an identical file.
 
 python3 examples/payments/demo/generate.py > examples/payments/orders.jsonl
 """
@@ -19,33 +19,33 @@ CURRENCIES = ["EUR"] * 6 + ["USD"] * 2 + ["GBP", "CHF", "SEK"]
 
 
 def generate(seed: int = SEED, count: int = ORDERS, span_ms: int = SPAN_MS) -> list[dict]:
-    """Orders as people and programs send them, sorted by time."""
-    dice = random.Random(seed)
-    batches = [dice.randrange(span_ms // 10, span_ms * 9 // 10) for _ in range(5)]
+    """Returns realistic order requests, including duplicates, sorted by time."""
+    rng = random.Random(seed)
+    batches = [rng.randrange(span_ms // 10, span_ms * 9 // 10) for _ in range(5)]
     rows = []
     for number in range(1, count + 1):
-        # A quarter comes in batches: a shop sends its day's orders within half a second.
-        batch = dice.random() < 0.25
-        at_ms = dice.choice(batches) + dice.randrange(500) if batch else dice.randrange(span_ms)
+        # A quarter of the orders arrive in batches, each within half a second.
+        batch = rng.random() < 0.25
+        at_ms = rng.choice(batches) + rng.randrange(500) if batch else rng.randrange(span_ms)
         row = {
             "at_ms": at_ms,
             "id": f"ord-{number:06}",
-            "customer": f"cus-{dice.randrange(1, 400):04}",
-            "amount_cents": max(99, round(dice.lognormvariate(8.2, 0.9))),
-            "currency": dice.choice(CURRENCIES),
-            "channel": "batch" if batch else dice.choice(CHANNELS),
+            "customer": f"cus-{rng.randrange(1, 400):04}",
+            "amount_cents": max(99, round(rng.lognormvariate(8.2, 0.9))),
+            "currency": rng.choice(CURRENCIES),
+            "channel": "batch" if batch else rng.choice(CHANNELS),
         }
-        if dice.random() < 0.01:
-            row["delay_ms"] = dice.randrange(6_000, 8_000)
+        if rng.random() < 0.01:
+            row["delay_ms"] = rng.randrange(6_000, 8_000)
         rows.append(row)
-        chance = dice.random()
+        chance = rng.random()
         if chance < 0.12:
-            # A double click, or an impatient one.
-            for _ in range(dice.choice([1, 1, 1, 2, 3])):
-                rows.append(row | {"at_ms": at_ms + dice.randrange(0, 120)})
+            # Simulate double clicks.
+            for _ in range(rng.choice([1, 1, 1, 2, 3])):
+                rows.append(row | {"at_ms": at_ms + rng.randrange(0, 120)})
         elif chance < 0.17:
-            # A client that ran into its timeout and asks again.
-            rows.append(row | {"at_ms": at_ms + dice.randrange(1_000, 5_000)})
+            # Simulate a client that retries after a timeout.
+            rows.append(row | {"at_ms": at_ms + rng.randrange(1_000, 5_000)})
     return sorted(rows, key=lambda row: (row["at_ms"], row["id"]))
 
 

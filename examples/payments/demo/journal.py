@@ -1,4 +1,4 @@
-"""What the processes told, put together."""
+"""Collects the events that the processes emit."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Hold:
-    """One worker held one order's lock."""
+    """A period during which one worker held the lock for one order."""
 
     worker: str
     order: str
     begin: float
     end: float | None = None
     how: str = "adopted"
-    """`locked` by the publisher, `adopted` from it, or `afresh`."""
+    """How the lock was obtained: `locked` (by the publisher), `adopted` or `reacquired`."""
     lost: str | None = None
-    """Why it was lost, if it was."""
+    """The reason why the lock was lost, or None."""
 
 
 @dataclass
 class Outage:
-    """A lock node did not serve."""
+    """A period during which a lock node was unavailable."""
 
     node: str
     begin: float
@@ -31,8 +31,8 @@ class Outage:
 
 
 @dataclass
-class Happening:
-    """Something that went wrong, or what became of it."""
+class Incident:
+    """An injected failure or one of its effects."""
 
     at: float
     what: str
@@ -45,58 +45,58 @@ class Happening:
 
 @dataclass
 class Journal:
-    """Everything that happened in one run; times are seconds since its beginning."""
+    """The events of one run. Times are in seconds since the start of the run."""
 
     begun: float = field(default_factory=time.time)
     counts: dict[str, Counter] = field(default_factory=lambda: defaultdict(Counter))
-    """Per worker, how often each thing happened."""
+    """The number of events of each type, per worker."""
     holds: list[Hold] = field(default_factory=list)
     waits_ms: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
-    """Per worker, how long each lock took to get."""
+    """The time taken to get each lock, per worker."""
     charged: Counter = field(default_factory=Counter)
-    """Per order, how often a worker said so; the ledger has the last word."""
+    """The charges that workers reported, per order. The ledger has the authoritative count."""
     charges: list[tuple[float, str, str]] = field(default_factory=list)
     refusals: Counter = field(default_factory=Counter)
     losses: Counter = field(default_factory=Counter)
     outages: list[Outage] = field(default_factory=list)
-    happenings: list[Happening] = field(default_factory=list)
+    incidents: list[Incident] = field(default_factory=list)
     _dead: set[str] = field(default_factory=set)
     _held: dict[tuple[str, str], Hold] = field(default_factory=dict)
 
     def now(self) -> float:
-        """Seconds since the beginning."""
+        """Returns the seconds since the start of the run."""
         return time.time() - self.begun
 
-    def happened(self, what: str, is_fault: bool = True) -> None:
-        """Notes a fault or what became of one; the same again is counted."""
-        for happening in self.happenings[-3:]:
-            if happening.what == what:
-                happening.times += 1
+    def add_incident(self, what: str, is_fault: bool = True) -> None:
+        """Records a failure or its effect. Repeats of a recent entry increment its count."""
+        for incident in self.incidents[-3:]:
+            if incident.what == what:
+                incident.times += 1
                 return
-        self.happenings.append(Happening(self.now(), what, is_fault))
+        self.incidents.append(Incident(self.now(), what, is_fault))
 
-    def learn(self, worker: str, told: dict) -> None:
-        """Takes in what a worker told."""
-        event, order = told["e"], told.get("o", "")
-        at = told["t"] / 1000 - self.begun if "t" in told else self.now()
+    def record(self, worker: str, message: dict) -> None:
+        """Records an event from a worker."""
+        event, order = message["e"], message.get("o", "")
+        at = message["t"] / 1000 - self.begun if "t" in message else self.now()
         self.counts[worker][event] += 1
         if event == "ready":
             self._dead.discard(worker)
-        elif event in ("locked", "adopted", "afresh"):
+        elif event in ("locked", "adopted", "reacquired"):
             hold = Hold(worker, order, at, how=event)
             self.holds.append(hold)
             self._held[worker, order] = hold
             if worker in self._dead:
-                # Told just before its end, and heard after it.
+                # The worker emitted this event before it was killed, but the event arrived afterwards.
                 self.died(worker)
-            self.waits_ms[worker].append(told["wait_ms"])
+            self.waits_ms[worker].append(message["wait_ms"])
         elif event == "refused":
-            self.refusals[told["why"]] += 1
+            self.refusals[message["why"]] += 1
         elif event == "lost":
-            self.losses[told["how"]] += 1
+            self.losses[message["how"]] += 1
             hold = self._held.pop((worker, order), None)
             if hold:
-                hold.end, hold.lost = at, told["how"]
+                hold.end, hold.lost = at, message["how"]
         elif event in ("released", "scheduled"):
             hold = self._held.pop((worker, order), None)
             if hold:
@@ -106,26 +106,26 @@ class Journal:
             self.charges.append((at, worker, order))
 
     def died(self, worker: str) -> None:
-        """A worker was killed: what it held, it holds no more."""
+        """Marks all locks of a killed worker as lost."""
         self._dead.add(worker)
         for (holder, order), hold in list(self._held.items()):
             if holder == worker:
-                hold.end, hold.lost = self.now(), "its holder was killed"
+                hold.end, hold.lost = self.now(), "the worker was killed"
                 del self._held[holder, order]
-                self.losses["its holder was killed"] += 1
+                self.losses["the worker was killed"] += 1
 
     def total(self, event: str, language: str = "") -> int:
-        """How often something happened, to workers of a language or to all."""
+        """Counts the events of one type, optionally only for workers in one language."""
         workers = self.counts.items()
         return sum(counts[event] for worker, counts in workers if worker.startswith(language))
 
     @property
     def in_flight(self) -> int:
-        """Locks that a process holds."""
+        """The number of locks that are currently held."""
         return len(self._held)
 
 
 def percentile(values: list[float], share: float) -> float:
-    """The value below or at which this share of all is."""
+    """Returns the percentile given by `share` (0 to 1), or 0 if there are no values."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(len(ordered) * share))] if ordered else 0.0

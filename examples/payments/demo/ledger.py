@@ -1,10 +1,10 @@
-"""The ledger: the service that books charges, for all languages, over HTTP on loopback.
+"""The ledger: an HTTP service on loopback that records charges for all workers.
 
-    POST /begin?order=ID&token=N             -> open|charged|stale and how often it was begun
+    POST /begin?order=ID&token=N             -> open|charged|stale, and the number of attempts
     POST /charge?order=ID&token=N&worker=NAME&amount_cents=N  -> accepted|stale
     GET  /charges                            -> {"ID": times, ...}
 
-Started as `ledger.py FILE-OR-URL`; writes its port to standard output and ends with its standard input.
+Run as `ledger.py FILE-OR-URL`. Prints its port, and exits when standard input closes.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from store import Store, open_store
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One connection."""
+    """Handles the requests on one connection."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     store: Store
 
     def do_POST(self) -> None:
-        """Begins or books."""
+        """Begins a payment or records a charge."""
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         try:
             url = urlsplit(self.path)
@@ -38,19 +38,19 @@ class Handler(BaseHTTPRequestHandler):
                 self._answer(200, f"{state} {begun}\n")
             elif url.path == "/charge":
                 amount_cents = int(given["amount_cents"])
-                in_time = self.store.charge(order, token, given["worker"], amount_cents)
-                self._answer(200, "accepted\n" if in_time else "stale\n")
+                accepted = self.store.charge(order, token, given["worker"], amount_cents)
+                self._answer(200, "accepted\n" if accepted else "stale\n")
             else:
                 self._answer(404, "no such path\n")
         except (KeyError, ValueError):
-            self._answer(400, "order, token and the like are needed\n")
+            self._answer(400, "a query parameter is missing or invalid\n")
 
     def do_GET(self) -> None:
-        """All charges."""
+        """Returns the number of charges per order."""
         self._answer(200, json.dumps(self.store.charges()))
 
     def log_request(self, *_: object) -> None:
-        """Nothing: hundreds of lines per second help nobody."""
+        """Disables request logging, which would print hundreds of lines per second."""
 
     def _answer(self, status: int, text: str) -> None:
         body = text.encode()

@@ -1,4 +1,4 @@
-"""The payment orders: one JSON object per line, or a table with a header."""
+"""Reads payment orders from JSON Lines or from a table with a header."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from saved import NotReadableError, decoded, table, whole_number
+from tables import NotReadableError, decoded, table, whole_number
 
 ORDER_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 CURRENCIES = {"EUR", "USD", "GBP", "CHF", "SEK"}
@@ -22,32 +22,32 @@ TABLES = {".csv", ".tsv", ".tab", ".txt"}
 
 
 class OrdersError(ValueError):
-    """The file cannot be used; says which line is wrong and why."""
+    """The orders file is invalid. The message gives the line and the reason."""
 
 
 @dataclass(frozen=True)
 class Order:
-    """One request to charge a customer. The same id again is the same payment, asked for again."""
+    """A request to charge a customer. Requests with the same ID refer to the same payment."""
 
     line: int
     at_ms: int
-    """When it is sent, from the beginning of the run."""
+    """When to send the request, in milliseconds since the start of the run."""
     id: str
     customer: str
     amount_cents: int
     currency: str
     channel: str
     delay_ms: int = 0
-    """How long it shall wait in the queue before it is processed."""
+    """How long the job waits in the queue before a worker can run it."""
 
     @property
     def terms(self) -> tuple[str, int, str]:
-        """What may not differ between two requests for one payment."""
+        """The fields that must match in all requests for one payment."""
         return (self.customer, self.amount_cents, self.currency)
 
 
 def read(path: Path) -> list[Order]:
-    """All orders of a file, in order of time."""
+    """Returns all orders in the file, sorted by time."""
     orders: list[Order] = []
     first: dict[str, Order] = {}
     try:
@@ -67,7 +67,7 @@ def read(path: Path) -> list[Order]:
         where = f"{path}, line {error.line}" if error.line else f"{path}"
         raise OrdersError(f"{where}: {error}") from error
     if not orders:
-        raise OrdersError(f"{path}: holds no order")
+        raise OrdersError(f"{path}: contains no orders")
     return sorted(orders, key=lambda order: order.at_ms)
 
 
@@ -84,7 +84,7 @@ def _json_rows(text: str) -> Iterator[tuple[int, dict]]:
         try:
             value = json.loads(row)
         except ValueError as error:
-            raise NotReadableError(line, f"is not JSON: {error}") from error
+            raise NotReadableError(line, f"invalid JSON: {error}") from error
         if not isinstance(value, dict):
             raise NotReadableError(line, "must be one JSON object")
         yield line, value
@@ -99,10 +99,10 @@ def _table_rows(text: str) -> Iterator[tuple[int, dict]]:
 def _order(line: int, row: dict) -> Order:
     for name in row:
         if name not in FIELDS:
-            raise ValueError(f"has the unknown field {name!r}")
+            raise ValueError(f"unknown field {name!r}")
     for name in FIELDS:
         if name not in row and name != "delay_ms":
-            raise ValueError(f"has no {name}")
+            raise ValueError(f"missing field {name}")
     return Order(
         line=line,
         at_ms=_number(row, "at_ms", 0, AT_MS_MAX),
@@ -118,7 +118,7 @@ def _order(line: int, row: dict) -> Order:
 def _number(row: dict, name: str, least: int, most: int) -> int:
     value = row[name]
     if type(value) is not int or not least <= value <= most:
-        raise ValueError(f"{name} must be a whole number from {least:,} to {most:,}, is {value!r:.40}")
+        raise ValueError(f"{name} must be a whole number from {least:,} to {most:,}, got {value!r:.40}")
     return value
 
 

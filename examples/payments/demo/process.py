@@ -1,4 +1,4 @@
-"""Processes that end with the demo, whatever ends it."""
+"""Child processes that exit when the demo exits."""
 
 from __future__ import annotations
 
@@ -17,95 +17,95 @@ PR_SET_PDEATHSIG = 1
 
 
 def _before_exec() -> None:
-    """In a child, before its program begins."""
-    # Ctrl-C is for the demo, which ends its processes itself.
+    """Runs in the child process before exec."""
+    # Use a separate process group so that only the demo receives Ctrl-C. The demo stops its children.
     os.setpgid(0, 0)
     if sys.platform == "linux":
-        # The kernel ends it with us.
+        # Ask the kernel to kill the child when the demo exits.
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 class Process:
-    """A program whose lines of JSON go into `news` as (name, value)."""
+    """A child process. Each JSON line that it prints is added to `events` as (name, value)."""
 
     def __init__(
         self,
         name: str,
         command: list[str],
         log: Path,
-        news: queue.Queue | None = None,
+        events: queue.Queue | None = None,
         env: dict[str, str] | None = None,
     ) -> None:
         self.name = name
         self.killed = False
-        self._command, self._log, self._news, self._env = command, log, news, env
+        self._command, self._log, self._events, self._env = command, log, events, env
         self._child: subprocess.Popen | None = None
 
     def add_env(self, env: dict[str, str]) -> None:
-        """More of its environment, for the next start."""
+        """Adds environment variables for the next start."""
         self._env = (self._env or {}) | env
 
     def start(self) -> None:
-        """Starts it, also again. Only on the main thread: the child's life is tied to it."""
+        """Starts or restarts the process. Call on the main thread: the child dies with the calling thread."""
         self.killed = False
         with self._log.open("ab") as log:
             self._child = subprocess.Popen(
                 self._command,
                 stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE if self._news else log,
+                stdout=subprocess.PIPE if self._events else log,
                 stderr=log,
                 env=os.environ | (self._env or {}),
                 preexec_fn=_before_exec,
             )
-        if self._news:
+        if self._events:
             threading.Thread(target=self._listen, args=(self._child,), daemon=True).start()
 
     def _listen(self, child: subprocess.Popen) -> None:
         for line in child.stdout:
             with contextlib.suppress(ValueError):
-                self._news.put((self.name, json.loads(line)))
+                self._events.put((self.name, json.loads(line)))
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The process ID."""
         return self._child.pid
 
     @property
     def is_running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the process is running."""
         return self._child is not None and self._child.poll() is None
 
     def signal(self, number: int) -> None:
-        """Sends a signal, if it still runs."""
+        """Sends a signal if the process is running."""
         if self.is_running:
             self._child.send_signal(number)
 
     def kill(self) -> None:
-        """Ends it at once, paused or not."""
+        """Kills the process, even if it is paused."""
         self.killed = True
         self.signal(signal.SIGKILL)
         if self._child:
             self._child.wait()
 
-    def ask_to_end(self) -> None:
-        """Asks it to end; `close` sees to it."""
+    def terminate(self) -> None:
+        """Sends SIGTERM and closes standard input, without waiting for the process to exit."""
         self.signal(signal.SIGTERM)
         if self._child:
             with contextlib.suppress(OSError):
                 self._child.stdin.close()
 
     def close(self, seconds: float = 8.0) -> None:
-        """Asks it to end, and ends it if it does not."""
+        """Terminates the process, and kills it if it has not exited after `seconds`."""
         if self._child is None:
             return
-        self.ask_to_end()
+        self.terminate()
         try:
             self._child.wait(seconds)
         except subprocess.TimeoutExpired:
             self.kill()
 
-    def complaint(self) -> str:
-        """The last lines of what it complained of."""
+    def log_tail(self) -> str:
+        """Returns the last lines of the process's log."""
         try:
             lines = self._log.read_text(errors="replace").splitlines()
         except OSError:

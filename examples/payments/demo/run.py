@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from crew import TTL_MS, WORKERS, Crew, CrewError
+from cluster import TTL_MS, WORKERS, Cluster, ClusterError
 from faults import Faults, drills
 from journal import Journal
 from orders import Order
@@ -17,33 +17,33 @@ from report import Outcome
 from sender import Sender
 from servers import Servers
 
-# Longer than any payment has to wait for its redelivery: after that the rest is lost.
+# Stop waiting after this long without a new charge. This exceeds the longest redelivery delay.
 DRAIN_SECONDS = 25.0
-# Long enough for every redelivery under way, which could charge a second time.
+# Time to wait for pending redeliveries, which could cause duplicate charges.
 SETTLE_SECONDS = 4.0
 RESTART_SECONDS = 2.0
 FREEZE_SECONDS = 2.5 * TTL_MS / 1000
 COUNT_SECONDS = 0.5
 
 STORIES = {
-    "twice": "delivered twice on purpose, through two queues at once",
-    "stand-still": "its worker was killed in the middle of the payment",
-    "freeze": "its worker was stopped for longer than the ttl in the middle of the payment",
-    "block": "its worker's event loop was blocked for three times the ttl",
+    "twice": "job delivered through both queues at the same time",
+    "kill": "worker killed during the payment",
+    "freeze": "worker suspended for longer than the TTL during the payment",
+    "block": "event loop of the worker blocked for three times the TTL",
 }
 
 
-SAID = {
-    "refused": "got it and was refused",
-    "afresh": "locked it afresh",
-    "charged": "charged it",
-    "lost": "had lost the lock, noticed by",
+EVENT_DESCRIPTIONS = {
+    "refused": "could not adopt the lock",
+    "reacquired": "acquired a new lock",
+    "charged": "recorded the charge",
+    "lost": "lost the lock",
 }
 
 
 @dataclass
 class Run:
-    """What came of a run."""
+    """The results of a run."""
 
     outcome: Outcome
     journal: Journal
@@ -54,13 +54,15 @@ class Run:
 class Runner:
     """Runs the orders once."""
 
-    def __init__(self, title: str, orders: list[Order], pace: float, crew: Crew, servers: Servers) -> None:
-        self._orders, self._crew, self._servers = orders, crew, servers
+    def __init__(
+        self, title: str, orders: list[Order], pace: float, cluster: Cluster, servers: Servers
+    ) -> None:
+        self._orders, self._cluster, self._servers = orders, cluster, servers
         span_seconds = orders[-1].at_ms / 1000 / pace
         self._drills = drills(orders, orders[-1].at_ms)
         self._journal = Journal()
         self._faults = Faults(servers.locks, span_seconds, self._journal)
-        self._sender = Sender(orders, crew.publisher_port, pace, lambda order: self._drills.get(order.id))
+        self._sender = Sender(orders, cluster.publisher_port, pace, lambda order: self._drills.get(order.id))
         self._unique = {order.id for order in orders}
         self._progress = Progress(title, len(orders), len(self._unique), WORKERS)
         self._later: list[tuple[float, Callable[[], None]]] = []
@@ -68,7 +70,7 @@ class Runner:
         self._charged = 0
 
     def run(self) -> Run:
-        """To the last payment, or until waiting for it makes no sense any more."""
+        """Sends all orders, and waits until all are charged or progress stops."""
         self._journal.begun = time.time()
         self._sender.start()
         try:
@@ -80,23 +82,23 @@ class Runner:
             self._sender.stop()
         self._progress.show(self._journal, self._sender, self._servers.locks, last=True)
         if self._sender.given_up:
-            raise CrewError(
-                f"the publisher took {self._sender.given_up} orders not: {self._sender.last_error}"
+            raise ClusterError(
+                f"the publisher did not accept {self._sender.given_up} orders: {self._sender.last_error}"
             )
-        outcome = Outcome(self._orders, self._crew.charges())
+        outcome = Outcome(self._orders, self._cluster.charges())
         stories = {order: STORIES[drill] for order, drill in self._drills.items()}
         return Run(outcome, self._journal, stories, self._sender.retried)
 
     def _is_drained(self) -> bool:
-        """Whether all is charged, or nothing comes any more; by the ledger's count.
+        """Returns whether the ledger shows that all payments are charged or that progress has stopped.
 
-        A worker that is killed may have charged without telling.
+        Worker events are not enough: a worker can be killed after a charge but before reporting it.
         """
         now = time.monotonic()
         if now < self._next_count:
             return False
         self._next_count = now + COUNT_SECONDS
-        charged = self._unique & self._crew.charges().keys()
+        charged = self._unique & self._cluster.charges().keys()
         if len(charged) > self._charged:
             self._charged, self._last_charge = len(charged), now
         return charged == self._unique or now > self._last_charge + DRAIN_SECONDS
@@ -107,53 +109,57 @@ class Runner:
 
     def _step(self) -> None:
         try:
-            worker, told = self._crew.news.get(timeout=0.02)
-            self._learn(worker, told)
+            worker, message = self._cluster.events.get(timeout=0.02)
+            self._record(worker, message)
         except queue.Empty:
             pass
         self._faults.act()
         while self._later and time.monotonic() >= self._later[0][0]:
             self._later.pop(0)[1]()
-        self._crew.check()
+        self._cluster.check()
         self._progress.show(self._journal, self._sender, self._servers.locks)
 
-    def _learn(self, worker: str, told: dict) -> None:
-        self._journal.learn(worker, told)
-        order = told.get("o", "")
-        if told["e"] == "standing" and self._drills[order] == "freeze":
+    def _record(self, worker: str, message: dict) -> None:
+        self._journal.record(worker, message)
+        order = message.get("o", "")
+        if message["e"] == "awaiting_fault" and self._drills[order] == "freeze":
             self._freeze(worker, order)
-        elif told["e"] == "standing":
+        elif message["e"] == "awaiting_fault":
             self._kill(worker, order)
-        elif told["e"] == "blocking":
-            what = f"blocked its event loop for {told['ms'] / 1000:.0f} s in payment {order}"
-            self._journal.happened(f"{worker} {what} (ttl {TTL_MS / 1000:.0f} s)")
-        elif order in self._drills and told["e"] in SAID:
-            reason = told.get("why") or told.get("how")
-            said = f"{SAID[told['e']]}: {reason}" if reason else SAID[told["e"]]
-            self._journal.happened(f"payment {order}: {worker} {said}", is_fault=False)
+        elif message["e"] == "blocking":
+            what = f"blocked its event loop for {message['ms'] / 1000:.0f} s during payment {order}"
+            self._journal.add_incident(f"{worker} {what} (TTL {TTL_MS / 1000:.0f} s)")
+        elif order in self._drills and message["e"] in EVENT_DESCRIPTIONS:
+            reason = message.get("why") or message.get("how")
+            text = (
+                f"{EVENT_DESCRIPTIONS[message['e']]}: {reason}"
+                if reason
+                else EVENT_DESCRIPTIONS[message["e"]]
+            )
+            self._journal.add_incident(f"payment {order}: {worker} {text}", is_fault=False)
 
     def _kill(self, worker: str, order: str) -> None:
-        self._crew.workers[worker].kill()
+        self._cluster.workers[worker].kill()
         self._journal.died(worker)
-        self._journal.happened(f"{worker} was killed in the middle of payment {order}")
+        self._journal.add_incident(f"{worker} was killed during payment {order}")
 
         def start() -> None:
-            self._crew.workers[worker].start()
-            self._journal.happened(f"{worker} was started again", is_fault=False)
+            self._cluster.workers[worker].start()
+            self._journal.add_incident(f"{worker} was restarted", is_fault=False)
 
         self._do_after(RESTART_SECONDS, start)
 
     def _freeze(self, worker: str, order: str) -> None:
-        self._crew.workers[worker].signal(signal.SIGSTOP)
-        what = f"was stopped for {FREEZE_SECONDS:.0f} s in the middle of payment {order}"
-        self._journal.happened(f"{worker} {what}")
+        self._cluster.workers[worker].signal(signal.SIGSTOP)
+        what = f"was suspended for {FREEZE_SECONDS:.0f} s during payment {order}"
+        self._journal.add_incident(f"{worker} {what}")
 
         def resume() -> None:
-            self._crew.workers[worker].signal(signal.SIGCONT)
-            self._journal.happened(f"{worker} went on", is_fault=False)
+            self._cluster.workers[worker].signal(signal.SIGCONT)
+            self._journal.add_incident(f"{worker} resumed", is_fault=False)
 
         self._do_after(FREEZE_SECONDS, resume)
 
-    def _do_after(self, seconds: float, deed: Callable[[], None]) -> None:
-        self._later.append((time.monotonic() + seconds, deed))
+    def _do_after(self, seconds: float, action: Callable[[], None]) -> None:
+        self._later.append((time.monotonic() + seconds, action))
         self._later.sort(key=lambda later: later[0])

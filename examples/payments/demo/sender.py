@@ -1,4 +1,4 @@
-"""The clients of the shop: they send the orders to the publisher when it is time, and insist."""
+"""Simulates the shop's clients, which send orders to the publisher."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PAUSE_SECONDS = 0.25
 
 
 class Sender:
-    """Sends every order at its time; asks again where the publisher does not take it."""
+    """Sends each order at its scheduled time, and retries if the request fails."""
 
     def __init__(
         self,
@@ -36,17 +36,17 @@ class Sender:
         self._threads.append(threading.Thread(target=self._clock, daemon=True))
 
     def start(self) -> None:
-        """Begins with the first order."""
+        """Starts sending orders."""
         for thread in self._threads:
             thread.start()
 
     @property
     def is_done(self) -> bool:
-        """Whether every order was taken or given up."""
+        """Whether every order was accepted or failed all retries."""
         return self.sent + self.given_up == len(self._orders)
 
     def stop(self) -> None:
-        """Sends no more."""
+        """Stops sending orders."""
         self._stop.set()
 
     def _clock(self) -> None:
@@ -68,12 +68,12 @@ class Sender:
                 continue
             if order is None:
                 return
-            taken = self._insist(connection, order)
+            taken = self._send_with_retries(connection, order)
             with self._count:
                 self.sent += taken
                 self.given_up += not taken
 
-    def _insist(self, connection: http.client.HTTPConnection, order: Order) -> bool:
+    def _send_with_retries(self, connection: http.client.HTTPConnection, order: Order) -> bool:
         body = {
             "id": order.id,
             "customer": order.customer,
@@ -90,10 +90,10 @@ class Sender:
                 headers = {"Content-Type": "application/json"}
                 connection.request("POST", "/orders", json.dumps(body), headers)
                 answer = connection.getresponse()
-                said = answer.read()
+                content = answer.read()
                 if answer.status in (200, 202):
                     return True
-                self.last_error = f"order {order.id}: {answer.status} {said[:200]!r}"
+                self.last_error = f"order {order.id}: {answer.status} {content[:200]!r}"
             except (OSError, http.client.HTTPException) as error:
                 connection.close()
                 self.last_error = f"order {order.id}: {error!r}"

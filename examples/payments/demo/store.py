@@ -1,4 +1,4 @@
-"""The ledger's tables, in SQLite or PostgreSQL, and the one rule that a store has to keep."""
+"""The ledger's tables in SQLite or PostgreSQL, and the fencing token check."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ TABLES = (
         amount_cents BIGINT NOT NULL)""",
 )
 
-# The rule, in one statement: whoever comes with a smaller token than somebody before came too late.
-# Without locks every token is 0, and nobody ever does.
-PASS_THE_FENCE = """INSERT INTO quorlock_demo_fences AS known (order_id, token, begun) VALUES (?, ?, ?)
+# The fencing check, as one atomic statement: reject a token smaller than the order's stored token. Without
+# locks, every token is 0, so nothing is rejected.
+CHECK_FENCING_TOKEN = """INSERT INTO quorlock_demo_fences AS known (order_id, token, begun) VALUES (?, ?, ?)
     ON CONFLICT (order_id) DO UPDATE SET token = excluded.token, begun = known.begun + excluded.begun
     WHERE known.token <= excluded.token"""
 
 
 class Store:
-    """Charges as they were made: nothing here stops a second one but the tokens of the first.
+    """Stores charges. It checks fencing tokens, but deliberately does not deduplicate charges.
 
-    Works on a connection of either database: both have `execute`, `commit` and `rollback`.
+    Accepts an SQLite or PostgreSQL connection. Both have `execute`, `commit` and `rollback`.
     """
 
     def __init__(self, connection: Any, placeholder: str) -> None:
         self._connection = connection
         self._placeholder = placeholder
-        self._one_at_a_time = threading.Lock()
+        self._mutex = threading.Lock()
 
     def clear(self) -> None:
-        """Empty tables."""
-        with self._one_at_a_time:
+        """Drops and recreates the tables."""
+        with self._mutex:
             for name in ("quorlock_demo_fences", "quorlock_demo_charges"):
                 self._execute(f"DROP TABLE IF EXISTS {name}")
             for table in TABLES:
@@ -46,36 +46,36 @@ class Store:
             self._connection.commit()
 
     def begin(self, order: str, token: int) -> tuple[str, int]:
-        """`open`, `charged` or `stale`, and how often the payment was begun, this time included."""
-        with self._one_at_a_time:
-            in_time = self._pass_the_fence(order, token, 1)
+        """Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count."""
+        with self._mutex:
+            accepted = self._check_token(order, token, 1)
             sql = "SELECT begun FROM quorlock_demo_fences WHERE order_id = ?"
             begun = self._execute(sql, (order,)).fetchone()[0]
             sql = "SELECT count(*) FROM quorlock_demo_charges WHERE order_id = ?"
             charged = self._execute(sql, (order,)).fetchone()[0]
             self._connection.commit()
-        return ("stale" if not in_time else "charged" if charged else "open", begun)
+        return ("stale" if not accepted else "charged" if charged else "open", begun)
 
     def charge(self, order: str, token: int, worker: str, amount_cents: int) -> bool:
-        """Books the charge; false where the token came too late."""
-        with self._one_at_a_time:
-            in_time = self._pass_the_fence(order, token, 0)
-            if in_time:
+        """Records the charge. Returns false if the fencing token is stale."""
+        with self._mutex:
+            accepted = self._check_token(order, token, 0)
+            if accepted:
                 sql = "INSERT INTO quorlock_demo_charges VALUES (?, ?, ?, ?)"
                 self._execute(sql, (order, worker, token, amount_cents))
             self._connection.commit()
-        return in_time
+        return accepted
 
     def charges(self) -> dict[str, int]:
-        """How often each order was charged."""
-        with self._one_at_a_time:
+        """Returns the number of charges per order."""
+        with self._mutex:
             sql = "SELECT order_id, count(*) FROM quorlock_demo_charges GROUP BY order_id"
             counted = dict(self._execute(sql).fetchall())
             self._connection.commit()
         return counted
 
-    def _pass_the_fence(self, order: str, token: int, begun: int) -> bool:
-        return self._execute(PASS_THE_FENCE, (order, token, begun)).rowcount == 1
+    def _check_token(self, order: str, token: int, begun: int) -> bool:
+        return self._execute(CHECK_FENCING_TOKEN, (order, token, begun)).rowcount == 1
 
     def _execute(self, sql: str, values: tuple = ()):
         try:
@@ -86,7 +86,7 @@ class Store:
 
 
 def open_store(where: str) -> Store:
-    """The store at a `postgresql://` URL or in an SQLite file."""
+    """Opens the store at a `postgresql://` URL or in an SQLite file."""
     if where.startswith(("postgresql://", "postgres://")):
         import psycopg
 

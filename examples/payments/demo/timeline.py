@@ -1,4 +1,4 @@
-"""The picture of a run: who held what, when, and what went wrong meanwhile. An SVG file."""
+"""Draws an SVG timeline of the locks and failures in a run."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ class Timeline:
 
     def __init__(self, journal: Journal, workers: list[str], stories: dict[str, str]) -> None:
         self._journal, self._workers, self._stories = journal, workers, stories
-        self._faults = [happening for happening in journal.happenings if happening.is_fault]
+        self._faults = [incident for incident in journal.incidents if incident.is_fault]
         ends = [hold.end or hold.begin for hold in journal.holds]
-        self._span = max([1.0, *ends, *(happening.at for happening in journal.happenings)]) * 1.02
+        self._span = max([1.0, *ends, *(incident.at for incident in journal.incidents)]) * 1.02
         self._parts: list[str] = []
 
     def write(self, path: Path) -> None:
-        """Writes the picture."""
+        """Writes the SVG file."""
         lanes = ["publisher", *self._workers]
         top = 60 + 14 * len(self._faults)
         bottom = top + (len(lanes) + 1) * (LANE + GAP)
         height = bottom + 60 + len(self._stories) * 56
-        self._text(LEFT, 24, "Who held what: one bar for each lock that a process held", "title")
+        self._text(LEFT, 24, "Lock timeline: each bar is one lock held by one process", "title")
         self._grid(top, bottom)
         self._marks(40, bottom)
         self._nodes(top + len(lanes) * (LANE + GAP))
         for index, worker in enumerate(lanes):
             self._lane(worker, top + index * (LANE + GAP))
-        self._told(bottom + 46)
+        self._draw_stories(bottom + 46)
         svg = (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" '
             f'width="{WIDTH}" height="{height}"><style>{STYLE}</style>'
@@ -66,19 +66,19 @@ class Timeline:
             self._text(x, bottom + 14, f"{at} s", "small", "middle")
 
     def _marks(self, top: float, bottom: float) -> None:
-        for index, happening in enumerate(self._faults):
-            x, y = self._x(happening.at), top + 14 * (index + 1)
+        for index, incident in enumerate(self._faults):
+            x, y = self._x(incident.at), top + 14 * (index + 1)
             self._parts.append(f'<line class="fault" x1="{x:.1f}" x2="{x:.1f}" y1="{y}" y2="{bottom}"/>')
             left = x > WIDTH * 0.6
             anchor = "end" if left else "start"
-            self._text(x - 4 if left else x + 4, y, f"{happening.at:.1f} s {happening}", "faulttext", anchor)
+            self._text(x - 4 if left else x + 4, y, f"{incident.at:.1f} s {incident}", "faulttext", anchor)
 
     def _lane(self, worker: str, y: float) -> None:
         self._text(LEFT - 10, y + LANE / 2 + 4, worker, anchor="end")
         self._parts.append(
             f'<rect class="lane" x="{LEFT}" y="{y}" width="{WIDTH - LEFT - RIGHT}" height="{LANE}"/>'
         )
-        # A worker holds several locks at once: each goes to the first row that is free.
+        # A worker can hold several locks concurrently. Draw each lock in the first free row.
         rows: list[float] = []
         holds = sorted((h for h in self._journal.holds if h.worker == worker), key=lambda h: h.begin)
         placed: list[tuple[int, Hold]] = []
@@ -105,7 +105,7 @@ class Timeline:
         )
 
     def _nodes(self, y: float) -> None:
-        """The lock nodes, each on a row: when it did not serve."""
+        """Draws the outages of the lock nodes, with one row per node."""
         self._text(LEFT - 10, y + LANE / 2 + 4, "lock nodes", anchor="end")
         width = WIDTH - LEFT - RIGHT
         self._parts.append(f'<rect class="lane" x="{LEFT}" y="{y}" width="{width}" height="{LANE}"/>')
@@ -115,11 +115,11 @@ class Timeline:
             self._parts.append(
                 f'<rect x="{x:.1f}" y="{y + row * LANE / 5:.1f}" width="{max(2, end - x):.1f}" '
                 f'height="{LANE / 5:.1f}" fill="#b35900">'
-                f"<title>{escape(outage.node)} does not serve</title></rect>"
+                f"<title>{escape(outage.node)} unavailable</title></rect>"
             )
 
-    def _told(self, top: float) -> None:
-        """The orders that something was done to, each from its first lock to its charge."""
+    def _draw_stories(self, top: float) -> None:
+        """Draws each order that had an injected failure, from its first lock to its charge."""
         for index, (order, what) in enumerate(self._stories.items()):
             holds = [hold for hold in self._journal.holds if hold.order == order]
             if holds:
@@ -137,14 +137,14 @@ class Timeline:
         self._text(LEFT - 10, y + 14, order, anchor="end")
         self._text(LEFT, y, f"{what} ({begin:.1f} s to {end:.1f} s)", "small")
         for hold in holds:
-            self._told_hold(hold, holds, y, at_x)
+            self._story_hold(hold, holds, y, at_x)
         for at in charges:
             self._parts.append(f'<circle cx="{at_x(at):.1f}" cy="{y + 12}" r="5" fill="#24292f"/>')
             self._text(at_x(at) + 8, y + 16, "charged", "small halo")
 
-    def _told_hold(self, hold: Hold, holds: list[Hold], y: float, at_x: Callable[[float], float]) -> None:
+    def _story_hold(self, hold: Hold, holds: list[Hold], y: float, at_x: Callable[[float], float]) -> None:
         end = hold.end or self._span
-        # Whoever lost a lock may learn of it only after the next one has it.
+        # A worker may detect that it lost a lock only after the next worker has acquired the lock.
         nexts = [other.begin for other in holds if hold.begin < other.begin < end] if hold.lost else []
         held_until = min([end, *nexts])
         colour = "#b35900" if hold.lost else COLOURS[hold.worker.split("-")[0]]
@@ -155,8 +155,7 @@ class Timeline:
             x1, x2 = at_x(held_until), at_x(end)
             line = f'x1="{x1:.1f}" x2="{x2:.1f}" y1="{y + 21}" y2="{y + 21}"'
             self._parts.append(f'<line class="fault" {line}/>')
-            self._text(x2 + 4, y + 24, f"{hold.worker} notices", "small")
+            self._text(x2 + 4, y + 24, f"{hold.worker} detects the loss", "small")
         if hold.how != "locked":
-            how = "reacquired" if hold.how == "afresh" else hold.how
-            label = f"{hold.worker} {how}" + (f", lost: {hold.lost}" if hold.lost else "")
+            label = f"{hold.worker} {hold.how}" + (f", lost: {hold.lost}" if hold.lost else "")
             self._text(x, y + 32, label, "small")

@@ -1,7 +1,7 @@
-"""A payment worker in Python: takes jobs from a Redis stream, one lock for each payment.
+"""A Python payment worker. It reads jobs from a Redis stream and holds one lock per payment.
 
-A stream delivers at least once: a job that is not acknowledged in time goes to another worker, also where
-the first one still works on it. The lock makes that harmless.
+Delivery is at least once. If a job is not acknowledged in time, another worker receives it, even if the first
+worker is still running it. The lock prevents a double charge.
 """
 
 from __future__ import annotations
@@ -29,26 +29,26 @@ stop = threading.Event()
 output = threading.Lock()
 
 
-def tell(event: str, order: str = "", **more: object) -> None:
-    """Tells the demo what happened: one line of JSON."""
+def emit(event: str, order: str = "", **more: object) -> None:
+    """Prints an event for the demo as one line of JSON."""
     line = json.dumps({"t": time.time() * 1000, "e": event, "o": order, **more})
     with output:
         print(line, flush=True)
 
 
 class Ledger:
-    """The ledger service, over one connection."""
+    """A client for the ledger service. It reuses one connection."""
 
     def __init__(self) -> None:
         self._connection = http.client.HTTPConnection(os.environ["PAYMENTS_LEDGER"], timeout=10)
 
     def begin(self, order: str, token: int) -> tuple[str, int]:
-        """`open`, `charged` or `stale`, and how often this payment was begun."""
+        """Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count."""
         state, begun = self._post("/begin", order=order, token=token).split()
         return state, int(begun)
 
     def charge(self, order: str, token: int, amount_cents: int) -> bool:
-        """Books the charge; false where the token came too late."""
+        """Records the charge. Returns false if the fencing token is stale."""
         values = {"order": order, "token": token, "amount_cents": amount_cents, "worker": NAME}
         return self._post("/charge", **values) == "accepted"
 
@@ -57,94 +57,94 @@ class Ledger:
             self._connection.request("POST", f"{path}?{urlencode(values)}")
             return self._connection.getresponse().read().decode().strip()
         except BaseException:
-            # It still waits for this answer and would refuse the next request; closed, it connects anew.
+            # A connection with a pending response rejects new requests. Close it so the next call reconnects.
             self._connection.close()
             raise
 
 
 class Payments:
-    """Pays one job after the other, on one thread."""
+    """Processes payment jobs sequentially on one thread."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
         self._ledger = Ledger()
 
     def pay(self, job: dict[str, str]) -> bool:
-        """Whether the job is done with; if not, it has to be delivered again."""
+        """Processes a job. Returns false if the job must be redelivered."""
         order = job["order"]
         if not LOCKS:
             return self._charge(job, None)
         guard = self._take(order, job["ticket"])
         if guard is None:
-            tell("retry", order)
+            emit("retry", order)
             return False
         try:
             return self._charge(job, guard)
         except LeaseLostError:
-            tell("lost", order, how="the check before the write")
+            emit("lost", order, how="detected by the lock check before the write")
             return False
         finally:
             guard.release()
-            tell("released", order)
+            emit("released", order)
 
     def _take(self, order: str, ticket: str) -> Guard | None:
-        """The publisher's lock, or a new one where the ticket is dead; None where somebody has it."""
+        """Adopts the publisher's lock, or else acquires a new one. Returns None if the lock is held."""
         begun = time.monotonic()
         try:
             guard = self._client.adopt(Ticket.decode(ticket), ttl=TTL_SECONDS)
             event = "adopted"
         except NotHeldError as error:
-            tell("refused", order, why=why(error))
+            emit("refused", order, why=why(error))
             guard = self._client.mutex(f"payment:{order}").try_acquire()
-            event = "afresh"
+            event = "reacquired"
         if guard is not None:
-            tell(event, order, wait_ms=(time.monotonic() - begun) * 1000)
+            emit(event, order, wait_ms=(time.monotonic() - begun) * 1000)
         return guard
 
     def _charge(self, job: dict[str, str], guard: Guard | None) -> bool:
         order, token = job["order"], (guard.fencing_token or 0) if guard else 0
         state, begun = self._ledger.begin(order, token)
         if state == "charged":
-            tell("already", order)
+            emit("already", order)
             return True
         if state == "stale":
-            return self._came_too_late(order)
-        if job["drill"] in ("stand-still", "freeze") and begun == 1:
-            # The demo kills this worker here, or stops it for longer than the ttl: in the middle of a
-            # payment, with the lock in its hand.
-            tell("standing", order)
-            time.sleep(60 if job["drill"] == "stand-still" else 1)
-        # The payment provider takes its time.
+            return self._report_stale_token(order)
+        if job["drill"] in ("kill", "freeze") and begun == 1:
+            # At this point, the demo kills the worker or suspends it for longer than the TTL. The worker is
+            # holding the lock and has not charged yet.
+            emit("awaiting_fault", order)
+            time.sleep(60 if job["drill"] == "kill" else 1)
+        # Simulate the call to the payment provider.
         time.sleep(int(job["provider_ms"]) / 1000)
         if guard:
             guard.check()
         if not self._ledger.charge(order, token, int(job["amount_cents"])):
-            return self._came_too_late(order)
-        tell("charged", order)
+            return self._report_stale_token(order)
+        emit("charged", order)
         return True
 
-    def _came_too_late(self, order: str) -> bool:
-        """Somebody else has begun since; whether they come to an end, a redelivery will tell."""
-        tell("stale", order)
-        tell("lost", order, how="the ledger, by its token")
+    def _report_stale_token(self, order: str) -> bool:
+        """Reports a stale token. The job is redelivered in case the newer holder fails."""
+        emit("stale", order)
+        emit("lost", order, how="the ledger rejected a stale fencing token")
         return False
 
 
 def why(error: NotHeldError) -> str:
-    """Why a ticket was refused, in the same words in every language."""
-    said = {outcome.status for outcome in error.outcomes}
-    if "spent" in said:
-        return "the ticket is used up"
-    return "another worker is at it" if "held_by_another" in said else "the ticket has run out"
+    """Returns the reason why a ticket was rejected. All workers use the same strings."""
+    statuses = {outcome.status for outcome in error.outcomes}
+    if "spent" in statuses:
+        return "the job was already completed"
+    return "another worker holds the lock" if "held_by_another" in statuses else "the ticket expired"
 
 
 def consume(queue: redis.Redis, payments: Payments, number: int) -> None:
-    """Takes jobs until told to stop; the first thread also takes what others left."""
-    look_at = time.monotonic()
+    """Processes jobs until stopped. The first thread also claims unacknowledged jobs."""
+    next_claim = time.monotonic()
     while not stop.is_set():
         jobs = []
-        if number == 0 and time.monotonic() >= look_at:
-            look_at = time.monotonic() + 1
+        if number == 0 and time.monotonic() >= next_claim:
+            next_claim = time.monotonic() + 1
             jobs = queue.xautoclaim(STREAM, GROUP, NAME, REDELIVER_AFTER_MS, "0-0", count=10)[1]
         if not jobs:
             streams = queue.xreadgroup(GROUP, NAME, {STREAM: ">"}, count=1, block=200)
@@ -154,14 +154,14 @@ def consume(queue: redis.Redis, payments: Payments, number: int) -> None:
                 done = payments.pay(job)
             except (QuorlockError, OSError, http.client.HTTPException) as error:
                 print(f"{NAME}: {job['order']}: {error!r}", file=sys.stderr)
-                tell("failed", job["order"])
+                emit("failed", job["order"])
                 done = False
             if done:
                 queue.xack(STREAM, GROUP, identity)
 
 
 def main() -> None:
-    """Works until SIGTERM."""
+    """Runs the worker until SIGTERM."""
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     nodes = os.environ["QUORLOCK_NODES"].split(",")
     queue = redis.Redis.from_url(os.environ["PAYMENTS_QUEUE"], decode_responses=True, protocol=2)
@@ -173,7 +173,7 @@ def main() -> None:
         ]
         for thread in threads:
             thread.start()
-        tell("ready")
+        emit("ready")
         for thread in threads:
             thread.join()
 

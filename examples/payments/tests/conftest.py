@@ -1,4 +1,4 @@
-"""Where the demo is."""
+"""Adds the demo's modules to the import path."""
 
 import sys
 from pathlib import Path

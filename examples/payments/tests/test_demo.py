@@ -1,4 +1,4 @@
-"""The demo as its user starts it: bad input, a short run, and its end by a signal."""
+"""End-to-end tests of the demo: invalid input, a short run, and termination by a signal."""
 
 import os
 import re
@@ -39,14 +39,14 @@ def test_bad_orders_are_named_by_their_line(bad_orders):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "expected"),
     [
         (["--orders", "/no/such/file"], "/no/such/file: No such file"),
         (["--nodes", "nonsense"], "--nodes: nodes[0]: must begin with redis://"),
         (["--nodes", "redis://a,http://u:hunter2@b"], "nodes[1]"),
         (["--nodes", "redis://127.0.0.1:1,redis://u:hunter2@127.0.0.1:2"], "redis://127.0.0.1:2"),
-        (["--queue", "redis://:hunter2@127.0.0.1:1"], "--queue: no server answers"),
-        (["--queue", "nonsense"], "--queue: no server answers"),
+        (["--queue", "redis://:hunter2@127.0.0.1:1"], "--queue: no server responded"),
+        (["--queue", "nonsense"], "--queue: no server responded"),
         (["--ledger", "mysql://root:hunter2@db"], "--ledger: must be a postgresql:// URL"),
         (["--ledger", "postgresql://u:hunter2@127.0.0.1:1/x"], "--ledger: "),
         (["--orders", str(DEMO.parent / "orders.jsonl"), "--seed", "1"], "--orders and --seed"),
@@ -54,10 +54,10 @@ def test_bad_orders_are_named_by_their_line(bad_orders):
         (["--sped", "1"], "--sped"),
     ],
 )
-def test_bad_arguments_are_named_and_nothing_is_charged(arguments, said):
+def test_bad_arguments_are_named_and_nothing_is_charged(arguments, expected):
     done = demo(*arguments)
     assert (done.returncode, done.stdout) == (2, ""), done.stderr
-    assert said in done.stderr
+    assert expected in done.stderr
     assert "hunter2" not in done.stderr
     assert "Traceback" not in done.stderr
 
@@ -65,30 +65,30 @@ def test_bad_arguments_are_named_and_nothing_is_charged(arguments, said):
 def test_a_short_run_charges_every_payment_once(tmp_path):
     done = demo("--quick", "--out", str(tmp_path), seconds=280)
     assert done.returncode == 0, done.stdout + done.stderr
-    locked, unlocked = done.stdout.split("The same without locks")
+    locked, unlocked = done.stdout.split("Results without locks")
 
     def number(text: str, name: str) -> int:
         return int(re.search(rf"{name} +([\d,]+)", text)[1].replace(",", ""))
 
-    asked_for = number(locked, "payments asked for")
+    asked_for = number(locked, "unique payments")
     assert number(locked, "charged once") == asked_for
     assert number(locked, "charged twice or more") == number(locked, "never charged") == 0
-    for name in ("already scheduled", "hand-overs", "adoptions refused", "acquired afresh"):
+    for name in ("already scheduled", "locks adopted", "adoptions rejected", "locks reacquired"):
         assert number(locked, name) > 0, name
     for language in ("NestJS", "Python", "C"):
         assert number(locked, rf"\n  {language}") > 0, language
     for what in (
-        "came back empty",
+        "restarted without its data",
         "was paused",
-        "was killed in the middle of payment",
-        "locked it afresh",
-        "got it and was refused: another worker is at it",
+        "was killed during payment",
+        "acquired a new lock",
+        "could not adopt the lock: another worker holds the lock",
         "blocked its event loop for 6 s",
-        "was stopped for 5 s in the middle of payment",
-        "had lost the lock, noticed by: the check before the write",
+        "was suspended for 5 s during payment",
+        "lost the lock: detected by the lock check before the write",
     ):
         assert what in locked, what
-    # The same demo does see double charges where there are some.
+    # The run without locks shows that the demo can detect double charges.
     assert number(unlocked, "double charges") > 0
     picture = ET.parse(tmp_path / "timeline.svg").getroot()
     bars = [title.text for title in picture.iter("{http://www.w3.org/2000/svg}title")]
@@ -104,7 +104,7 @@ def test_a_double_and_a_missing_charge_fail_the_demo():
         assert "FAILED: 1 payments" in verdict(outcome)
 
 
-def test_nothing_is_left_when_the_demo_is_ended(tmp_path):
+def test_sigterm_stops_all_child_processes(tmp_path):
     command = [sys.executable, str(DEMO), "--quick", "--out", str(tmp_path)]
     running = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     for line in running.stdout:

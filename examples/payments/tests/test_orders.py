@@ -1,4 +1,4 @@
-"""The orders: the committed file, and every way in which a file can be wrong."""
+"""Tests for the committed orders file and for invalid orders files."""
 
 import json
 from collections import Counter
@@ -24,12 +24,12 @@ def without(name):
 
 
 WRONG = [
-    ("", "is not JSON"),
-    ("{", "is not JSON"),
+    ("", "invalid JSON"),
+    ("{", "invalid JSON"),
     ("[]", "one JSON object"),
     ("null", "one JSON object"),
     ('"order"', "one JSON object"),
-    *[(without(name), f"has no {name}") for name in GOOD],
+    *[(without(name), f"missing field {name}") for name in GOOD],
     (GOOD | {"at_ms": -1}, "at_ms must be"),
     (GOOD | {"at_ms": 1.5}, "at_ms must be"),
     (GOOD | {"at_ms": "5"}, "at_ms must be"),
@@ -56,27 +56,27 @@ WRONG = [
 ]
 
 
-@pytest.mark.parametrize(("row", "said"), WRONG)
-def test_a_wrong_line_is_named(tmp_path, row, said):
+@pytest.mark.parametrize(("row", "expected"), WRONG)
+def test_invalid_line_is_reported_with_its_number(tmp_path, row, expected):
     path = tmp_path / "orders.jsonl"
     line = row if isinstance(row, str) else json.dumps(row)
-    # An empty line is none; what is cut off in the middle of a line is.
+    # Empty lines are skipped, but a truncated line is an error.
     path.write_text(f"{json.dumps(GOOD)}\n\n{line or json.dumps(GOOD)[:-9]}\n")
     with pytest.raises(OrdersError) as error:
         read(path)
     assert f"{path}, line 3: " in str(error.value)
-    assert said in str(error.value)
+    assert expected in str(error.value)
 
 
-def test_a_file_that_is_no_text_or_not_there_is_named(tmp_path):
+def test_missing_binary_and_empty_files_are_reported(tmp_path):
     path = tmp_path / "orders.jsonl"
     with pytest.raises(OrdersError, match=r"orders.jsonl: No such file"):
         read(path)
     path.write_bytes(json.dumps(GOOD).encode() + b"\n\xff\xfe\n")
-    with pytest.raises(OrdersError, match=r"line 2: is not UTF-8"):
+    with pytest.raises(OrdersError, match=r"line 2: invalid UTF-8"):
         read(path)
     path.write_text("\n\n")
-    with pytest.raises(OrdersError, match="holds no order"):
+    with pytest.raises(OrdersError, match="contains no orders"):
         read(path)
 
 
@@ -106,9 +106,9 @@ SAVED = {
     ),
     "with empty rows and columns": "\n" + COMMAS.replace("\n", ",,\n,,,,,,,\n"),
     "with quotes": COMMAS.replace(",", '","').replace("\n", '"\n"').join('""')[:-2],
-    "with blanks": COMMAS.replace(",", " ,\u00a0"),
+    "with whitespace": COMMAS.replace(",", " ,\u00a0"),
     "with decimals": SEMICOLONS.replace("100;", "100,00;").replace("200;", "200,0;"),
-    "for a Mac of old": COMMAS.replace("\n", "\r"),
+    "with CR line endings": COMMAS.replace("\n", "\r"),
     "without a last line end": COMMAS[:-1],
 }
 
@@ -130,28 +130,31 @@ def test_json_lines_are_read_as_editors_save_them(tmp_path, encoding):
 
 
 UNCLEAR = [
-    ("100,EUR", '"1,234",EUR', "line 2: amount_cents must be .*, is '1,234'"),
-    ("100,EUR", "1.000,EUR", "line 2: amount_cents must be .*, is '1.000'"),
-    ("100,EUR", "19.99,EUR", "line 2: amount_cents must be .*, is '19.99'"),
-    ("web\n", "web,more\n", "line 2: has 'more' in a column without a name"),
-    ("channel", "ID", "line 1: names the column id twice"),
-    ("EUR,app", 'EUR,"app', "line 3: is no row of a table"),
-    (",channel", ",kanal", "line 2: has the unknown field 'kanal'"),
+    ("100,EUR", '"1,234",EUR', "line 2: amount_cents must be .*, got '1,234'"),
+    ("100,EUR", "1.000,EUR", "line 2: amount_cents must be .*, got '1.000'"),
+    ("100,EUR", "19.99,EUR", "line 2: amount_cents must be .*, got '19.99'"),
+    ("web\n", "web,more\n", "line 2: value 'more' is in a column without a header"),
+    ("channel", "ID", "line 1: duplicate column id"),
+    ("EUR,app", 'EUR,"app', "line 3: malformed CSV row"),
+    (",channel", ",kanal", "line 2: unknown field 'kanal'"),
 ]
 
 
-@pytest.mark.parametrize(("was", "now", "said"), UNCLEAR)
-def test_what_is_unclear_in_a_table_is_named_and_not_guessed(tmp_path, was, now, said):
+@pytest.mark.parametrize(("was", "now", "expected"), UNCLEAR)
+def test_ambiguous_table_content_is_rejected(tmp_path, was, now, expected):
     path = tmp_path / "orders.csv"
     path.write_text(COMMAS.replace(was, now, 1))
-    with pytest.raises(OrdersError, match=said):
+    with pytest.raises(OrdersError, match=expected):
         read(path)
 
 
 def test_a_workbook_is_named_as_such(tmp_path):
     path = tmp_path / "orders.csv"
     path.write_bytes(b"PK\x03\x04\x14\x00\xff")
-    with pytest.raises(OrdersError, match=r"orders\.csv: is a workbook: save the sheet as CSV"):
+    with pytest.raises(
+        OrdersError,
+        match=r"orders\.csv: Excel and OpenDocument files are not supported: save the sheet as CSV",
+    ):
         read(path)
 
 
@@ -161,7 +164,7 @@ def test_the_committed_orders_are_what_the_seed_makes():
     assert committed == made
 
 
-def test_the_orders_have_what_the_demo_is_about():
+def test_orders_include_duplicates_delays_and_bursts():
     orders = read(DEMO.parent / "orders.jsonl")
     times = Counter(order.id for order in orders)
     assert len(times) == 2000

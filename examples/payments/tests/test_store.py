@@ -1,4 +1,4 @@
-"""The ledger's rule: whoever comes with a smaller token than somebody before came too late."""
+"""The ledger rejects a fencing token that is smaller than the order's latest token."""
 
 import os
 
@@ -6,7 +6,7 @@ import pytest
 
 from store import open_store
 
-# A database is named for the run, or there is none to test with.
+# PostgreSQL is tested only if this variable is set.
 POSTGRESQL = os.environ.get("QUORLOCK_POSTGRESQL_URL")
 
 
@@ -17,7 +17,7 @@ def store(request, tmp_path):
     return store
 
 
-def test_a_late_writer_is_refused(store):
+def test_stale_token_is_rejected(store):
     assert store.begin("a", 10) == ("open", 1)
     assert store.begin("a", 11) == ("open", 2)
     assert not store.charge("a", 10, "slow", 100)
@@ -27,7 +27,7 @@ def test_a_late_writer_is_refused(store):
     assert store.charges() == {"a": 1}
 
 
-def test_orders_have_fences_of_their_own(store):
+def test_tokens_are_tracked_per_order(store):
     store.begin("a", 10)
     assert store.begin("b", 5) == ("open", 1)
     assert store.charge("b", 5, "w", 1)

@@ -1,4 +1,4 @@
-"""The Python worker and a ledger service that does not answer in time."""
+"""Tests the Python worker against a ledger service that times out."""
 
 import importlib.util
 import threading
@@ -10,7 +10,7 @@ from conftest import ROOT
 
 
 class LateOnce(BaseHTTPRequestHandler):
-    """Answers the first request when it is told to, the others at once."""
+    """Delays the first response until `go_on` is set. Responds to later requests immediately."""
 
     asked = 0
     go_on = threading.Event()
@@ -45,7 +45,7 @@ def ledger(monkeypatch):
     server.server_close()
 
 
-def test_one_late_answer_costs_one_job(ledger):
+def test_ledger_client_recovers_after_a_timeout(ledger):
     ledger._connection.timeout = 0.2
     with pytest.raises(TimeoutError):
         ledger.begin("a", 1)

@@ -1,9 +1,9 @@
-/** One payment to make, as it travels through the queue. */
+/** The data of a payment job in the queue. */
 export interface PaymentJob {
   readonly order: string
   readonly amountCents: number
-  /** How long the payment provider takes. */
+  /** The duration of the simulated call to the payment provider. */
   readonly providerMs: number
-  /** What the demo wants to go wrong with this one. */
+  /** The failure to inject into this job, or an empty string. */
   readonly drill: string
 }

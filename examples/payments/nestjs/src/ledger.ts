@@ -2,16 +2,16 @@ import { Injectable } from '@nestjs/common'
 
 import { settings } from './settings.js'
 
-/** The ledger service. */
+/** A client for the ledger service. */
 @Injectable()
 export class Ledger {
-  /** Begins a payment: its state, and how often it was begun, this time included. */
+  /** Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count. */
   async begin(order: string, token: number): Promise<{ state: string; begun: number }> {
     const [state = '', begun] = (await this.#post('/begin', { order, token })).split(' ')
     return { state, begun: Number(begun) }
   }
 
-  /** Books the charge; false where the token came too late. */
+  /** Records the charge. Returns false if the fencing token is stale. */
   async charge(order: string, token: number, amountCents: number): Promise<boolean> {
     const values = { order, token, amount_cents: amountCents, worker: settings.worker }
     return (await this.#post('/charge', values)) === 'accepted'

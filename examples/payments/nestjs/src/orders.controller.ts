@@ -2,7 +2,7 @@ import { BadRequestException, Body, Controller, HttpCode, Post, Res } from '@nes
 
 import { Scheduler } from './scheduler.js'
 
-/** What a client of the shop sends. */
+/** The body of an order request. */
 export interface OrderRequest {
   readonly id: string
   readonly amountCents: number
@@ -10,7 +10,7 @@ export interface OrderRequest {
   readonly drill?: string
 }
 
-/** `POST /orders`: 202 where the payment was scheduled, 200 where it was scheduled already. */
+/** `POST /orders` returns 202 for a new payment, or 200 if the payment is already scheduled. */
 @Controller('orders')
 export class OrdersController {
   constructor(private readonly scheduler: Scheduler) {}
@@ -25,7 +25,7 @@ export class OrdersController {
       throw new BadRequestException('id must be 1 to 64 letters, digits, - or _')
     }
     if (!Number.isSafeInteger(order.amountCents) || order.amountCents < 1) {
-      throw new BadRequestException('amountCents must be a whole number from 1')
+      throw new BadRequestException('amountCents must be a positive integer')
     }
     const scheduled = await this.scheduler.schedule(order)
     if (!scheduled) response.status(200)

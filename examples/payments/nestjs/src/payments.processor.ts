@@ -7,16 +7,16 @@ import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 import type { PaymentJob } from './job.js'
 import { Payments } from './payments.js'
 import { settings } from './settings.js'
-import { tell } from './tell.js'
+import { emit } from './emit.js'
 
 const OPTIONS = { concurrency: 8, lockDuration: 3_000, stalledInterval: 1_000, maxStalledCount: 10 }
 
 /**
- * Pays: the lock that came with the job is adopted before `work` and released after it.
+ * Processes payments. The job's lock is adopted before `work` runs and is released afterwards.
  *
- * BullMQ delivers a job again when its own lock is not renewed in time: after a crash, and also where the
- * event loop was blocked and the first delivery goes on. Quorlock renews on a thread of its own, so that the
- * second delivery finds the payment locked and is put off.
+ * BullMQ redelivers a job if its own job lock is not renewed in time. That happens after a crash,
+ * but also when a blocked event loop is still running the job. Quorlock renews on a separate
+ * thread, so the second delivery finds the payment locked and is delayed.
  */
 @Processor(settings.queueName, OPTIONS)
 export class PaymentsProcessor extends LockedWorkerHost<PaymentJob, string> {
@@ -32,7 +32,7 @@ export class PaymentsProcessor extends LockedWorkerHost<PaymentJob, string> {
     return 'done'
   }
 
-  /** Tells the demo of deliveries that were refused. */
+  /** Reports rejected deliveries to the demo. */
   override async process(
     job: Job<Locked<PaymentJob>>,
     token?: string,
@@ -40,25 +40,26 @@ export class PaymentsProcessor extends LockedWorkerHost<PaymentJob, string> {
   ): Promise<string | undefined> {
     try {
       const done = await super.process(job, token, signal)
-      if (done === undefined) tell('refused', job.data.order, { why: 'the ticket is used up' })
+      if (done === undefined)
+        emit('refused', job.data.order, { why: 'the job was already completed' })
       return done
     } catch (error) {
       if (error instanceof DelayedError) {
-        tell('refused', job.data.order, { why: 'another worker is at it' })
-        tell('retry', job.data.order)
+        emit('refused', job.data.order, { why: 'another worker holds the lock' })
+        emit('retry', job.data.order)
       }
       throw error
     }
   }
 
-  /** A worker that comes back from a block finds that its jobs were given to others. */
+  /** Logs worker errors, such as a job that was redelivered while the event loop was blocked. */
   @OnWorkerEvent('error')
   onError(error: Error): void {
     process.stderr.write(`${settings.worker}: ${error.message}\n`)
   }
 }
 
-/** The same without locks, for the run that shows what they are for. */
+/** The processor for the comparison run without locks. */
 @Processor(settings.queueName, OPTIONS)
 export class UnlockedProcessor extends WorkerHost {
   constructor(private readonly payments: Payments) {

@@ -4,9 +4,9 @@ import type { Guard } from 'quorlock'
 import type { PaymentJob } from './job.js'
 import { Ledger } from './ledger.js'
 import { settings } from './settings.js'
-import { tell } from './tell.js'
+import { emit } from './emit.js'
 
-/** Makes payments, each under its lock where there are locks. */
+/** Charges payments. `guard` is null in the run without locks. */
 @Injectable()
 export class Payments {
   constructor(private readonly ledger: Ledger) {}
@@ -16,28 +16,28 @@ export class Payments {
     const token = guard?.fencingToken ?? 0
     const { state, begun } = await this.ledger.begin(order, token)
     if (state === 'charged') {
-      tell('already', order)
+      emit('already', order)
       return
     }
-    if (state === 'stale') throw this.#cameTooLate(order)
+    if (state === 'stale') throw this.#reportStaleToken(order)
     if (job.drill === 'block' && begun === 1) {
       const until = performance.now() + 3 * settings.ttlMs
-      tell('blocking', order, { ms: 3 * settings.ttlMs })
-      // The event loop stands still: no timer, no renewal that lives in JavaScript.
+      emit('blocking', order, { ms: 3 * settings.ttlMs })
+      // Block the event loop. No timer runs, so a renewal written in JavaScript would stop too.
       while (performance.now() < until);
     }
-    // The payment provider takes its time. A real one is given the order's id as an idempotency key:
-    // whoever died between here and the ledger may have paid.
+    // Simulate the call to the payment provider. With a real provider, send the order ID as an
+    // idempotency key: a worker can crash after paying but before it records the charge.
     await new Promise((resolve) => setTimeout(resolve, job.providerMs))
     guard?.check()
-    if (!(await this.ledger.charge(order, token, amountCents))) throw this.#cameTooLate(order)
-    tell('charged', order)
+    if (!(await this.ledger.charge(order, token, amountCents))) throw this.#reportStaleToken(order)
+    emit('charged', order)
   }
 
-  /** Somebody else has begun since; whether they come to an end, a redelivery will tell. */
-  #cameTooLate(order: string): Error {
-    tell('stale', order)
-    tell('lost', order, { how: 'the ledger, by its token' })
-    return new Error('the ledger has seen a larger token')
+  /** Reports a stale token. The job is redelivered in case the newer holder fails. */
+  #reportStaleToken(order: string): Error {
+    emit('stale', order)
+    emit('lost', order, { how: 'the ledger rejected a stale fencing token' })
+    return new Error('the ledger rejected a stale fencing token')
   }
 }

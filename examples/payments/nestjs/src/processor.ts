@@ -11,7 +11,7 @@ import { processorEvents } from './lock-events.js'
 import { PaymentsProcessor, UnlockedProcessor } from './payments.processor.js'
 import { Payments } from './payments.js'
 import { connection, settings } from './settings.js'
-import { tell } from './tell.js'
+import { emit } from './emit.js'
 
 @Module({
   imports: [
@@ -34,4 +34,4 @@ const app = await NestFactory.createApplicationContext(ProcessorModule, {
   logger: ['error', 'warn'],
 })
 app.enableShutdownHooks()
-tell('ready')
+emit('ready')

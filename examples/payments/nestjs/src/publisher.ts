@@ -1,4 +1,4 @@
-/** The publisher: takes orders over HTTP, and schedules each payment once. */
+/** The publisher: receives orders over HTTP and schedules each payment once. */
 import 'reflect-metadata'
 
 import { BullModule } from '@nestjs/bullmq'
@@ -8,11 +8,11 @@ import { Queue } from 'bullmq'
 import { Redis } from 'ioredis'
 import { QuorlockModule } from 'quorlock/nestjs'
 
-import { tellScheduled } from './lock-events.js'
+import { emitPublisherEvent } from './lock-events.js'
 import { OrdersController } from './orders.controller.js'
 import { Scheduler } from './scheduler.js'
 import { GROUP, connection, settings } from './settings.js'
-import { tell } from './tell.js'
+import { emit } from './emit.js'
 
 @Module({
   imports: [
@@ -30,7 +30,7 @@ import { tell } from './tell.js'
       ttlMs: settings.ttlMs,
       keyPrefix: settings.keyPrefix,
       label: settings.worker,
-      onEvent: tellScheduled,
+      onEvent: emitPublisherEvent,
     }),
   ],
   controllers: [OrdersController],
@@ -39,7 +39,7 @@ import { tell } from './tell.js'
 class PublisherModule implements OnApplicationShutdown {
   constructor(private readonly streams: Redis) {}
 
-  /** Leaves nothing on the queue server. */
+  /** Deletes the demo's queue and stream. */
   async onApplicationShutdown(): Promise<void> {
     const left = new Queue(settings.queueName, { connection })
     await left.obliterate({ force: true })
@@ -54,4 +54,4 @@ app.enableShutdownHooks()
 await app.get(Redis).xgroup('CREATE', settings.stream, GROUP, '0', 'MKSTREAM')
 await app.listen(0, '127.0.0.1')
 const address = app.getHttpServer().address() as { port: number }
-tell('ready', '', { port: address.port })
+emit('ready', '', { port: address.port })

@@ -10,8 +10,8 @@ import type { OrderRequest } from './orders.controller.js'
 import { settings } from './settings.js'
 
 /**
- * Takes the lock of a payment before it dispatches the job, and puts the right to it into the job: from
- * then on the payment is scheduled, and whoever asks for it again is told so.
+ * Acquires a payment's lock and queues a job that carries the lock's ticket. While the lock is
+ * held, further requests for the same payment are treated as duplicates.
  */
 @Injectable()
 export class Scheduler {
@@ -23,7 +23,7 @@ export class Scheduler {
     private readonly streams: Redis,
   ) {}
 
-  /** False where the payment is scheduled or at work already: there is nothing to do. */
+  /** Schedules a payment. Returns false if the payment is already scheduled or running. */
   async schedule(order: OrderRequest): Promise<boolean> {
     const number = this.#dispatched++
     const job: PaymentJob = {
@@ -35,7 +35,7 @@ export class Scheduler {
     // Half of the jobs go through BullMQ to NestJS, half through a stream to Python and C.
     const delay = order.delayMs ?? 0
     const byStream =
-      ['stand-still', 'freeze'].includes(job.drill) ||
+      ['kill', 'freeze'].includes(job.drill) ||
       (job.drill === '' && delay === 0 && number % 2 === 1)
     if (!settings.locks) {
       await this.#dispatchUnlocked(job, byStream, delay)
@@ -51,7 +51,7 @@ export class Scheduler {
   async #dispatchByQueue(job: PaymentJob, guard: Guard, delay: number): Promise<void> {
     const options = { ttlMs: settings.ticketTtlMs, job: { delay } }
     const added = await addWithGuard(this.queue, guard, 'pay', job, options)
-    // The same job and ticket once more, by the other way.
+    // Inject a duplicate delivery: send the same job and ticket through the stream too.
     if (job.drill === 'twice') await this.#addToStream(job, added?.data.quorlock.ticket ?? '')
   }
 
@@ -61,14 +61,14 @@ export class Scheduler {
       try {
         await this.#addToStream(job, ticket.encode())
       } catch (error) {
-        // Set the lock free, so that the client can ask again at once, but do not say that the work is done:
-        // the job may be in the stream all the same.
+        // Abandon the lock so that the client can retry immediately. Do not mark the job as
+        // completed, because it may have reached the stream despite the error.
         const back = await this.locks.adopt(ticket)
         back.abandon()
         throw error
       }
     } finally {
-      // Where it could not be handed over; otherwise it is not this guard's any more.
+      // The guard still holds the lock only if `detach` failed.
       if (guard.isHeld) await guard.release()
     }
   }

@@ -1,4 +1,4 @@
-/** What the demo tells its processes, by their environment. */
+/** Reads a required environment variable, which the demo sets. */
 function setting(name: string): string {
   const value = process.env[name]
   if (value === undefined) throw new Error(`${name} is not set`)
@@ -19,7 +19,7 @@ export const settings = {
   ticketTtlMs: Number(setting('PAYMENTS_TICKET_TTL_MS')),
 } as const
 
-/** Where BullMQ finds its queue server. */
+/** The address of the queue server for BullMQ. */
 export const connection = {
   host: new URL(settings.queueUrl).hostname,
   port: Number(new URL(settings.queueUrl).port || 6379),

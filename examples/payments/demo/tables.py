@@ -1,4 +1,4 @@
-"""Text and tables as editors and spreadsheets save them."""
+"""Reads text and tables in the formats that editors and spreadsheets export."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from collections.abc import Collection, Iterator
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "utf-8-sig", b"\xff\xfe": "utf-16", b"\xfe\xff": "utf-16"}
 SEPARATORS = ",;\t|"
-# Workbooks of all kinds: a ZIP archive, or the older container.
+# File signatures of spreadsheet workbooks: ZIP and the older OLE container.
 WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 FIRST_ROWS = 20
-"""How far down the header may stand, below a title."""
+"""The number of rows to search for the header, which can be below a title."""
 
 
 class NotReadableError(ValueError):
-    """What a file holds is not text, or no table; says in which line and why."""
+    """The file is not valid text or not a valid table. Includes the line number if it is known."""
 
     def __init__(self, line: int | None, message: str):
         super().__init__(message)
@@ -24,11 +24,11 @@ class NotReadableError(ValueError):
 
 
 def decoded(data: bytes) -> str:
-    """The text of a file in UTF-8, or in UTF-16 as its first bytes show it."""
+    """Decodes a file as UTF-8 or UTF-16, depending on its first bytes."""
     if data.startswith(WORKBOOKS):
-        raise NotReadableError(None, "is a workbook: save the sheet as CSV")
+        raise NotReadableError(None, "Excel and OpenDocument files are not supported: save the sheet as CSV")
     marked = (encoding for mark, encoding in BYTE_ORDER_MARKS.items() if data.startswith(mark))
-    # Without a mark, the zero of the first letter tells.
+    # Without a byte-order mark, a zero byte in the first character indicates UTF-16.
     guessed = {b"\0": "utf-16-be"}.get(data[:1]) or {b"\0": "utf-16-le"}.get(data[1:2])
     encoding = next(marked, guessed or "utf-8")
     try:
@@ -36,13 +36,13 @@ def decoded(data: bytes) -> str:
     except UnicodeDecodeError as error:
         line = data[: error.start].count(b"\n") + 1
         name = "UTF-16" if encoding.startswith("utf-16") else "UTF-8"
-        raise NotReadableError(line, f"is not {name}") from error
+        raise NotReadableError(line, f"invalid {name}") from error
 
 
 def table(text: str, names: Collection[str]) -> Iterator[tuple[int, dict[str, str]]]:
-    """The rows below the header with their lines, by the names of `names` and of other columns.
+    """Yields each data row as (line number, cells by column name). `names` identifies the header.
 
-    Empty rows and cells are left out, and so is what stands above the header.
+    Skips empty rows, empty cells and any rows above the header.
     """
     separator, above = _header(text, names)
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator, strict=True)
@@ -56,22 +56,21 @@ def table(text: str, names: Collection[str]) -> Iterator[tuple[int, dict[str, st
                 header = [_plain(name) for name in row]
                 twice = next((name for name in header if name and header.count(name) > 1), None)
                 if twice:
-                    raise NotReadableError(reader.line_num, f"names the column {twice} twice")
+                    raise NotReadableError(reader.line_num, f"duplicate column {twice}")
                 continue
             stray = next((cell for name, cell in _pairs(header, row) if cell and not name), None)
             if stray:
-                message = f"has {stray!r} in a column without a name"
+                message = f"value {stray!r} is in a column without a header"
                 raise NotReadableError(reader.line_num, message)
             yield reader.line_num, {name: cell for name, cell in _pairs(header, row) if cell}
     except csv.Error as error:
-        raise NotReadableError(reader.line_num, f"is no row of a table: {error}") from error
+        raise NotReadableError(reader.line_num, f"malformed CSV row: {error}") from error
 
 
 def whole_number(cell: str) -> int | str:
-    """The number that a cell shows, however a spreadsheet has formatted it; else the cell as it is.
+    """Parses an integer formatted by a spreadsheet. Returns the cell unchanged if that fails.
 
-    `1,234` and `1.234` stay as they are: each is more than a thousand in one country, and little more than
-    one in another.
+    `1,234` and `1.234` are not parsed, because their value depends on the locale.
     """
     if re.fullmatch(r"\d{1,3}([ '\u2019\u00a0\u202f]\d{3})+|\d{1,3}(,\d{3}){2,}|\d{1,3}(\.\d{3}){2,}", cell):
         cell = re.sub(r"\D", "", cell)
@@ -80,7 +79,7 @@ def whole_number(cell: str) -> int | str:
 
 
 def _header(text: str, names: Collection[str]) -> tuple[str, int]:
-    """What separates the cells, and after how many lines the header comes."""
+    """Returns the separator and the number of lines above the header."""
     lines = io.StringIO(text, newline="")
     best = (0, ",", 0)
     for above, line in zip(range(FIRST_ROWS), lines, strict=False):
@@ -93,11 +92,11 @@ def _header(text: str, names: Collection[str]) -> tuple[str, int]:
 
 
 def _plain(name: str) -> str:
-    """`Amount (cents)` is `amount_cents`."""
+    """Normalizes a column name. For example, `Amount (cents)` becomes `amount_cents`."""
     return re.sub(r"[\W_]+", "_", name.casefold()).strip("_")
 
 
 def _pairs(header: list[str], row: list[str]) -> Iterator[tuple[str, str]]:
-    """Each cell with the name of its column, which may be empty."""
+    """Pairs each cell with its column name, which can be empty."""
     names = header + [""] * (len(row) - len(header))
     return zip(names, row, strict=False)

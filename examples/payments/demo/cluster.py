@@ -18,17 +18,17 @@ START_SECONDS = 60.0
 WORKERS = ["nestjs-1", "nestjs-2", "python-1", "python-2", "c-1"]
 
 
-class CrewError(RuntimeError):
-    """A process does not do what it should; says which, and what it complained of."""
+class ClusterError(RuntimeError):
+    """A process failed. The message includes its name and the end of its log."""
 
 
-class Crew:
-    """Started in one go, and ended in one."""
+class Cluster:
+    """Starts and stops all processes of a run."""
 
     def __init__(
         self, root: Path, python: str, folder: Path, servers: Servers, ledger: str, locks: bool
     ) -> None:
-        self.news: queue.Queue[tuple[str, dict]] = queue.Queue()
+        self.events: queue.Queue[tuple[str, dict]] = queue.Queue()
         self.publisher_port = 0
         self._ledger_port = 0
         here = root / "examples/payments"
@@ -37,7 +37,7 @@ class Crew:
         self._env = {
             "QUORLOCK_NODES": ",".join(servers.node_urls),
             "PAYMENTS_QUEUE": servers.queue_url,
-            # Names of this run: on servers that are given it meets nobody's jobs and locks.
+            # Unique names avoid collisions with other jobs and locks on user-supplied servers.
             "PAYMENTS_QUEUE_NAME": f"quorlock-demo-{run}",
             "PAYMENTS_STREAM": f"quorlock-demo-{run}:stream",
             "QUORLOCK_KEY_PREFIX": f"quorlock-demo-{run}:",
@@ -59,14 +59,14 @@ class Crew:
 
     def _process(self, name: str, command: list[str]) -> Process:
         env = self._env | {"PAYMENTS_WORKER": name}
-        return Process(name, command, self._folder / f"{name}.log", self.news, env)
+        return Process(name, command, self._folder / f"{name}.log", self.events, env)
 
     def start(self) -> None:
-        """Starts all, and waits until all are ready."""
+        """Starts all processes and waits until they are ready."""
         self._start([self.ledger])
         for process in (self.publisher, *self.workers.values()):
             process.add_env({"PAYMENTS_LEDGER": f"127.0.0.1:{self._ledger_port}"})
-        # The publisher first: it makes the stream that the workers read from.
+        # Start the publisher first, because it creates the stream that the workers read.
         self._start([self.publisher])
         self._start(list(self.workers.values()))
 
@@ -78,20 +78,20 @@ class Crew:
         while missing:
             for process in missing.values():
                 if not process.is_running or time.monotonic() > until:
-                    raise CrewError(f"{process.name} does not start:\n{process.complaint()}")
+                    raise ClusterError(f"{process.name} failed to start:\n{process.log_tail()}")
             try:
-                name, told = self.news.get(timeout=0.1)
+                name, message = self.events.get(timeout=0.1)
             except queue.Empty:
                 continue
-            if told["e"] == "ready":
+            if message["e"] == "ready":
                 missing.pop(name, None)
                 if name == "ledger":
-                    self._ledger_port = told["port"]
+                    self._ledger_port = message["port"]
                 if name == "publisher":
-                    self.publisher_port = told["port"]
+                    self.publisher_port = message["port"]
 
     def charges(self) -> dict[str, int]:
-        """What the ledger has booked."""
+        """Returns the number of charges per order from the ledger."""
         connection = http.client.HTTPConnection("127.0.0.1", self._ledger_port, timeout=10)
         connection.request("GET", "/charges")
         booked = json.loads(connection.getresponse().read())
@@ -99,15 +99,15 @@ class Crew:
         return booked
 
     def check(self) -> None:
-        """An error where a process has ended that nobody killed."""
+        """Raises ClusterError if a process exited without being killed by the demo."""
         for process in (self.ledger, self.publisher, *self.workers.values()):
             if not process.is_running and not process.killed:
-                raise CrewError(f"{process.name} ended:\n{process.complaint()}")
+                raise ClusterError(f"{process.name} exited unexpectedly:\n{process.log_tail()}")
 
     def close(self) -> None:
-        """Ends all: first those who work, then the publisher, which clears the queues, then the ledger."""
+        """Stops the workers, then the publisher (which clears the queues), then the ledger."""
         workers = list(self.workers.values())
         for process in workers:
-            process.ask_to_end()
+            process.terminate()
         for process in [*workers, self.publisher, self.ledger]:
             process.close()
