@@ -14,18 +14,18 @@ from servers import Servers
 EXAMPLES = Path(__file__).parents[2] / "examples" / "python"
 ENDS = {
     "01-mutex.py": "balance 100 of 100",
-    "02-auto-renew.py": "held four times the ttl, then released",
+    "02-auto-renew.py": "held the lock for 4x its TTL, result: released",
     "03-try-lock.py": "scheduler 2: free again",
     "04-handoff.py": (
         "delivered later: the ticket was already used and its work is done. Skip this duplicate"
     ),
     "05-fencing.py": "stored: by quick",
     "06-decorator.py": "charged True",
-    "07-semaphore.py": "maintenance has 3 printers",
-    "08-multi.py": "balances [100, 100], together 200",
-    "09-rwlock.py": "15 times read, 0 times half a change",
-    "10-once.py": "scheduler 3: it is done",
-    "11-leader.py": "second leads, with a larger token: True",
+    "07-semaphore.py": "maintenance holds 3 printers",
+    "08-multi.py": "balances [100, 100], total 200",
+    "09-rwlock.py": "15 reads, 0 inconsistent",
+    "10-once.py": "scheduler 3: already done",
+    "11-leader.py": "second leads, fencing token increased: True",
 }
 
 

@@ -1,7 +1,7 @@
-/* One holder at a time: ten threads add to a counter that is read, and written back a moment later.
+/* Mutex: ten threads increment a shared counter with a non-atomic read and write.
  *
- * Without the lock most of the additions would be lost. Each thread has a client of its own, as if it
- * were a process of its own. */
+ * Without the lock, most increments would be lost. Each worker uses a separate client to simulate a
+ * separate process. */
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -15,12 +15,12 @@ static void *add_ten(void *unused) {
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
     options.wait_ms = 10000;
     for (int i = 0; i < 10; i++) {
-        /* Waits in a queue, first in, first out over all clients, for up to 10 s. */
+        /* Wait up to 10 s for the lock. Waiters from all clients are served in FIFO order. */
         quorlock_guard *guard;
         must(quorlock_mutex_acquire(client, "example:account:7", &options, &guard));
         int seen = atomic_load(&balance);
         sleep_ms(1);
-        /* An error if the lock was lost meanwhile: then the write must not happen. */
+        /* Check the lock before writing. The check fails if the lock was lost. */
         must(quorlock_guard_check(guard));
         atomic_store(&balance, seen + 1);
         must(quorlock_guard_release(guard, NULL));

@@ -1,13 +1,14 @@
-/* Work that takes longer than the lease: the engine renews it in the background.
+/* Automatic renewal: hold a lock for longer than its TTL.
  *
- * The ttl says how soon others may go on if this process dies, not how long the work may take. The
- * renewal has a thread of its own, so it goes on while this one is blocked, as it is here. */
+ * The TTL is how long the lock stays held after this process crashes. It does not limit how long
+ * the work can take. Renewal runs on a background thread, so it continues while your code
+ * blocks. */
 #include "example.h"
 
-/* Runs on the engine's thread: short, and without a call that waits. */
+/* Runs on the engine's thread. This callback must return quickly and must not block. */
 static void stop_working(quorlock_loss loss, void *user_data) {
     (void)user_data;
-    fprintf(stderr, "stop working: %s\n", quorlock_loss_name((int32_t)loss));
+    fprintf(stderr, "lock lost, stop working: %s\n", quorlock_loss_name((int32_t)loss));
 }
 
 int main(void) {
@@ -15,7 +16,7 @@ int main(void) {
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
     options.ttl_ms = 1000;
     options.wait_ms = 10000;
-    /* A process that hangs for ever shall not hold the lock for ever. */
+    /* Limit the total hold time, so that a hung process cannot keep the lock forever. */
     options.hold_max_ms = 60000;
     quorlock_guard *guard;
     must(quorlock_mutex_acquire(client, "example:report", &options, &guard));
@@ -30,7 +31,7 @@ int main(void) {
     }
     quorlock_release_result result;
     must(quorlock_guard_release(guard, &result));
-    printf("held four times the ttl, then %s\n", quorlock_release_result_name((int32_t)result));
+    printf("held the lock for 4x its TTL, result: %s\n", quorlock_release_result_name((int32_t)result));
     quorlock_guard_free(guard);
     quorlock_client_free(client);
     return result == QUORLOCK_RELEASE_RESULT_RELEASED ? 0 : 1;

@@ -1,7 +1,7 @@
-/* Do not wait: a job that somebody else does already need not be done again.
+/* Try-lock: skip a job if another process is already running it.
  *
- * That somebody else holds the lock is QUORLOCK_CONTENDED; that too few servers answer is another
- * status, QUORLOCK_QUORUM_UNAVAILABLE. */
+ * The status is QUORLOCK_CONTENDED if the lock is held, and QUORLOCK_QUORUM_UNAVAILABLE if too few
+ * servers respond. */
 #include "example.h"
 
 static void show_holder(quorlock_client *client, const char *job) {
@@ -9,31 +9,31 @@ static void show_holder(quorlock_client *client, const char *job) {
     quorlock_inspection_info info = QUORLOCK_INSPECTION_INFO_INIT;
     must(quorlock_client_inspect(client, job, &inspection));
     must(quorlock_inspection_read(inspection, &info));
-    /* The text lives until the inspection is freed. */
-    printf("scheduler 2: nothing to do, held by %s\n", info.holder != NULL ? info.holder : "nobody");
+    /* The string is valid until the inspection is freed. */
+    printf("scheduler 2: skipping, lock is held by %s\n", info.holder != NULL ? info.holder : "(none)");
     quorlock_inspection_free(inspection);
 }
 
 int main(void) {
-    /* Two schedulers, as on two machines. */
+    /* Simulate schedulers on two machines. */
     quorlock_client *first = connect_client("scheduler 1"), *second = connect_client("scheduler 2");
     quorlock_guard *guard, *other;
     const char *job = "example:nightly-report";
 
     quorlock_status status = quorlock_mutex_try_acquire(first, job, NULL, &guard);
     if (status == QUORLOCK_CONTENDED) {
-        printf("another run of this example is at it\n");
+        printf("another run of this example holds the lock\n");
         return 0;
     }
     must(status);
-    printf("scheduler 1: starts the report\n");
+    printf("scheduler 1: starting the report\n");
 
     status = quorlock_mutex_try_acquire(second, job, NULL, &other);
     if (status == QUORLOCK_CONTENDED) {
         show_holder(second, job);
     } else {
         must(status);
-        printf("scheduler 2: starts the report as well, which must not be\n");
+        printf("scheduler 2: ERROR: acquired a lock that is already held\n");
     }
 
     must(quorlock_guard_release(guard, NULL));
@@ -41,7 +41,7 @@ int main(void) {
     status = quorlock_mutex_try_acquire(second, job, NULL, &other);
     printf("scheduler 2: %s\n", status == QUORLOCK_OK ? "free again" : "still held");
     quorlock_guard_free(other);
-    /* Gives back at once what a freed guard would give back in the background. */
+    /* Release the lock now. Freeing the guard would release it in the background. */
     must(quorlock_client_close(second, 1000, NULL));
     quorlock_client_free(first);
     quorlock_client_free(second);

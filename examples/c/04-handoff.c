@@ -1,14 +1,14 @@
-/* Hand a held lock to whoever does the work: the publisher locks, the consumer releases.
+/* Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
  *
- * Between the two there is no moment in which the resource is free, and of all who get the same
- * ticket, because a queue delivers at least once, one goes on with the lock. */
+ * The lock stays held during the handoff. If the queue delivers the ticket more than once, only one
+ * consumer can adopt the lock. */
 #include "example.h"
 
-/* Why a ticket was refused. */
+/* Tries to adopt the ticket again, and prints the reason for the rejection. */
 static void show_refusal(const char *when, quorlock_status status) {
     quorlock_error error = QUORLOCK_ERROR_INIT;
     if (status != QUORLOCK_NOT_HELD) {
-        fprintf(stderr, "two consumers have one lock\n");
+        fprintf(stderr, "two consumers hold the same lock\n");
         exit(1);
     }
     must(quorlock_last_error(&error));
@@ -28,19 +28,21 @@ int main(void) {
 
     must(quorlock_mutex_acquire(publisher, "example:payment:42", &options, &guard));
     must(quorlock_guard_fencing_token(guard, &before));
-    /* Good for 30 s in the queue; the publisher's lock ends here. */
+    /* The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the
+     * lock. */
     must(quorlock_guard_detach(guard, 30000, &ticket));
     quorlock_guard_free(guard);
     must(quorlock_ticket_read(ticket, &info));
     printf("publisher: ticket %s for %s\n", info.id, info.resource);
 
-    /* A secret like the lock itself: into the job's data with it, not into a log. */
+    /* Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log
+     * it. */
     must(quorlock_ticket_encode(ticket, &text));
 
     must(quorlock_ticket_decode(text, &received));
     must(quorlock_client_adopt(consumer, received, NULL, &guard));
     must(quorlock_guard_fencing_token(guard, &after));
-    printf("consumer: has the lock, and a larger token: %s\n", after > before ? "true" : "false");
+    printf("consumer: adopted the lock, fencing token increased: %s\n", after > before ? "true" : "false");
 
     show_refusal("twice", quorlock_client_adopt(twin, received, NULL, &none));
     must(quorlock_guard_release(guard, NULL));

@@ -1,18 +1,19 @@
-/* The store has the last word: a holder that comes too late is refused by its token.
+/* Fencing: the data store uses fencing tokens to reject writes from a stale lock holder.
  *
- * No lock service can stop a process that sleeps between its last look at the lock and its write.
- * Tokens only grow, so a store that remembers the largest can tell who is late. */
+ * A process can pause between checking its lock and writing, and no lock service can prevent that.
+ * Each new holder gets a larger token, so the store can reject a token below the largest it has
+ * seen. */
 #include "example.h"
 
-/* A store that remembers the largest token it has seen. */
+/* A data store that records the largest fencing token it has seen. */
 typedef struct {
     uint64_t last;
     const char *text;
 } store;
 
-/* Writes unless a later holder has written. A database does the same in one statement:
+/* Writes unless a newer lock holder has written. In SQL, do this in one statement:
  * UPDATE … SET text = $1, token = $2 WHERE id = $3 AND token <= $2.
- * The same holder may write again, so an equal token passes. */
+ * The same holder may write again, so an equal token is accepted. */
 static bool write_text(store *store, quorlock_guard *guard, const char *text) {
     uint64_t token;
     must(quorlock_guard_fencing_token(guard, &token));
@@ -33,7 +34,7 @@ int main(void) {
     quorlock_guard *late, *guard;
     quorlock_loss loss;
 
-    /* Without renewal, as if the process were paused before the renewal could run. */
+    /* Disable renewal to simulate a process that pauses until its lock expires. */
     brief.ttl_ms = 100;
     brief.renew = 0;
     must(quorlock_mutex_acquire(slow, "example:document", &brief, &late));
@@ -41,11 +42,11 @@ int main(void) {
     printf("slow: %s\n", quorlock_loss_name((int32_t)loss));
 
     must(quorlock_mutex_acquire(quick, "example:document", &options, &guard));
-    printf("quick: written %s\n", write_text(&store, guard, "by quick") ? "true" : "false");
+    printf("quick: write accepted: %s\n", write_text(&store, guard, "by quick") ? "true" : "false");
     must(quorlock_guard_release(guard, NULL));
 
-    /* It did not look, or looked before the pause: the store knows better. */
-    printf("slow: written %s\n", write_text(&store, late, "by slow") ? "true" : "false");
+    /* The stale holder writes without checking its lock. The store rejects the old token. */
+    printf("slow: write accepted: %s\n", write_text(&store, late, "by slow") ? "true" : "false");
     printf("stored: %s\n", store.text);
     quorlock_guard_free(guard);
     quorlock_guard_free(late);

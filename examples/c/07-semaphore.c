@@ -1,4 +1,4 @@
-/* Three printers and ten jobs: at most three print at a time, over all processes. */
+/* Semaphore: ten jobs share three printers, so at most three jobs print concurrently. */
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -17,7 +17,7 @@ static void *print(void *job) {
     int now = atomic_fetch_add(&printing, 1) + 1, before = atomic_load(&most);
     while (now > before && !atomic_compare_exchange_weak(&most, &before, now)) {
     }
-    /* The slot says which printer it is: nobody else has it meanwhile. */
+    /* The slot number identifies the printer. No other holder has the same slot. */
     must(quorlock_guard_slots(guard, &slots, &count));
     printf("job %d on printer %" PRIu32 "\n", *(int *)job, slots[0]);
     sleep_ms(20);
@@ -38,9 +38,9 @@ int main(void) {
     for (int i = 0; i < 10; i++) {
         pthread_join(threads[i], NULL);
     }
-    printf("at most %d printed at a time\n", atomic_load(&most));
+    printf("at most %d jobs printed concurrently\n", atomic_load(&most));
 
-    /* Maintenance takes all of them, or none. */
+    /* Maintenance acquires all three permits atomically. */
     quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
     quorlock_guard *all;
     const uint32_t *slots;
@@ -48,7 +48,7 @@ int main(void) {
     options.permits = PRINTERS;
     must(quorlock_semaphore_acquire(client, "example:printers", PRINTERS, &options, &all));
     must(quorlock_guard_slots(all, &slots, &count));
-    printf("maintenance has %zu printers\n", count);
+    printf("maintenance holds %zu printers\n", count);
     must(quorlock_guard_release(all, NULL));
     quorlock_guard_free(all);
     quorlock_client_free(client);

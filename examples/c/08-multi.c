@@ -1,16 +1,16 @@
-/* Two accounts as one lock: transfers in both directions never block each other, and no money is lost. */
+/* Multi-lock: lock two accounts together, so that opposite transfers cannot deadlock. */
 #include <pthread.h>
 #include <stdatomic.h>
 
 #include "example.h"
 
 static quorlock_client *client;
-/* Stands for a data base that checks nothing. */
+/* Simulates a database with no concurrency control. */
 static atomic_int balances[2] = { 100, 100 };
 
 static void *transfer(void *direction) {
     int from = *(int *)direction, to = 1 - from;
-    /* One thread names them in one order, and one in the other. */
+    /* The two threads list the accounts in opposite orders. */
     const char *accounts[2] = { "example:account:0", "example:account:1" };
     const char *names[2] = { accounts[from], accounts[to] };
     for (int i = 0; i < 20; i++) {
@@ -38,7 +38,7 @@ int main(void) {
         pthread_join(threads[i], NULL);
     }
     int one = atomic_load(&balances[0]), other = atomic_load(&balances[1]);
-    printf("balances [%d, %d], together %d\n", one, other, one + other);
+    printf("balances [%d, %d], total %d\n", one, other, one + other);
     quorlock_client_free(client);
     return 0;
 }

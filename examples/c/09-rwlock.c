@@ -1,11 +1,11 @@
-/* A price list that many read together and one editor changes alone. */
+/* Read-write lock: many readers share a price list, and one editor updates it exclusively. */
 #include <pthread.h>
 #include <stdatomic.h>
 
 #include "example.h"
 
 static quorlock_client *client;
-/* Two files that belong together: whoever reads between the two changes sees nonsense. */
+/* These two values must change together. A read between the two writes would be inconsistent. */
 static atomic_int net = 100, gross = 119, torn;
 
 static quorlock_guard *hold(int32_t mode) {
@@ -31,7 +31,7 @@ static void *read_prices(void *unused) {
     return NULL;
 }
 
-/* Looks first, beside the readers; they are kept out only while something changes. */
+/* Reads concurrently with the readers, and upgrades to a write lock only to change the prices. */
 static void *edit(void *unused) {
     (void)unused;
     quorlock_guard *guard = hold(QUORLOCK_MODE_UPGRADEABLE);
@@ -41,7 +41,7 @@ static void *edit(void *unused) {
         sleep_ms(5);
         atomic_store(&gross, 238);
         must(quorlock_guard_downgrade(guard));
-        printf("new prices, and readers are let in again\n");
+        printf("prices updated, readers can continue\n");
     }
     give_back(guard);
     return NULL;
@@ -56,7 +56,7 @@ int main(void) {
     for (int i = 0; i < 4; i++) {
         pthread_join(threads[i], NULL);
     }
-    printf("net %d, gross %d, and half a change was seen %d times\n", atomic_load(&net), atomic_load(&gross),
+    printf("net %d, gross %d, inconsistent reads: %d\n", atomic_load(&net), atomic_load(&gross),
            atomic_load(&torn));
     quorlock_client_free(client);
     return 0;

@@ -1,30 +1,31 @@
-/* Three schedulers want the nightly report: one writes it, and the others hear that it is done. */
+/* Run once: three schedulers start the same report, and only one of them completes it. */
 #include <unistd.h>
 
 #include "example.h"
 
-/* For so long nobody begins it again, also in a process that is started later. */
+/* Retention: after the job completes, no process runs it again for this long. */
 #define DAY_MS (24 * 60 * 60 * 1000)
 
 int main(void) {
-    /* A run of this example is a night of its own; else the name has the date: "report:2026-11-24". */
+    /* Use a unique name so that you can rerun this example. In production, put the date in the
+     * name, as in "report:2026-11-24". */
     char report[64];
     snprintf(report, sizeof report, "example:report:%ld-%ld", (long)time(NULL), (long)getpid());
 
     for (int scheduler = 1; scheduler <= 3; scheduler++) {
-        /* As on a machine of its own. */
+        /* Use a separate client to simulate a separate machine. */
         quorlock_client *client = connect_client(NULL);
         quorlock_guard *guard;
         must(quorlock_once_begin(client, report, DAY_MS, NULL, &guard));
         if (guard == NULL) {
-            printf("scheduler %d: it is done\n", scheduler);
+            printf("scheduler %d: already done\n", scheduler);
         } else if (scheduler == 1) {
             printf("scheduler 1 failed: no space left\n");
-            /* Not done: whoever comes next begins it anew. */
+            /* The job is not marked as done, so the next scheduler runs it. */
             must(quorlock_guard_abandon(guard));
         } else {
             printf("scheduler %d wrote the report\n", scheduler);
-            /* An error where the servers could not be told, so that it may be done again. */
+            /* Fails if the completion could not be recorded. The job may then run again. */
             must(quorlock_guard_complete(guard));
         }
         quorlock_guard_free(guard);

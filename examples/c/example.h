@@ -1,4 +1,4 @@
-/* What the examples share: the nodes to run over, and the end of a program whose call failed. */
+/* Helpers that the examples share: connecting and error handling. */
 #ifndef EXAMPLE_H
 #define EXAMPLE_H
 
@@ -10,7 +10,7 @@
 
 #include <quorlock.h>
 
-/* Ends the program with the reason where a call did not go well. */
+/* Prints the error and exits if a call failed. */
 static inline void must(quorlock_status status) {
     if (status != QUORLOCK_OK) {
         fprintf(stderr, "%s\n", quorlock_last_error_message());
@@ -18,13 +18,13 @@ static inline void must(quorlock_status status) {
     }
 }
 
-/* A client over the servers named in QUORLOCK_NODES (URLs with commas between them), or over an
- * embedded node of this process. `label` is what `inspect` shows; NULL for nothing. */
+/* Connects to the comma-separated URLs in QUORLOCK_NODES, or to an in-memory node if it is not set.
+ * `label` appears in `inspect` results and can be NULL. */
 static inline quorlock_client *connect_client(const char *label) {
     const char *given = getenv("QUORLOCK_NODES"), *nodes[31];
     char *list = strdup(given != NULL ? given : "memory://examples");
     size_t count = 0;
-    char *rest = NULL; /* Each thread its own: strtok() would mix up their lists. */
+    char *rest = NULL; /* strtok() is not thread-safe, so use strtok_r(). */
     for (char *url = strtok_r(list, ", ", &rest); url != NULL && count < 31; url = strtok_r(NULL, ", ", &rest)) {
         nodes[count++] = url;
     }

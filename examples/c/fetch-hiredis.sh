@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Puts the sources of hiredis, the C client of Redis, into the folder that is named.
+# Extracts the sources of hiredis, the Redis C client, into the given directory.
 #
-# They come from PyPI: the source distribution of the Python package `hiredis` carries them unchanged, the index is
-# pip's own configuration, and the checksum is pinned.
+# The source distribution of the Python package `hiredis` includes the unmodified sources. pip
+# downloads it from its configured index and verifies a pinned checksum.
 set -euo pipefail
 
 to=$1

@@ -1,15 +1,15 @@
-/* A worker of a queue in a Redis list: it adopts the lock that came with each job, does the work under
- * it, and releases. Start any number of them, and start one again under its name when it died.
+/* A worker for a queue in a Redis list. It adopts each job's lock, does the work, and releases the
+ * lock. You can run any number of workers. Restart a crashed worker with the same name.
  *
  *     QUORLOCK_NODES=redis://…,redis://…,redis://… QUEUE_URL=redis://127.0.0.1:6379 ./worker NAME
  *
- * A job is "TICKET ORDER": the publisher locked "settlement:ORDER", detached the lock to a ticket and
- * pushed both (`LPUSH settlements "TICKET ORDER"`). The queue delivers at least once: BLMOVE puts the job
- * into the worker's own list in one step, and it is taken out of there when the work is done. A worker
- * that comes back finds there what it had in hand when it died.
+ * A job is the string "TICKET ORDER". The publisher locks "settlement:ORDER", detaches the lock to
+ * a ticket, and runs `LPUSH settlements "TICKET ORDER"`. Delivery is at least once: BLMOVE
+ * atomically moves the job to the worker's processing list, and the worker removes the job when it
+ * is done. A restarted worker first runs the jobs left in its processing list.
  *
- * The work is one write, to the hash "settled:ORDER", which accepts a fencing token only where it is
- * larger than the one it knows. WORK_MS is how long the work takes.
+ * The work is one write to the hash "settled:ORDER". The write succeeds only if its fencing token
+ * is larger than the stored token. WORK_MS sets the duration of the work.
  */
 #include <signal.h>
 #include <stdarg.h>
@@ -18,7 +18,7 @@
 
 #include "example.h"
 
-/* Writes unless a later holder has written; a holder that writes twice changes nothing. */
+/* Writes unless a newer lock holder has written. A repeated write by the same holder is ignored. */
 #define WRITE_FENCED                                                                     \
     "local known = redis.call('HGET', KEYS[1], 'token')\n"                               \
     "if known and tonumber(known) >= tonumber(ARGV[1]) then return 0 end\n"              \
@@ -30,7 +30,7 @@ typedef enum { DONE, AGAIN } verdict;
 
 typedef struct {
     const char *name;
-    char hand[128]; /* the list of what this worker has in hand */
+    char processing[128]; /* key of this worker's processing list */
     long work_ms;
     redisContext *queue;
     quorlock_client *client;
@@ -43,8 +43,8 @@ static void stop(int number) {
     stopping = 1;
 }
 
-/* One command to the queue's server; without that server there is nothing to work for. */
-static redisReply *ask(worker *self, const char *format, ...) {
+/* Sends a command to the queue server. Exits if the command fails. */
+static redisReply *queue_command(worker *self, const char *format, ...) {
     va_list arguments;
     va_start(arguments, format);
     redisReply *reply = redisvCommand(self->queue, format, arguments);
@@ -56,8 +56,8 @@ static redisReply *ask(worker *self, const char *format, ...) {
     return reply;
 }
 
-/* True where a node said this of the ticket that was refused. */
-static bool said(const char *status) {
+/* Returns true if any node reported this status for the rejected ticket. */
+static bool any_node_reported(const char *status) {
     quorlock_outcome outcome = QUORLOCK_OUTCOME_INIT;
     for (size_t i = 0; quorlock_last_error_outcome(i, &outcome) == QUORLOCK_OK; i++) {
         if (strcmp(outcome.status, status) == 0) {
@@ -67,8 +67,8 @@ static bool said(const char *status) {
     return false;
 }
 
-/* The publisher's lock, or where its ticket has run out a new one. A guard in `guard_out`, or none and
- * what becomes of the job. */
+/* Adopts the publisher's lock, or acquires a new lock if adoption fails. On success, sets
+ * `guard_out`. Otherwise, the result specifies whether to drop or retry the job. */
 static verdict take_lock(worker *self, const char *text, const char *order, quorlock_guard **guard_out) {
     char resource[256];
     quorlock_ticket *ticket;
@@ -77,64 +77,65 @@ static verdict take_lock(worker *self, const char *text, const char *order, quor
     if (status == QUORLOCK_OK) {
         status = quorlock_client_adopt(self->client, ticket, NULL, guard_out);
         quorlock_ticket_free(ticket);
-        if (status == QUORLOCK_NOT_HELD && said("spent")) {
-            printf("%s: %s was done before\n", self->name, order);
+        if (status == QUORLOCK_NOT_HELD && any_node_reported("spent")) {
+            printf("%s: %s was already completed\n", self->name, order);
             return DONE;
         }
     }
     if (status == QUORLOCK_NOT_HELD || status == QUORLOCK_INVALID_ARGUMENT) {
-        /* Run out in the queue, in use, or not a ticket: whoever gets the lock looks whether it is done. */
-        printf("%s: %s without its ticket: %s\n", self->name, order, quorlock_last_error_message());
+        /* The ticket is expired, in use or invalid. Acquire a new lock, then check if the job is
+         * done. */
+        printf("%s: %s could not be adopted: %s\n", self->name, order, quorlock_last_error_message());
         snprintf(resource, sizeof resource, "settlement:%s", order);
         status = quorlock_mutex_try_acquire(self->client, resource, NULL, guard_out);
     }
     if (status != QUORLOCK_OK) {
-        fprintf(stderr, "%s: %s later: %s\n", self->name, order, quorlock_last_error_message());
+        fprintf(stderr, "%s: %s will be retried: %s\n", self->name, order, quorlock_last_error_message());
     }
     return AGAIN;
 }
 
 static bool is_settled(worker *self, const char *order) {
-    redisReply *reply = ask(self, "HEXISTS settled:%s token", order);
+    redisReply *reply = queue_command(self, "HEXISTS settled:%s token", order);
     bool settled = reply->integer == 1;
     freeReplyObject(reply);
     return settled;
 }
 
-/* The work, under the lock. */
+/* Settles the order. The caller must hold the lock. */
 static verdict settle(worker *self, const char *order, const quorlock_guard *guard) {
     uint64_t token;
     if (is_settled(self, order)) {
-        printf("%s: %s is settled already\n", self->name, order);
+        printf("%s: %s is already settled\n", self->name, order);
         return DONE;
     }
     sleep_ms(self->work_ms);
-    /* The lock was renewed meanwhile. If it was lost all the same, the write must not happen. */
+    /* The lock is renewed automatically, but it can still be lost. Check it before writing. */
     if (quorlock_guard_check(guard) != QUORLOCK_OK ||
         quorlock_guard_fencing_token(guard, &token) != QUORLOCK_OK) {
         fprintf(stderr, "%s: %s: %s\n", self->name, order, quorlock_last_error_message());
         return AGAIN;
     }
-    redisReply *reply = ask(self, "EVAL %s 1 settled:%s %llu %s", WRITE_FENCED, order,
-                            (unsigned long long)token, self->name);
-    printf("%s: %s %s\n", self->name, order, reply->integer == 1 ? "settled" : "came too late");
+    redisReply *reply = queue_command(self, "EVAL %s 1 settled:%s %llu %s", WRITE_FENCED, order,
+                                      (unsigned long long)token, self->name);
+    printf("%s: %s %s\n", self->name, order, reply->integer == 1 ? "settled" : "rejected: stale fencing token");
     freeReplyObject(reply);
     return DONE;
 }
 
-/* Does one job that is in this worker's hand, and takes it out of there. */
+/* Runs one job and removes it from this worker's processing list. */
 static void do_job(worker *self, const char *job) {
     verdict verdict = DONE;
     char *ticket = strdup(job), *order = strchr(ticket, ' ');
     if (order == NULL) {
-        fprintf(stderr, "%s: not a job, dropped\n", self->name);
+        fprintf(stderr, "%s: dropped a malformed job\n", self->name);
     } else {
         quorlock_guard *guard;
         *order++ = '\0';
         verdict = take_lock(self, ticket, order, &guard);
         if (guard != NULL) {
             verdict = settle(self, order, guard);
-            /* A release says that the ticket's work is done, so that the job delivered again is refused. */
+            /* Releasing marks the ticket as completed, so a redelivered job is rejected. */
             quorlock_status status = verdict == AGAIN ? quorlock_guard_abandon(guard)
                                                       : quorlock_guard_release(guard, NULL);
             if (status != QUORLOCK_OK) {
@@ -145,27 +146,27 @@ static void do_job(worker *self, const char *job) {
     }
     free(ticket);
     if (verdict == AGAIN) {
-        /* Back to the end of the queue, in one step with leaving this hand. */
-        freeReplyObject(ask(self, "MULTI"));
-        freeReplyObject(ask(self, "LREM %s 1 %s", self->hand, job));
-        freeReplyObject(ask(self, "LPUSH settlements %s", job));
-        freeReplyObject(ask(self, "EXEC"));
+        /* Atomically move the job from the processing list to the end of the queue. */
+        freeReplyObject(queue_command(self, "MULTI"));
+        freeReplyObject(queue_command(self, "LREM %s 1 %s", self->processing, job));
+        freeReplyObject(queue_command(self, "LPUSH settlements %s", job));
+        freeReplyObject(queue_command(self, "EXEC"));
         sleep_ms(100);
     } else {
-        freeReplyObject(ask(self, "LREM %s 1 %s", self->hand, job));
+        freeReplyObject(queue_command(self, "LREM %s 1 %s", self->processing, job));
     }
     fflush(stdout);
 }
 
 static void work(worker *self) {
-    /* What it had in hand when it died. */
-    redisReply *left = ask(self, "LRANGE %s 0 -1", self->hand);
+    /* First, run the jobs that were in progress when this worker last exited. */
+    redisReply *left = queue_command(self, "LRANGE %s 0 -1", self->processing);
     for (size_t i = 0; i < left->elements && !stopping; i++) {
         do_job(self, left->element[i]->str);
     }
     freeReplyObject(left);
     while (!stopping) {
-        redisReply *next = ask(self, "BLMOVE settlements %s RIGHT LEFT 0.5", self->hand);
+        redisReply *next = queue_command(self, "BLMOVE settlements %s RIGHT LEFT 0.5", self->processing);
         if (next->type == REDIS_REPLY_STRING) {
             do_job(self, next->str);
         }
@@ -182,7 +183,7 @@ static redisContext *connect_queue(const char *url) {
     }
     redisContext *queue = redisConnect(host, port);
     if (queue == NULL || queue->err) {
-        fprintf(stderr, "no queue at %s:%d: %s\n", host, port, queue == NULL ? "no memory" : queue->errstr);
+        fprintf(stderr, "cannot connect to the queue at %s:%d: %s\n", host, port, queue == NULL ? "out of memory" : queue->errstr);
         exit(2);
     }
     return queue;
@@ -195,10 +196,10 @@ int main(int argc, char **argv) {
         return 2;
     }
     worker self = { .name = argv[1], .work_ms = work_ms == NULL ? 0 : atol(work_ms) };
-    snprintf(self.hand, sizeof self.hand, "settlements:%s", self.name);
+    snprintf(self.processing, sizeof self.processing, "settlements:%s", self.name);
     self.queue = connect_queue(getenv("QUEUE_URL"));
     self.client = connect_client(self.name);
-    /* The job in hand is finished first. */
+    /* On a signal, finish the current job before exiting. */
     struct sigaction action = { .sa_handler = stop };
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGINT, &action, NULL);

@@ -1,6 +1,6 @@
-// A locked method: the key comes from its arguments, and the guard is at hand inside.
+// A locked method. The lock name comes from the arguments, and the method can access its guard.
 //
-// Ten payments of two accounts are booked at once; per account one at a time.
+// Ten payments for two accounts start concurrently. Each account processes one payment at a time.
 import 'reflect-metadata'
 
 import { setTimeout } from 'node:timers/promises'
@@ -24,7 +24,7 @@ class Ledger {
     const balance = this.balances.get(account) ?? 0
     await setTimeout(2)
     const guard = currentGuard()
-    // Throws if the lock was lost meanwhile: then the write must not happen.
+    // Check the lock before writing. The check fails if the lock was lost.
     guard.check()
     this.balances.set(account, balance + amount)
     this.tokens.push(guard.fencingToken ?? 0)
@@ -33,7 +33,7 @@ class Ledger {
 
 @Module({
   imports: [
-    // The servers named in QUORLOCK_NODES, or an embedded node that needs no server.
+    // The URLs in QUORLOCK_NODES, or an in-memory node if it is not set.
     QuorlockModule.forRoot({
       nodes: (process.env.QUORLOCK_NODES ?? 'memory://examples').split(','),
       ttlMs: 5_000,
@@ -52,7 +52,7 @@ async function main(): Promise<void> {
   }))
   await Promise.all(payments.map((payment) => ledger.book(payment)))
   console.log('ann', ledger.balances.get('ann'), 'bob', ledger.balances.get('bob'))
-  console.log('tokens, all different:', new Set(ledger.tokens).size)
+  console.log('distinct fencing tokens:', new Set(ledger.tokens).size)
   await app.close()
 }
 

@@ -1,7 +1,7 @@
-// One holder at a time: ten tasks add to a counter that is read, and written back a moment later.
+// Mutex: ten tasks increment a shared counter with a non-atomic read and write.
 //
-// Without the lock most of the additions would be lost. Each task has a client of its own, as if it were
-// a process of its own.
+// Without the lock, most increments would be lost. Each worker uses a separate client to simulate a
+// separate process.
 import { setTimeout } from 'node:timers/promises'
 
 import { Client } from 'quorlock'
@@ -14,11 +14,11 @@ async function addTen() {
   const client = new Client(nodes)
   const account = client.mutex('example:account:7')
   for (let added = 0; added < 10; added++) {
-    // Waits in a queue, first in, first out over all clients, for up to 10 s.
+    // Wait up to 10 s for the lock. Waiters from all clients are served in FIFO order.
     await account.using({ waitMs: 10_000 }, async (guard) => {
       const seen = balance
       await setTimeout(1)
-      // Throws if the lock was lost meanwhile: then the write must not happen.
+      // Check the lock before writing. The check fails if the lock was lost.
       guard.check()
       balance = seen + 1
     })

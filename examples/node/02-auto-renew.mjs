@@ -1,7 +1,7 @@
-// Work that takes longer than the lease: the engine renews it in the background.
+// Automatic renewal: hold a lock for longer than its TTL.
 //
-// The ttl says how soon others may go on if this process dies, not how long the work may take. The renewal
-// has a thread of its own, so it goes on while the event loop is blocked, as it is here.
+// The TTL is how long the lock stays held after this process crashes. It does not limit how long
+// the work can take. Renewal runs on a background thread, so it continues while your code blocks.
 import { Client } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
@@ -11,18 +11,20 @@ const ttlMs = 1_000
 const guard = await client.mutex('example:report').acquire({
   ttlMs,
   waitMs: 10_000,
-  // A process that hangs for ever shall not hold the lock for ever.
+  // Limit the total hold time, so that a hung process cannot keep the lock forever.
   holdMaxMs: 60_000,
 })
-guard.signal.addEventListener('abort', () => console.error('stop working:', guard.signal.reason))
+guard.signal.addEventListener('abort', () =>
+  console.error('lock lost, stop working:', guard.signal.reason),
+)
 
 for (let step = 1; step <= 4; step++) {
-  // Blocks the event loop on purpose, as a long computation does.
+  // Block the event loop on purpose, to simulate a long computation.
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs)
   guard.check()
   const left = Math.floor(guard.remainingMs)
   console.log(`${step * ttlMs} ms of work, valid for another ${left} ms`)
 }
 const { result } = await guard.release()
-console.log(`held four times the ttl, then ${result}`)
+console.log(`held the lock for 4x its TTL, result: ${result}`)
 await client.close()

@@ -1,18 +1,18 @@
-// Hand a held lock to whoever does the work: the publisher locks, the consumer releases.
+// Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
 //
-// Between the two there is no moment in which the resource is free, and of all who get the same ticket,
-// because a queue delivers at least once, one goes on with the lock.
+// The lock stays held during the handoff. If the queue delivers the ticket more than once, only one
+// consumer can adopt the lock.
 import { Client, NotHeldError } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
 
 const [publisher, consumer, twin] = Array.from({ length: 3 }, () => new Client(nodes))
 
-/** Why the ticket is refused. */
+/** Tries to adopt the ticket again, and returns the reason for the rejection. */
 async function refused(ticket) {
   try {
     await twin.adopt(ticket)
-    return 'taken, which must not be'
+    return 'ERROR: adopted the same ticket twice'
   } catch (error) {
     if (!(error instanceof NotHeldError)) throw error
     return error.ticketState
@@ -20,15 +20,17 @@ async function refused(ticket) {
 }
 
 const held = await publisher.mutex('example:payment:42').acquire({ waitMs: 10_000 })
-// Good for 30 s in the queue; the publisher's guard ends here.
+// The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the lock.
 const ticket = await held.detach({ ttlMs: 30_000 })
 console.log(`publisher: ticket ${ticket.id} for ${ticket.resource}`)
 
-// A secret like the lock itself: into the job's data with it, not into a log.
+// Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
 const job = ticket.encode()
 
 const guard = await consumer.adopt(job)
-console.log(`consumer: has the lock, and a larger token: ${guard.fencingToken > held.fencingToken}`)
+console.log(
+  `consumer: adopted the lock, fencing token increased: ${guard.fencingToken > held.fencingToken}`,
+)
 console.log(`delivered twice: ${await refused(job)}`)
 await guard.release()
 console.log(`delivered later: ${await refused(job)}`)

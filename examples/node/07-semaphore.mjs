@@ -1,4 +1,4 @@
-// Three printers and ten jobs: at most three print at a time, over all processes.
+// Semaphore: ten jobs share three printers, so at most three jobs print concurrently.
 import { setTimeout } from 'node:timers/promises'
 
 import { Client } from 'quorlock'
@@ -14,7 +14,7 @@ let [printing, most] = [0, 0]
 async function print(job) {
   await printers.using(async (guard) => {
     most = Math.max(most, ++printing)
-    // The slot says which printer it is: nobody else has it meanwhile.
+    // The slot number identifies the printer. No other holder has the same slot.
     console.log(`job ${job} on printer ${guard.slots[0]}`)
     await setTimeout(20)
     printing--
@@ -22,10 +22,10 @@ async function print(job) {
 }
 
 await Promise.all(Array.from({ length: 10 }, (_, job) => print(job)))
-console.log(`at most ${most} printed at a time`)
+console.log(`at most ${most} jobs printed concurrently`)
 
-// Maintenance takes all of them, or none.
+// Maintenance acquires all three permits atomically.
 const all = await printers.acquire({ permits: PRINTERS })
-console.log(`maintenance has ${all.slots.length} printers`)
+console.log(`maintenance holds ${all.slots.length} printers`)
 await all.release()
 await client.close()

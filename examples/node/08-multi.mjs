@@ -1,4 +1,4 @@
-// Two accounts as one lock: transfers in both directions never block each other, and no money is lost.
+// Multi-lock: lock two accounts together, so that opposite transfers cannot deadlock.
 import { setTimeout } from 'node:timers/promises'
 
 import { Client } from 'quorlock'
@@ -6,12 +6,12 @@ import { Client } from 'quorlock'
 import { nodes } from './nodes.mjs'
 
 const client = new Client(nodes)
-// Stands for a data base that checks nothing.
+// Simulates a database with no concurrency control.
 let balances = { ann: 100, bob: 100 }
 
 async function transfer(from, to) {
   const names = [from, to].map((owner) => `example:account:${owner}`)
-  // Both or none: whoever waits holds neither, so the order of the names does not matter.
+  // Acquires both locks or neither. A waiter holds neither, so the order of names does not matter.
   await client.multi(names).using(async (guard) => {
     const read = balances
     await setTimeout(1)
@@ -25,5 +25,5 @@ async function transfers(from, to) {
 }
 
 await Promise.all([transfers('ann', 'bob'), transfers('bob', 'ann')])
-console.log(`ann ${balances.ann}, bob ${balances.bob}, together ${balances.ann + balances.bob}`)
+console.log(`ann ${balances.ann}, bob ${balances.bob}, total ${balances.ann + balances.bob}`)
 await client.close()

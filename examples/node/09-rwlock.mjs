@@ -1,4 +1,4 @@
-// A price list that many read together and one editor changes alone.
+// Read-write lock: many readers share a price list, and one editor updates it exclusively.
 import { setTimeout } from 'node:timers/promises'
 
 import { Client } from 'quorlock'
@@ -7,7 +7,7 @@ import { nodes } from './nodes.mjs'
 
 const client = new Client(nodes)
 const list = client.rwlock('example:prices')
-// Two files that belong together: whoever reads between the two changes sees nonsense.
+// These two values must change together. A read between the two writes would be inconsistent.
 let [net, gross] = [100, 119]
 
 async function readFiveTimes() {
@@ -15,12 +15,12 @@ async function readFiveTimes() {
     await list.read().using(async () => {
       const seen = net
       await setTimeout(5)
-      if (seen * 119 !== gross * 100) throw new Error('half a change was seen')
+      if (seen * 119 !== gross * 100) throw new Error('read a partial update')
     })
   }
 }
 
-/** Looks first, beside the readers; they are kept out only while something changes. */
+/** Reads concurrently with the readers, and upgrades to a write lock only to change the prices. */
 async function edit() {
   await list.upgradeable().using(async (guard) => {
     if (net >= 200) return
@@ -29,10 +29,10 @@ async function edit() {
     await setTimeout(5)
     gross = 238
     await guard.downgrade()
-    console.log('new prices, and readers are let in again')
+    console.log('prices updated, readers can continue')
   })
 }
 
 await Promise.all([readFiveTimes(), readFiveTimes(), readFiveTimes(), edit()])
-console.log(`net ${net}, gross ${gross}, and nobody saw half a change`)
+console.log(`net ${net}, gross ${gross}, no inconsistent reads`)
 await client.close()

@@ -1,4 +1,4 @@
-// Two processes of one service: one leads, and the other takes over when it goes.
+// Leader election: one process leads, and a standby takes over when the leader resigns.
 import { Client } from 'quorlock'
 
 import { nodes } from './nodes.mjs'
@@ -7,16 +7,16 @@ const [one, other] = [new Client(nodes), new Client(nodes)]
 
 const first = one.elect('example:scheduler')
 const tenure = await first.waitUntilLeader()
-// It waits in the background from now on.
+// The second candidate now waits for leadership in the background.
 const second = other.elect('example:scheduler')
 console.log(`first leads: ${first.isLeader}, second leads: ${second.isLeader}`)
 
-// Before each step of its work a leader asks whether it still is one; `tenure.signal` tells the work.
+// Check leadership before each step. To cancel running work, use `tenure.signal`.
 tenure.check()
 await first.resign()
-console.log(`first leads no more: ${tenure.loss}`)
+console.log(`first lost leadership: ${tenure.loss}`)
 
 const next = await second.waitUntilLeader()
-console.log(`second leads, with a larger token: ${next.fencingToken > tenure.fencingToken}`)
+console.log(`second leads, fencing token increased: ${next.fencingToken > tenure.fencingToken}`)
 await second.resign()
 await Promise.all([one.close(), other.close()])

@@ -1,4 +1,4 @@
-// Bun: a service that writes each report once, however often and on however many machines it is asked to.
+// Bun: a service that writes each report once, even if several machines receive the same request.
 //
 // bun bun.mjs
 import { Client } from 'quorlock'

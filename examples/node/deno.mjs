@@ -1,7 +1,7 @@
-// Deno: a service that writes each report once, however often and on however many machines it is asked to.
+// Deno: a service that writes each report once, even if several machines receive the same request.
 //
 // deno run --allow-env --allow-read --allow-sys --allow-net deno.mjs
-// (without --allow-ffi the engine is WebAssembly; locks are the same)
+// (without --allow-ffi Quorlock uses its WebAssembly engine, with the same lock behavior)
 import { Client } from 'quorlock'
 
 import { nodes } from './nodes.mjs'

@@ -1,2 +1,2 @@
-/** The servers named in QUORLOCK_NODES, or an embedded node that needs no server. */
+/** The URLs in QUORLOCK_NODES, or an in-memory node if it is not set. */
 export const nodes = (process.env.QUORLOCK_NODES ?? 'memory://examples').split(',')

@@ -1,7 +1,7 @@
-"""One holder at a time: ten threads add to a counter that is read, and written back a moment later.
+"""Mutex: ten threads increment a shared counter with a non-atomic read and write.
 
-Without the lock most of the additions would be lost. Each thread has a client of its own, as if it
-were a process of its own.
+Without the lock, most increments would be lost. Each worker uses a separate client to simulate a
+separate process.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ balance = 0
 
 
 def add_ten() -> None:
-    """Adds ten times one."""
+    """Increments the balance ten times."""
     global balance
     with Client(nodes()) as client:
         account = client.mutex("example:account:7")
         for _ in range(10):
-            # Waits in a queue, first in, first out over all clients, for up to 10 s.
+            # Wait up to 10 s for the lock. Waiters from all clients are served in FIFO order.
             with account.using(wait=10) as guard:
                 seen = balance
                 time.sleep(0.001)
-                # Raises if the lock was lost meanwhile: then the write must not happen.
+                # Check the lock before writing. The check fails if the lock was lost.
                 guard.check()
                 balance = seen + 1
 

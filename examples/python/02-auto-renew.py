@@ -1,7 +1,7 @@
-"""Work that takes longer than the lease: the engine renews it in the background.
+"""Automatic renewal: hold a lock for longer than its TTL.
 
-The ttl says how soon others may go on if this process dies, not how long the work may take. The
-renewal has a thread of its own, so it goes on while this one is blocked, as the loop is here.
+The TTL is how long the lock stays held after this process crashes. It does not limit how long the
+work can take. Renewal runs on a background thread, so it continues while your code blocks.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ TTL = 1.0
 
 
 async def main() -> None:
-    """Works for four times the ttl."""
+    """Holds the lock for four times the TTL."""
     async with AsyncClient(nodes()) as client:
         guard = await client.mutex("example:report").acquire(
             ttl=TTL,
             wait=10,
-            # A process that hangs for ever shall not hold the lock for ever.
+            # Limit the total hold time, so that a hung process cannot keep the lock forever.
             hold_max=60,
-            on_lost=lambda guard: print(f"stop working: {guard.loss}"),
+            on_lost=lambda guard: print(f"lock lost, stop working: {guard.loss}"),
         )
         for step in range(1, 5):
-            # Blocks the whole loop of this program on purpose.
+            # Block the event loop on purpose, to simulate a long computation.
             time.sleep(TTL)  # noqa: ASYNC251
             guard.check()
             print(f"{step * TTL:.1f} s of work, valid for another {guard.remaining:.3f} s")
         released = await guard.release()
-        print(f"held four times the ttl, then {released.result}")
+        print(f"held the lock for 4x its TTL, result: {released.result}")
 
 
 asyncio.run(main())

@@ -1,6 +1,6 @@
-"""Do not wait: a job that somebody else does already need not be done again.
+"""Try-lock: skip a job if another process is already running it.
 
-That somebody else holds the lock is a result; that too few servers answer is an error.
+Finding the lock held is a normal result. Failing to reach a quorum of servers is an error.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from quorlock import Client
 
 JOB = "example:nightly-report"
 
-# Two schedulers, as on two machines; the label is what `inspect` shows.
+# Simulate schedulers on two machines. `inspect` shows the label of the lock holder.
 first = Client(nodes(), label="scheduler 1")
 second = Client(nodes(), label="scheduler 2")
 
 guard = first.mutex(JOB).try_acquire()
 if guard is None:
-    print("another run of this example is at it")
+    print("another run of this example holds the lock")
 else:
     with guard:
-        print("scheduler 1: starts the report")
+        print("scheduler 1: starting the report")
         if second.mutex(JOB).try_acquire() is None:
             holder = second.inspect(JOB).holder
-            print(f"scheduler 2: nothing to do, held by {holder}")
+            print(f"scheduler 2: skipping, lock is held by {holder}")
     free = second.mutex(JOB).try_acquire()
     print("scheduler 2:", "still held" if free is None else "free again")

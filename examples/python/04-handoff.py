@@ -1,8 +1,9 @@
-"""Hand a held lock to whoever does the work: the publisher locks, the consumer releases.
+"""Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
 
-Between the two there is no moment in which the resource is free, and of all who get the same
-ticket, because a queue delivers at least once, one goes on with the lock. With Celery, RQ, arq or
-Dramatiq, `quorlock.integrations` does this for you.
+The lock stays held during the handoff. If the queue delivers the ticket more than once, only one
+consumer can adopt the lock.
+
+For Celery, RQ, arq and Dramatiq, `quorlock.integrations` performs these steps for you.
 """
 
 from __future__ import annotations
@@ -14,15 +15,15 @@ publisher, consumer, twin = (Client(nodes()) for _ in range(3))
 
 guard = publisher.mutex("example:payment:42").acquire(wait=10)
 before = guard.fencing_token or 0
-# Good for 30 s in the queue; the publisher's guard ends here.
+# The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the lock.
 ticket = guard.detach(ttl=30)
 print(f"publisher: ticket {ticket.id} for {ticket.resource}")
 
-# A secret like the lock itself: into the job's data with it, not into a log.
+# Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
 job = ticket.encode()
 
 with consumer.adopt(Ticket.decode(job)) as adopted:
-    print("consumer: has the lock, and a larger token:", (adopted.fencing_token or 0) > before)
+    print("consumer: adopted the lock, fencing token increased:", (adopted.fencing_token or 0) > before)
     try:
         twin.adopt(Ticket.decode(job))
     except NotHeldError as refused:

@@ -1,7 +1,7 @@
-"""The store has the last word: a holder that comes too late is refused by its token.
+"""Fencing: the data store uses fencing tokens to reject writes from a stale lock holder.
 
-No lock service can stop a process that sleeps between its last look at the lock and its write.
-Tokens only grow, so a store that remembers the largest can tell who is late.
+A process can pause between checking its lock and writing, and no lock service can prevent that.
+Each new holder gets a larger token, so the store can reject a token below the largest it has seen.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ store.execute("INSERT INTO document VALUES ('', 0)")
 
 
 def write(guard: Guard, text: str) -> bool:
-    """Writes unless a later holder has written: one statement, so that nobody comes between.
+    """Writes unless a newer lock holder has written. One statement checks and writes atomically.
 
-    The same holder may write again, so an equal token passes.
+    The same holder may write again, so an equal token is accepted.
     """
     update = "UPDATE document SET text = ?1, token = ?2 WHERE token <= ?2"
     return store.execute(update, (text, guard.fencing_token)).rowcount == 1
@@ -27,14 +27,14 @@ def write(guard: Guard, text: str) -> bool:
 
 slow, quick = Client(nodes()), Client(nodes())
 
-# Without renewal, as if the process were paused before the renewal could run.
+# Disable renewal to simulate a process that pauses until its lock expires.
 late = slow.mutex("example:document").acquire(wait=10, ttl=0.1, renew=False)
 late.lost.wait()
 print("slow:", late.loss)
 
 with quick.mutex("example:document").using(wait=10) as guard:
-    print("quick: written", write(guard, "by quick"))
+    print("quick: write accepted:", write(guard, "by quick"))
 
-# It did not look, or looked before the pause: the store knows better.
-print("slow: written", write(late, "by slow"))
+# The stale holder writes without checking its lock. The store rejects the old token.
+print("slow: write accepted:", write(late, "by slow"))
 print("stored:", *store.execute("SELECT text FROM document").fetchone())

@@ -1,4 +1,4 @@
-"""Functions and methods that run under a lock named by their arguments."""
+"""Decorators: run a function or method under a lock whose name comes from its arguments."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ async_client = AsyncClient(nodes())
 
 @dataclass
 class Account:
-    """An account whose methods exclude each other over all processes."""
+    """An account whose methods are mutually exclusive across all processes."""
 
     number: int
     balance: int = 0
@@ -27,13 +27,13 @@ class Account:
 
     @client.locked(lambda self: f"example:account:{self.number}", wait=0)
     def audit(self) -> str:
-        """Somebody else at it: raises at once."""
-        return f"fencing token {'there' if Guard.current().fencing_token else 'missing'}"
+        """Raises LockContendedError immediately if the account is locked."""
+        return f"fencing token {'present' if Guard.current().fencing_token else 'missing'}"
 
 
 @async_client.locked("example:invoice:{invoice}", wait=10)
 async def charge(invoice: int, *, amount: int = 1) -> bool:
-    """Charges an invoice; a coroutine is locked in the same way."""
+    """Charges an invoice. The decorator also works on coroutines."""
     await asyncio.sleep(0)
     return AsyncGuard.current().is_held and amount > 0
 
@@ -45,5 +45,5 @@ with client.mutex("example:account:7"):
     try:
         account.audit()
     except LockContendedError:
-        print("audit: somebody else is at it")
+        print("audit: the account is locked")
 print("charged", asyncio.run(charge(42)))

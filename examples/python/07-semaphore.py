@@ -1,4 +1,4 @@
-"""Three printers and ten jobs: at most three print at a time, over all processes."""
+"""Semaphore: ten jobs share three printers, so at most three jobs print concurrently."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ most = 0
 
 
 def print_out(job: int) -> None:
-    """Prints on whichever printer is free."""
+    """Waits for a free printer and prints the job."""
     global most
     with printers.using(wait=30) as guard:
-        # The slot says which printer it is: nobody else has it meanwhile.
+        # The slot number identifies the printer. No other holder has the same slot.
         (printer,) = guard.slots
         print(f"job {job} on printer {printer}\n", end="")
         printing.add(printer)
@@ -34,8 +34,8 @@ for thread in threads:
     thread.start()
 for thread in threads:
     thread.join()
-print(f"at most {most} printed at a time")
+print(f"at most {most} jobs printed concurrently")
 
-# Maintenance takes all of them, or none.
+# Maintenance acquires all three permits atomically.
 with printers.using(permits=PRINTERS) as guard:
-    print(f"maintenance has {len(guard.slots)} printers")
+    print(f"maintenance holds {len(guard.slots)} printers")

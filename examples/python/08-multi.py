@@ -1,4 +1,4 @@
-"""Two accounts as one lock: transfers in both directions never block each other, no money is lost."""
+"""Multi-lock: lock two accounts together, so that opposite transfers cannot deadlock."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import asyncio
 from nodes import nodes
 from quorlock import AsyncClient
 
-# Stands for a data base that checks nothing.
+# Simulates a database with no concurrency control.
 balances = {"example:account:0": 100, "example:account:1": 100}
 
 
 async def transfer(client: AsyncClient, source: str, target: str) -> None:
-    """Moves money, one by one; what was read is written back a moment later."""
+    """Makes 20 transfers of one unit, each with a non-atomic read and write."""
     for _ in range(20):
         async with client.multi([source, target]) as guard:
             read = dict(balances)
@@ -23,11 +23,11 @@ async def transfer(client: AsyncClient, source: str, target: str) -> None:
 
 
 async def main() -> None:
-    """Transfers in both directions at the same time: in any order of the names, none waits for ever."""
+    """Runs transfers in both directions concurrently. The order of the names does not matter."""
     one, other = balances
     async with AsyncClient(nodes()) as client:
         await asyncio.gather(transfer(client, one, other), transfer(client, other, one))
 
 
 asyncio.run(main())
-print(f"balances {list(balances.values())}, together {sum(balances.values())}")
+print(f"balances {list(balances.values())}, total {sum(balances.values())}")

@@ -1,4 +1,4 @@
-"""A price list that many read together and one editor changes alone."""
+"""Read-write lock: many readers share a price list, and one editor updates it exclusively."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from quorlock import Client
 
 client = Client(nodes())
 prices = client.rwlock("example:prices")
-# Two files that belong together: whoever reads between the two changes sees nonsense.
+# These two values must change together. A read between the two writes would be inconsistent.
 files = {"net": 100, "gross": 119}
 seen: list[tuple[int, int]] = []
 
 
 def read() -> None:
-    """Reads one file after the other, beside other readers."""
+    """Reads both values, concurrently with other readers."""
     for _ in range(5):
         with prices.read():
             net = files["net"]
@@ -25,7 +25,7 @@ def read() -> None:
 
 
 def edit() -> None:
-    """Looks first, beside the readers; they are kept out only while something changes."""
+    """Reads concurrently with the readers, and upgrades to a write lock only to edit."""
     with prices.upgradeable() as guard:
         if files["net"] < 200:
             guard.upgrade(wait=30)
@@ -33,7 +33,7 @@ def edit() -> None:
             time.sleep(0.005)
             files["gross"] = 238
             guard.downgrade()
-            print("new prices, and readers are let in again")
+            print("prices updated, readers can continue")
 
 
 threads = [threading.Thread(target=work) for work in (read, read, read, edit)]
@@ -42,4 +42,4 @@ for thread in threads:
 for thread in threads:
     thread.join()
 halves = sum(net * 119 != gross * 100 for net, gross in seen)
-print(f"{len(seen)} times read, {halves} times half a change")
+print(f"{len(seen)} reads, {halves} inconsistent")

@@ -1,4 +1,4 @@
-"""Three schedulers want the nightly report: it is written once, and again only where that failed."""
+"""Run once: three schedulers start the same report, which is rerun only after a failure."""
 
 from __future__ import annotations
 
@@ -7,21 +7,22 @@ import uuid
 from nodes import nodes
 from quorlock import Client
 
-# A run of this example is a day of its own; else the name is the date, as in "report:2026-11-24".
+# Use a unique name so that you can rerun this example. In production, put the date in the name, as
+# in "report:2026-11-24".
 JOB = f"example:report:{uuid.uuid4()}"
 
 for scheduler in range(1, 4):
-    # As on a machine of its own.
+    # Use a separate client to simulate a separate machine.
     with Client(nodes()) as client:
         guard = client.once(JOB, retention=24 * 60 * 60).begin(wait=30)
         if guard is None:
-            print(f"scheduler {scheduler}: it is done")
+            print(f"scheduler {scheduler}: already done")
             continue
         try:
             with guard:
-                print(f"scheduler {scheduler}: writes the report")
+                print(f"scheduler {scheduler}: writing the report")
                 if scheduler == 1:
                     raise OSError("no space left")
         except OSError as error:
-            # A block that fails does not say that the job is done.
+            # If the block raises, the job is not marked as done, so the next scheduler runs it.
             print(f"scheduler {scheduler}: failed, {error}")

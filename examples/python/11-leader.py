@@ -1,11 +1,11 @@
-"""One leader among several processes; when it goes, another takes over at once."""
+"""Leader election: one process leads, and a standby takes over when the leader resigns."""
 
 from __future__ import annotations
 
 from nodes import nodes
 from quorlock import Client
 
-# Two processes of the same service, as on two machines.
+# Simulate two instances of a service on separate machines.
 first, second = Client(nodes(), label="first"), Client(nodes(), label="second")
 
 with first.elect("example:scheduler") as election:
@@ -13,14 +13,16 @@ with first.elect("example:scheduler") as election:
     print("first leads:", election.is_leader)
     standby = second.elect("example:scheduler")
     label = standby.leader() or ""
-    print("second stands by, led by", label.rpartition("/")[2])
-    # Before each step that only the leader may do.
+    print("second is on standby, the leader is", label.rpartition("/")[2])
+    # Check leadership before each step that only the leader may perform.
     tenure.check()
 
-# The first one resigned at the end of its block. Had it died, its ttl would have to run out first.
+# The first leader resigned when its block exited. After a crash, the standby would wait for the
+# TTL.
 successor = standby.wait_until_leader(wait=30)
-print("first heard that it is over:", tenure.loss)
+print("first lost leadership:", tenure.loss)
 print(
-    "second leads, with a larger token:", (successor.fencing_token or 0) > (tenure.fencing_token or 0)
+    "second leads, fencing token increased:",
+    (successor.fencing_token or 0) > (tenure.fencing_token or 0),
 )
 standby.resign()

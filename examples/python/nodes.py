@@ -1,4 +1,4 @@
-"""The servers of the examples."""
+"""Server configuration for the examples."""
 
 from __future__ import annotations
 
@@ -6,6 +6,6 @@ import os
 
 
 def nodes() -> list[str]:
-    """The servers named in QUORLOCK_NODES, or one embedded node where it is not set."""
+    """Returns the URLs in QUORLOCK_NODES, or an in-memory node if the variable is not set."""
     named = os.environ.get("QUORLOCK_NODES", "memory://")
     return [url.strip() for url in named.split(",")]

@@ -14,26 +14,32 @@ use crate::program::{binding, compile, compile_with, succeed};
 /// The examples, and what each says when it went as it should.
 const EXAMPLES: [(&str, &str); 11] = [
     ("01-mutex", "balance 100 of 100"),
-    ("02-auto-renew", "held four times the ttl, then released"),
+    (
+        "02-auto-renew",
+        "held the lock for 4x its TTL, result: released",
+    ),
     ("03-try-lock", "scheduler 2: free again"),
-    ("04-handoff", "has the lock, and a larger token: true"),
-    ("05-fencing", "slow: written false\nstored: by quick"),
+    (
+        "04-handoff",
+        "adopted the lock, fencing token increased: true",
+    ),
+    (
+        "05-fencing",
+        "slow: write accepted: false\nstored: by quick",
+    ),
     (
         "07-semaphore",
-        "at most 3 printed at a time\nmaintenance has 3 printers",
+        "at most 3 jobs printed concurrently\nmaintenance holds 3 printers",
     ),
-    ("08-multi", "together 200"),
-    (
-        "09-rwlock",
-        "net 200, gross 238, and half a change was seen 0 times",
-    ),
+    ("08-multi", "total 200"),
+    ("09-rwlock", "net 200, gross 238, inconsistent reads: 0"),
     (
         "10-once",
-        "scheduler 2 wrote the report\nscheduler 3: it is done",
+        "scheduler 2 wrote the report\nscheduler 3: already done",
     ),
     (
         "11-leader",
-        "first: resigned\nsecond leads, with a larger token: true",
+        "first: resigned\nsecond leads, fencing token increased: true",
     ),
     ("12-event-loop", "balances: 340 330 330"),
 ];
@@ -197,10 +203,10 @@ fn workers_settle_every_order_once() {
         assert_eq!(shop.times(order).as_deref(), Some("1"), "{order}\n{said}");
     }
     assert!(
-        said.contains("was done before") || said.contains("is settled already"),
+        said.contains("was already completed") || said.contains("is already settled"),
         "{said}"
     );
-    assert!(said.contains("without its ticket"), "{said}");
+    assert!(said.contains("could not be adopted"), "{said}");
 }
 
 #[test]

@@ -214,7 +214,7 @@ test('the example writes a report once, and lets one user edit at a time', async
     ['/report/may', 'written'],
     ['/report/may', 'was written before'],
     ['/edit/ann', 'editing'],
-    ['/edit/bob', 'somebody else is editing'],
+    ['/edit/bob', 'another user is editing'],
     ['/save/bob', 'not saved: no lock'],
     ['/save/ann', 'saved'],
     ['/edit/bob', 'editing'],

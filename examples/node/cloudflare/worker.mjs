@@ -2,11 +2,11 @@
 //
 // npx wrangler dev --var QUORLOCK_NODES:redis://127.0.0.1:6379
 // curl localhost:8787/report/may    writes each report once
-// curl localhost:8787/edit/ann      Ann locks the price list, and has it until /save/ann
+// curl localhost:8787/edit/ann      Ann locks the price list, and holds the lock until /save/ann
 import { DurableObject } from 'cloudflare:workers'
 import { Client } from 'quorlock'
 
-// A Worker may run far from the servers, so they get more time than the default.
+// A Worker can run far from the servers, so use a longer timeout than the default.
 const connect = (env) => new Client(env.QUORLOCK_NODES.split(','))
 
 async function report(env, month) {
@@ -22,7 +22,7 @@ async function report(env, month) {
   }
 }
 
-/** One for each user. Its lock is renewed between requests. */
+/** One Durable Object per user. Its lock is renewed between requests. */
 export class Editor extends DurableObject {
   #guard = null
 
@@ -36,7 +36,7 @@ export class Editor extends DurableObject {
     } finally {
       if (guard === null) await client.close()
     }
-    if (guard === null) return 'somebody else is editing'
+    if (guard === null) return 'another user is editing'
     this.#guard = guard
     // An open client would keep this object awake.
     guard.signal.addEventListener('abort', () => void client.close())
@@ -44,7 +44,7 @@ export class Editor extends DurableObject {
   }
 
   async save() {
-    // Cloudflare may have restarted this object since, and then there is no guard.
+    // If Cloudflare restarted this object after the lock was acquired, the guard is gone.
     if (!this.#guard?.isHeld) return 'not saved: no lock'
     console.log(`saves with token ${this.#guard.fencingToken}`)
     await this.#leave()

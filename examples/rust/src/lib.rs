@@ -1,14 +1,14 @@
 //! Rust examples of Quorlock: each is one program in `src/bin`.
 //!
-//! They run over the servers named in `QUORLOCK_NODES`, comma-separated, or over an embedded node
-//! when it is not set, so that `cargo run --bin 01-mutex` works with no server at all.
+//! The examples use the comma-separated URLs in `QUORLOCK_NODES`. If the variable is not set, they
+//! use an in-memory node, so `cargo run --bin 01-mutex` needs no server.
 
-/// The Rust in the documents compiles.
+/// Compiles the Rust code blocks in the documentation as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/tickets.md")]
 mod tickets {}
 
-/// The nodes to lock on.
+/// Returns the node URLs for the examples.
 pub fn nodes() -> Vec<String> {
     let named = std::env::var("QUORLOCK_NODES").unwrap_or_default();
     let nodes: Vec<String> = named

@@ -9,28 +9,28 @@ const EXAMPLES: [(&str, &str); 10] = [
     (env!("CARGO_BIN_EXE_01-mutex"), "balance 100 of 100"),
     (
         env!("CARGO_BIN_EXE_02-auto-renew"),
-        "held four times the ttl, then Released",
+        "held the lock for 4x its TTL, result: Released",
     ),
     (env!("CARGO_BIN_EXE_03-try-lock"), "scheduler 2: free again"),
     (
         env!("CARGO_BIN_EXE_04-handoff"),
-        "has the lock, and a larger token: true",
+        "adopted the lock, fencing token increased: true",
     ),
     (
         env!("CARGO_BIN_EXE_05-fencing"),
-        "slow: written false\nstored: by quick",
+        "slow: write accepted: false\nstored: by quick",
     ),
     (
         env!("CARGO_BIN_EXE_07-semaphore"),
-        "at most 3 printed at a time\nmaintenance has 3 printers",
+        "at most 3 jobs printed concurrently\nmaintenance holds 3 printers",
     ),
     (
         env!("CARGO_BIN_EXE_08-multi"),
-        "balances [100, 100], together 200",
+        "balances [100, 100], total 200",
     ),
     (
         env!("CARGO_BIN_EXE_09-rwlock"),
-        "net 200, gross 238, and nobody saw half a change",
+        "net 200, gross 238, no inconsistent reads",
     ),
     (
         env!("CARGO_BIN_EXE_10-once"),
@@ -38,7 +38,7 @@ const EXAMPLES: [(&str, &str); 10] = [
     ),
     (
         env!("CARGO_BIN_EXE_11-leader"),
-        "second leads, with a larger token: true",
+        "second leads, fencing token increased: true",
     ),
 ];
 

@@ -1,7 +1,7 @@
-//! One holder at a time: ten tasks add to a counter that is read, and written back a moment later.
+//! Mutex: ten tasks increment a shared counter with a non-atomic read and write.
 //!
-//! Without the lock most of the additions would be lost. Each task has a client of its own, as if
-//! it were a process of its own.
+//! Without the lock, most increments would be lost. Each worker uses a separate client to simulate
+//! a separate process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,13 +27,13 @@ async fn add_ten(balance: Arc<AtomicU32>) -> Result<()> {
     let client = Client::connect(quorlock_examples::nodes())?;
     let account = client.mutex("example:account:7");
     for _ in 0..10 {
-        // Waits in a queue, first in, first out over all clients, for up to 10 s.
+        // Wait up to 10 s for the lock. Waiters from all clients are served in FIFO order.
         let guard = account
             .acquire(AcquireOptions::new().wait(Duration::from_secs(10)))
             .await?;
         let seen = balance.load(Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(1)).await;
-        // An error if the lock was lost meanwhile: then the write must not happen.
+        // Check the lock before writing. The check fails if the lock was lost.
         guard.check()?;
         balance.store(seen + 1, Ordering::SeqCst);
         guard.release().await?;

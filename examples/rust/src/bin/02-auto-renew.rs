@@ -1,7 +1,7 @@
-//! Work that takes longer than the lease: the engine renews it in the background.
+//! Automatic renewal: hold a lock for longer than its TTL.
 //!
-//! The ttl says how soon others may go on if this process dies, not how long the work may take. The
-//! renewal has a thread of its own, so it goes on while this one is blocked, as it is here.
+//! The TTL is how long the lock stays held after this process crashes. It does not limit how long
+//! the work can take. Renewal runs on a background thread, so it continues while your code blocks.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ async fn main() -> Result<()> {
     let options = AcquireOptions::new()
         .ttl(ttl)
         .wait(Duration::from_secs(10))
-        // A process that hangs for ever shall not hold the lock for ever.
+        // Limit the total hold time, so that a hung process cannot keep the lock forever.
         .hold_max(Duration::from_secs(60));
     let guard = client.mutex("example:report").acquire(options).await?;
-    guard.on_lost(|loss| eprintln!("stop working: {loss}"));
+    guard.on_lost(|loss| eprintln!("lock lost, stop working: {loss}"));
 
     for step in 1..=4 {
-        // Blocks the whole runtime of this program on purpose.
+        // Block the async runtime on purpose, to simulate a long computation.
         std::thread::sleep(ttl);
         guard.check()?;
         let left = guard.remaining();
@@ -31,7 +31,7 @@ async fn main() -> Result<()> {
         );
     }
     let released = guard.release().await?;
-    println!("held four times the ttl, then {released:?}");
+    println!("held the lock for 4x its TTL, result: {released:?}");
     assert_eq!(released, Released::Released);
     Ok(())
 }

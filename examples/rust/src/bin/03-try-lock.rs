@@ -1,12 +1,12 @@
-//! Do not wait: a job that somebody else does already need not be done again.
+//! Try-lock: skip a job if another process is already running it.
 //!
-//! That somebody else holds the lock is a result; that too few servers answer is an error.
+//! Finding the lock held is a normal result. Failing to reach a quorum of servers is an error.
 
 use quorlock::{Client, Result};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    // Two schedulers, as on two machines; the label is what `inspect` shows.
+    // Simulate schedulers on two machines. `inspect` shows the label of the lock holder.
     let connect = |label| {
         Client::builder()
             .label(label)
@@ -16,18 +16,18 @@ async fn main() -> Result<()> {
     let job = "example:nightly-report";
 
     let Some(guard) = first.mutex(job).try_acquire(()).await? else {
-        println!("another run of this example is at it");
+        println!("another run of this example holds the lock");
         return Ok(());
     };
-    println!("scheduler 1: starts the report");
+    println!("scheduler 1: starting the report");
 
     match second.mutex(job).try_acquire(()).await? {
-        Some(_) => println!("scheduler 2: starts the report as well, which must not be"),
+        Some(_) => println!("scheduler 2: ERROR: acquired a lock that is already held"),
         None => {
             let holder = second.inspect(job).await?.holder;
             println!(
-                "scheduler 2: nothing to do, held by {}",
-                holder.as_deref().unwrap_or("nobody")
+                "scheduler 2: skipping, lock is held by {}",
+                holder.as_deref().unwrap_or("(none)")
             );
         }
     }

@@ -1,7 +1,7 @@
-//! Hand a held lock to whoever does the work: the publisher locks, the consumer releases.
+//! Handoff: a publisher acquires a lock and passes it to a consumer, which releases it.
 //!
-//! Between the two there is no moment in which the resource is free, and of all who get the same
-//! ticket, because a queue delivers at least once, one goes on with the lock.
+//! The lock stays held during the handoff. If the queue delivers the ticket more than once, only
+//! one consumer can adopt the lock.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ async fn main() -> Result<()> {
     let wait = AcquireOptions::new().wait(Duration::from_secs(10));
     let guard = publisher.mutex("example:payment:42").acquire(wait).await?;
     let before = guard.fencing_token();
-    // Good for 30 s in the queue; the publisher's guard ends here.
+    // The ticket is valid for 30 s. After this call, the publisher's guard no longer holds the
+    // lock.
     let ticket = guard.detach_for(Duration::from_secs(30)).await?;
     println!(
         "publisher: ticket {} for {}",
@@ -23,13 +24,13 @@ async fn main() -> Result<()> {
         ticket.resource()
     );
 
-    // A secret like the lock itself: into the job's data with it, not into a log.
+    // Anyone with the encoded ticket can take the lock. Put it in the job data, and do not log it.
     let job = ticket.encode();
 
     let ticket = Ticket::decode(&job)?;
     let guard = consumer.adopt(&ticket).await?;
     println!(
-        "consumer: has the lock, and a larger token: {}",
+        "consumer: adopted the lock, fencing token increased: {}",
         guard.fencing_token() > before
     );
 

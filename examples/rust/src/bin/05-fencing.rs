@@ -1,13 +1,14 @@
-//! The store has the last word: a holder that comes too late is refused by its token.
+//! Fencing: the data store uses fencing tokens to reject writes from a stale lock holder.
 //!
-//! No lock service can stop a process that sleeps between its last look at the lock and its write.
-//! Tokens only grow, so a store that remembers the largest can tell who is late.
+//! A process can pause between checking its lock and writing, and no lock service can prevent that.
+//! Each new holder gets a larger token, so the store can reject a token below the largest it has
+//! seen.
 
 use std::time::Duration;
 
 use quorlock::{AcquireOptions, Client, FencingToken, Result};
 
-/// A store that remembers the largest token it has seen.
+/// A data store that records the largest fencing token it has seen.
 #[derive(Default)]
 struct Store {
     last: Option<FencingToken>,
@@ -15,9 +16,9 @@ struct Store {
 }
 
 impl Store {
-    /// Writes unless a later holder has written. A database does the same in one statement:
+    /// Writes unless a newer lock holder has written. In SQL, do this in one statement:
     /// `UPDATE … SET text = $1, token = $2 WHERE id = $3 AND token <= $2`.
-    /// The same holder may write again, so an equal token passes.
+    /// The same holder may write again, so an equal token is accepted.
     fn write(&mut self, token: Option<FencingToken>, text: &str) -> bool {
         let in_time = token >= self.last;
         if in_time {
@@ -34,7 +35,7 @@ async fn main() -> Result<()> {
     let wait = AcquireOptions::new().wait(Duration::from_secs(10));
     let mut store = Store::default();
 
-    // Without renewal, as if the process were paused before the renewal could run.
+    // Disable renewal to simulate a process that pauses until its lock expires.
     let short = wait.clone().ttl(Duration::from_millis(100)).renew(false);
     let late = slow.mutex("example:document").acquire(short).await?;
     let loss = late.lost().await;
@@ -42,14 +43,14 @@ async fn main() -> Result<()> {
 
     let guard = quick.mutex("example:document").acquire(wait).await?;
     println!(
-        "quick: written {}",
+        "quick: write accepted: {}",
         store.write(guard.fencing_token(), "by quick")
     );
     guard.release().await?;
 
-    // It did not look, or looked before the pause: the store knows better.
+    // The stale holder writes without checking its lock. The store rejects the old token.
     println!(
-        "slow: written {}",
+        "slow: write accepted: {}",
         store.write(late.fencing_token(), "by slow")
     );
     println!("stored: {}", store.text);

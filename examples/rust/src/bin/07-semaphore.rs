@@ -1,4 +1,4 @@
-//! Three printers and ten jobs: at most three print at a time, over all processes.
+//! Semaphore: ten jobs share three printers, so at most three jobs print concurrently.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,20 +19,23 @@ fn main() -> quorlock::Result<()> {
                 let printed = printers.using((), |guard| {
                     let now = printing.fetch_add(1, Ordering::SeqCst) + 1;
                     most.fetch_max(now, Ordering::SeqCst);
-                    // The slot says which printer it is: nobody else has it meanwhile.
+                    // The slot number identifies the printer. No other holder has the same slot.
                     println!("job {job} on printer {}", guard.slots()[0]);
                     std::thread::sleep(Duration::from_millis(20));
                     printing.fetch_sub(1, Ordering::SeqCst);
                 });
-                printed.expect("a printer within the time to wait");
+                printed.expect("a printer should become free before the timeout");
             });
         }
     });
-    println!("at most {} printed at a time", most.load(Ordering::SeqCst));
+    println!(
+        "at most {} jobs printed concurrently",
+        most.load(Ordering::SeqCst)
+    );
 
-    // Maintenance takes all of them, or none.
+    // Maintenance acquires all three permits atomically.
     let all = printers.acquire(AcquireOptions::new().permits(PRINTERS))?;
-    println!("maintenance has {} printers", all.slots().len());
+    println!("maintenance holds {} printers", all.slots().len());
     all.release()?;
     Ok(())
 }

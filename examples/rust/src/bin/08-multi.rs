@@ -1,4 +1,4 @@
-//! Two accounts as one lock: transfers in both directions never block each other, and no money is lost.
+//! Multi-lock: lock two accounts together, so that opposite transfers cannot deadlock.
 
 use std::sync::Mutex;
 
@@ -6,7 +6,7 @@ use quorlock::blocking::Client;
 
 fn main() -> quorlock::Result<()> {
     let client = Client::connect(quorlock_examples::nodes())?;
-    // Stands for a data base that checks nothing.
+    // Simulates a database with no concurrency control.
     let balances = Mutex::new([100_i64, 100]);
     std::thread::scope(|scope| {
         for (from, to) in [(0, 1), (1, 0)] {
@@ -23,15 +23,14 @@ fn main() -> quorlock::Result<()> {
                         *balances.lock().expect("no panic") = written;
                         guard.check()
                     });
-                    moved.and_then(|held| held).expect("held to the end");
+                    moved
+                        .and_then(|held| held)
+                        .expect("the lock should stay held");
                 }
             });
         }
     });
     let balances = balances.into_inner().expect("no panic");
-    println!(
-        "balances {balances:?}, together {}",
-        balances[0] + balances[1]
-    );
+    println!("balances {balances:?}, total {}", balances[0] + balances[1]);
     Ok(())
 }

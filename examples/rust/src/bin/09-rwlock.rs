@@ -1,4 +1,4 @@
-//! A price list that many read together and one editor changes alone.
+//! Read-write lock: many readers share a price list, and one editor updates it exclusively.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use quorlock::blocking::Client;
 fn main() -> quorlock::Result<()> {
     let client = Client::connect(quorlock_examples::nodes())?;
     let list = client.rwlock("example:prices");
-    // Two files that belong together: whoever reads between the two changes sees nonsense.
+    // These two values must change together. A read between the two writes would be inconsistent.
     let (net, gross) = (AtomicU64::new(100), AtomicU64::new(119));
     std::thread::scope(|scope| {
         for _ in 0..3 {
@@ -20,22 +20,23 @@ fn main() -> quorlock::Result<()> {
                         std::thread::sleep(Duration::from_millis(5));
                         (net, gross.load(Ordering::SeqCst))
                     });
-                    let (net, gross) = read.expect("a place within the time to wait");
-                    assert_eq!(net * 119, gross * 100, "half a change was seen");
+                    let (net, gross) =
+                        read.expect("the read lock should be acquired before the timeout");
+                    assert_eq!(net * 119, gross * 100, "read a partial update");
                 }
             });
         }
-        scope.spawn(|| edit(&client, &net, &gross).expect("held to the end"));
+        scope.spawn(|| edit(&client, &net, &gross).expect("the lock should stay held"));
     });
     println!(
-        "net {}, gross {}, and nobody saw half a change",
+        "net {}, gross {}, no inconsistent reads",
         net.load(Ordering::SeqCst),
         gross.load(Ordering::SeqCst)
     );
     Ok(())
 }
 
-/// Looks first, beside the readers; they are kept out only while something changes.
+/// Reads concurrently with the readers, and upgrades to a write lock only to change the prices.
 fn edit(client: &Client, net: &AtomicU64, gross: &AtomicU64) -> quorlock::Result<()> {
     let guard = client.rwlock("example:prices").upgradeable().acquire(())?;
     if net.load(Ordering::SeqCst) < 200 {
@@ -44,7 +45,7 @@ fn edit(client: &Client, net: &AtomicU64, gross: &AtomicU64) -> quorlock::Result
         std::thread::sleep(Duration::from_millis(5));
         gross.store(238, Ordering::SeqCst);
         guard.downgrade()?;
-        println!("new prices, and readers are let in again");
+        println!("prices updated, readers can continue");
     }
     guard.release()?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Three schedulers want the nightly report: one writes it, and the others hear that it is done.
+//! Run once: three schedulers start the same report, and only one of them completes it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use quorlock::blocking::Client;
 
 fn main() -> quorlock::Result<()> {
     let client = Client::connect(quorlock_examples::nodes())?;
-    // Within this time nobody begins it again, also in a process that is started later.
+    // Retention: after the job completes, no process runs it again for this long.
     let report = client.once("example:report:2026-11-24", Duration::from_secs(10));
     let written = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -19,9 +19,9 @@ fn main() -> quorlock::Result<()> {
                     written.fetch_add(1, Ordering::SeqCst);
                     Ok::<(), quorlock::Error>(())
                 });
-                match done.expect("enough nodes") {
+                match done.expect("a quorum should be available") {
                     Some(()) => println!("scheduler {scheduler} wrote the report"),
-                    None => println!("scheduler {scheduler}: it is done"),
+                    None => println!("scheduler {scheduler}: already done"),
                 }
             });
         }

@@ -1,4 +1,4 @@
-//! Two processes of one service: one leads, and the other takes over when it goes.
+//! Leader election: one process leads, and a standby takes over when the leader resigns.
 
 use quorlock::blocking::Client;
 
@@ -8,7 +8,7 @@ fn main() -> quorlock::Result<()> {
 
     let first = one.elect("example:scheduler", ())?;
     let tenure = first.wait_until_leader()?;
-    // It waits in the background from now on.
+    // The second candidate now waits for leadership in the background.
     let second = other.elect("example:scheduler", ())?;
     println!(
         "first leads: {}, second leads: {}",
@@ -16,14 +16,14 @@ fn main() -> quorlock::Result<()> {
         second.is_leader()
     );
 
-    // Before each step of its work a leader asks whether it still is one.
+    // Check leadership before each step that only the leader may perform.
     tenure.check()?;
     first.resign()?;
-    println!("first leads no more: {:?}", tenure.loss());
+    println!("first lost leadership: {:?}", tenure.loss());
 
     let next = second.wait_until_leader()?;
     println!(
-        "second leads, with a larger token: {}",
+        "second leads, fencing token increased: {}",
         next.fencing_token() > tenure.fencing_token()
     );
     second.resign()?;

@@ -1,4 +1,4 @@
-//! The workers as the demo sees them: processes, what they tell, and the orders they get.
+//! Manages the worker processes: reads their events and sends them commands.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
@@ -11,51 +11,51 @@ use std::os::unix::process::CommandExt;
 use crate::options::Task;
 use crate::worker::{FREEZE, STOP};
 
-/// What a worker told, or that it ended.
+/// An output line from a worker, or the end of its output.
 pub(crate) struct News {
     worker: usize,
     at: Instant,
     line: Option<String>,
 }
 
-/// What others have to know of the news.
+/// A worker event that the rest of the demo must handle.
 pub(crate) enum Event {
-    /// A worker stands still in the middle of its section, and was killed there.
+    /// A worker froze inside its critical section and was killed.
     KilledInSection {
-        /// Which.
+        /// The worker's index.
         worker: usize,
-        /// When, since the beginning.
+        /// The time since the start of the demo.
         at: Duration,
     },
 }
 
-/// One worker process and what it saw.
+/// A worker process and its statistics.
 pub(crate) struct Worker {
-    /// Its process.
+    /// The process ID.
     pub(crate) pid: u32,
     child: Child,
     orders: Option<ChildStdin>,
-    /// How long it waited for the lock, once per section, in microseconds.
+    /// The wait time for each lock acquisition, in microseconds.
     pub(crate) waits_us: Vec<u64>,
     /// Locks lost before the write.
     pub(crate) lost: u32,
-    /// Writes that the ledger refused.
+    /// Writes that the ledger rejected.
     pub(crate) late: u32,
     /// Calls that failed.
     pub(crate) failed: u32,
     /// True once the demo has killed it.
     pub(crate) killed: bool,
-    /// How it ended by itself.
+    /// Whether the process exited successfully, if the demo did not kill it.
     pub(crate) ended_well: Option<bool>,
 }
 
 /// All workers.
 pub(crate) struct Crew {
-    /// In order of their numbers.
+    /// The workers, ordered by index.
     pub(crate) workers: Vec<Worker>,
-    /// What they tell.
+    /// Receives the events from all workers.
     pub(crate) news: Receiver<News>,
-    /// When each update was made, since the beginning.
+    /// The time of each update since the start of the demo.
     pub(crate) updates: Vec<Duration>,
 }
 
@@ -79,7 +79,7 @@ impl Crew {
         })
     }
 
-    /// Takes in what a worker told; a worker that froze, as ordered, is killed.
+    /// Records a worker's event. Kills a worker that reports that it has frozen.
     pub(crate) fn learn(&mut self, news: News, begun: Instant) -> Option<Event> {
         let worker = &mut self.workers[news.worker];
         let at = news.at.saturating_duration_since(begun);
@@ -106,12 +106,12 @@ impl Crew {
         None
     }
 
-    /// Tells a worker to stand still in its next section.
+    /// Commands a worker to freeze in its next critical section.
     pub(crate) fn freeze(&mut self, worker: usize) {
         self.workers[worker].order(FREEZE);
     }
 
-    /// Lets everybody end, within `limit`.
+    /// Stops all workers, waiting up to `limit`.
     pub(crate) fn finish(&mut self, begun: Instant, limit: Duration) {
         for worker in &mut self.workers {
             worker.order(STOP);
@@ -124,7 +124,7 @@ impl Crew {
         {
             let left = until.saturating_duration_since(Instant::now());
             match self.news.recv_timeout(left) {
-                // A worker that froze after the end is killed like any other.
+                // A worker that freezes during shutdown is also killed.
                 Ok(news) => drop(self.learn(news, begun)),
                 Err(_) => return,
             }
@@ -139,7 +139,7 @@ impl Worker {
             .args(task.arguments())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        // Ctrl-C is for the demo, which ends its workers itself.
+        // Only the demo receives Ctrl-C. The demo then stops its workers.
         command.process_group(0);
         let mut child = command.spawn()?;
         let (orders, told) = (child.stdin.take(), child.stdout.take());
@@ -150,7 +150,7 @@ impl Worker {
                 .into_iter()
                 .flatten();
             for line in lines.map_while(Result::ok) {
-                // The demo may be over already.
+                // The receiver may already be closed.
                 let _ = news.send(News {
                     worker,
                     at: Instant::now(),
@@ -178,14 +178,14 @@ impl Worker {
 
     fn order(&mut self, order: &str) {
         if let Some(orders) = &mut self.orders {
-            // A worker that has ended takes no orders.
+            // The write fails if the worker has already exited.
             let _ = writeln!(orders, "{order}");
         }
     }
 
     fn kill(&mut self) {
         self.killed = true;
-        // It may have ended by itself, which is as good.
+        // Ignore the error if the worker has already exited.
         let _ = self.child.kill();
     }
 }

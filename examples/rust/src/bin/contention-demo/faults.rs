@@ -1,4 +1,4 @@
-//! What goes wrong during the demo, when, and for how long work stood still because of it.
+//! The schedule of injected failures, and the log of those that have occurred.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use crate::crew::{Crew, Event};
 use crate::nodes::Nodes;
 use crate::screen::Screen;
 
-/// What is done.
+/// A failure or recovery to inject.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     KillHome,
@@ -16,8 +16,8 @@ enum Fault {
     FreezeWorker,
 }
 
-/// The faults, each at its share of the whole time. For a while one server is down and another one
-/// hangs: three of five are left, which is exactly a majority.
+/// The failures, each with its position as a fraction of the run. For part of the run, one server
+/// is down and another is paused. The remaining three servers are exactly a quorum.
 const PLAN: [(f64, Fault); 5] = [
     (0.17, Fault::KillHome),
     (0.33, Fault::PauseNextHome),
@@ -26,31 +26,31 @@ const PLAN: [(f64, Fault); 5] = [
     (0.75, Fault::FreezeWorker),
 ];
 
-/// Something that happened.
+/// An entry in the failure log.
 pub(crate) struct Happening {
-    /// When, since the beginning.
+    /// The time since the start of the demo.
     pub(crate) at: Duration,
-    /// What.
+    /// The description.
     pub(crate) what: String,
 }
 
-/// The plan and what became of it.
+/// The pending failures and the log of past failures.
 pub(crate) struct Faults {
     due: Vec<(Duration, Fault)>,
     home: usize,
     next_home: usize,
     nodes: usize,
-    /// What happened so far.
+    /// The failures so far.
     pub(crate) happened: Vec<Happening>,
 }
 
 impl Faults {
-    /// The plan for a demo of `span`.
+    /// Creates the schedule for a run that lasts `span`.
     pub(crate) fn new(span: Duration, nodes: &Nodes) -> Faults {
         let names: Vec<&str> = nodes.nodes.iter().map(|node| &node.name[..]).collect();
         let what = format!("five servers: {}", names.join(", "));
         Faults {
-            // The next one last, where it is taken from.
+            // Reverse the order so that `pop` returns the next failure.
             due: PLAN
                 .iter()
                 .rev()
@@ -66,7 +66,7 @@ impl Faults {
         }
     }
 
-    /// Does what is due.
+    /// Injects the failures that are due.
     pub(crate) fn act(
         &mut self,
         begun: Instant,
@@ -79,14 +79,14 @@ impl Faults {
                 return;
             }
             self.due.pop();
-            // Before the deed, which may take a moment: it works at once.
+            // Record the time first. The action takes effect immediately but may be slow to return.
             let at = begun.elapsed();
             let what = match fault {
                 Fault::KillHome => {
                     self.home = nodes.home();
                     nodes.kill(self.home);
                     format!(
-                        "{} killed (kill -9); it kept the queue of waiters",
+                        "{} killed (kill -9); it held the waiter queue",
                         self.server(self.home, nodes)
                     )
                 }
@@ -97,20 +97,17 @@ impl Faults {
                     }
                     nodes.pause(self.next_home);
                     format!(
-                        "{} paused (SIGSTOP); it had taken over the queue",
+                        "{} paused (SIGSTOP); it had taken over the waiter queue",
                         self.server(self.next_home, nodes)
                     )
                 }
                 Fault::StartAgain => {
                     nodes.start_again(self.home);
-                    format!(
-                        "{} started again with the data it had",
-                        self.server(self.home, nodes)
-                    )
+                    format!("{} restarted with its data", self.server(self.home, nodes))
                 }
                 Fault::Resume => {
                     nodes.resume(self.next_home);
-                    format!("{} continued (SIGCONT)", self.server(self.next_home, nodes))
+                    format!("{} resumed (SIGCONT)", self.server(self.next_home, nodes))
                 }
                 Fault::FreezeWorker => {
                     crew.freeze(crew.workers.len() / 2);
@@ -121,13 +118,10 @@ impl Faults {
         }
     }
 
-    /// Notes what the workers made happen.
+    /// Logs an event from the workers.
     pub(crate) fn note(&mut self, event: Event, screen: &mut Screen) {
         let Event::KilledInSection { worker, at } = event;
-        let what = format!(
-            "worker {} killed in the middle of its section, holding the lock",
-            worker + 1
-        );
+        let what = format!("worker {} killed while holding the lock", worker + 1);
         self.happened(Happening { at, what }, screen);
     }
 

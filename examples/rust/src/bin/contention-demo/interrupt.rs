@@ -1,23 +1,23 @@
-//! Ctrl-C: noticed, so that servers and folders are cleared away before the program ends.
+//! Handles Ctrl-C, so that the demo can stop its servers and delete its directories.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::{SigSet, Signal};
 
-/// Whether the user wants the demo to end.
+/// Records whether the user has interrupted the demo.
 #[derive(Clone)]
 pub(crate) struct Flag(Arc<AtomicBool>);
 
 impl Flag {
-    /// True once the user does.
+    /// Returns `true` after an interrupt.
     pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 }
 
-/// Listens from now on; to be called before any other thread is started, which then leaves these
-/// signals to the one started here.
+/// Starts the signal-handling thread. Call this before starting any other thread, so that the other
+/// threads inherit the blocked signals.
 pub(crate) fn listen() -> Flag {
     let flag = Flag(Arc::default());
     let signals: SigSet = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]

@@ -1,4 +1,4 @@
-//! The resource under contention: a file with a count, and a store's own check of tokens.
+//! The shared resource: a counter in a file, protected by a fencing token check.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-/// A count that is read in one step and written in another.
+/// A counter with separate read and write operations.
 ///
-/// Each step alone is atomic, as in any store; the two together are not. Like a careful store it
-/// refuses a write whose fencing token is not larger than every token before.
+/// Each operation is atomic, but a read followed by a write is not. The ledger rejects a write
+/// unless its fencing token is larger than all earlier tokens.
 pub(crate) struct Ledger {
     dir: PathBuf,
 }
@@ -21,12 +21,12 @@ pub(crate) struct Entry {
     pub(crate) token: u64,
     /// The count it wrote.
     pub(crate) count: u64,
-    /// Who wrote it.
+    /// The worker that made the write.
     pub(crate) worker: usize,
 }
 
 impl Ledger {
-    /// A new ledger at 0.
+    /// Creates a ledger with a count of 0.
     pub(crate) fn create(dir: &Path) -> io::Result<Ledger> {
         let ledger = Ledger::open(dir);
         File::create(ledger.file("lock"))?;
@@ -35,20 +35,20 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// The ledger that is there.
+    /// Opens an existing ledger.
     pub(crate) fn open(dir: &Path) -> Ledger {
         Ledger {
             dir: dir.to_owned(),
         }
     }
 
-    /// The count: the first step.
+    /// Reads the count.
     pub(crate) fn read(&self) -> io::Result<u64> {
         let _step = self.step()?;
         Ok(self.state()?.0)
     }
 
-    /// Writes the count: the second step. False where the token came too late.
+    /// Writes the count. Returns `false` if the fencing token is stale.
     pub(crate) fn write(&self, entry: Entry) -> io::Result<bool> {
         let _step = self.step()?;
         if entry.token <= self.state()?.1 {
@@ -63,7 +63,7 @@ impl Ledger {
         Ok(true)
     }
 
-    /// Everything that was written, in order.
+    /// Returns all accepted writes, in order.
     pub(crate) fn entries(&self) -> io::Result<Vec<Entry>> {
         let _step = self.step()?;
         let log = fs::read_to_string(self.file("log"))?;
@@ -95,7 +95,7 @@ impl Ledger {
         numbers.ok_or_else(|| damaged(&text))
     }
 
-    /// One step at a time, over all processes.
+    /// Serializes ledger operations across all processes.
     fn step(&self) -> io::Result<Flock<File>> {
         let file = File::open(self.file("lock"))?;
         Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error.into())
@@ -109,6 +109,6 @@ impl Ledger {
 fn damaged(text: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the ledger says {text:?}"),
+        format!("invalid ledger content: {text:?}"),
     )
 }

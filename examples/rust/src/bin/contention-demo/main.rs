@@ -1,13 +1,12 @@
-//! The demo: several processes contend for one resource over five servers, while servers and a
-//! process fail. At the end it shows that no update was lost, or fails.
+//! Contention demo: several processes compete for one lock on five servers, while two servers and
+//! one process fail. The demo fails if any update is lost.
 //!
 //! ```text
 //! cargo run --release -p quorlock-examples --bin contention-demo -- [--seconds S] [--workers N]
 //! ```
 //!
-//! Each worker adds one to a ledger file by reading it and writing it back a moment later: with two
-//! workers at once an addition would be lost. Nothing but the lock keeps them apart. The ledger
-//! also checks fencing tokens, as a careful store does.
+//! Each worker increments a counter in a ledger file with a non-atomic read and write. Only the
+//! lock prevents lost updates. The ledger also checks fencing tokens.
 
 mod crew;
 mod faults;
@@ -32,21 +31,21 @@ use nodes::Nodes;
 use options::{Mode, Options};
 use screen::Screen;
 
-/// How often the screen is drawn anew.
+/// The interval between screen redraws.
 const FRAME: Duration = Duration::from_millis(100);
-/// How long workers may take to end their last section: a dead one's lease runs out meanwhile.
+/// The shutdown timeout for workers. It allows time for a killed worker's lease to expire.
 const LAST_SECTIONS: Duration = Duration::from_secs(10);
-/// The exit code of a run that could not be made.
+/// The exit code if the demo cannot run.
 const NOT_RUN: u8 = 2;
-/// The exit code of a program ended by Ctrl-C, as shells expect it.
+/// The conventional exit code after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
 fn main() -> ExitCode {
     let options = match Options::parse(std::env::args().skip(1)) {
         Ok(Mode::Demo(options)) => options,
         Ok(Mode::Worker(task)) => return worker::run(&task),
-        Err(complaint) => {
-            eprintln!("{complaint}");
+        Err(error) => {
+            eprintln!("{error}");
             return ExitCode::from(NOT_RUN);
         }
     };
@@ -96,7 +95,7 @@ fn demo(options: &Options, interrupted: &interrupt::Flag) -> std::io::Result<Exi
     }
     if interrupted.is_set() {
         screen.clear();
-        println!("interrupted: ending workers and servers");
+        println!("interrupted: stopping workers and servers");
         return Ok(ExitCode::from(INTERRUPTED));
     }
     crew.finish(begun, LAST_SECTIONS);

@@ -1,4 +1,4 @@
-//! The five servers of the demo, and in which state each is.
+//! The demo's five servers and their states.
 
 use std::io;
 use std::thread;
@@ -10,14 +10,14 @@ use crate::worker::RESOURCE;
 
 const COUNT: usize = 5;
 
-/// What the demo did to a server.
+/// The state of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Nothing.
+    /// Running normally.
     Up,
     /// `kill -9`.
     Killed,
-    /// `SIGSTOP`: connections stand, nothing is answered.
+    /// Paused with `SIGSTOP`. Connections stay open, but the server does not respond.
     Paused,
 }
 
@@ -32,13 +32,13 @@ pub(crate) struct Node {
 
 /// All servers.
 pub(crate) struct Nodes {
-    /// In the order in which clients name them.
+    /// The servers, in the order of the clients' node list.
     pub(crate) nodes: Vec<Node>,
     observer: Client,
 }
 
 impl Nodes {
-    /// Starts five servers: of several kinds where there are several.
+    /// Starts five servers, mixing products and versions if several are installed.
     pub(crate) fn start() -> io::Result<Nodes> {
         let found: Vec<ServerKind> = ServerKind::ALL
             .into_iter()
@@ -62,12 +62,12 @@ impl Nodes {
         Ok(Nodes { nodes, observer })
     }
 
-    /// The URL of each.
+    /// Returns the URL of each server.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.server.url()).collect()
     }
 
-    /// The server that keeps the queue of waiters at this moment.
+    /// Returns the server that currently holds the waiter queue.
     pub(crate) fn home(&self) -> usize {
         let seen = self
             .observer
@@ -78,7 +78,7 @@ impl Nodes {
         (0..COUNT).max_by_key(|&index| waiters(index)).unwrap_or(0)
     }
 
-    /// Ends a server at once.
+    /// Kills a server.
     pub(crate) fn kill(&mut self, index: usize) {
         self.nodes[index].server.kill();
         self.nodes[index].state = State::Killed;
@@ -90,13 +90,13 @@ impl Nodes {
         self.nodes[index].state = State::Up;
     }
 
-    /// Stops a server without ending it.
+    /// Pauses a server with `SIGSTOP`.
     pub(crate) fn pause(&mut self, index: usize) {
         self.nodes[index].server.pause();
         self.nodes[index].state = State::Paused;
     }
 
-    /// Lets a paused server go on.
+    /// Resumes a paused server.
     pub(crate) fn resume(&mut self, index: usize) {
         self.nodes[index].server.resume();
         self.nodes[index].state = State::Up;
@@ -105,7 +105,7 @@ impl Nodes {
 
 impl Node {
     fn start(kind: ServerKind) -> io::Result<Node> {
-        // What was acknowledged survives kill -9 without a sync per write: the kernel has it.
+        // Acknowledged writes are in the page cache, so they survive kill -9 without fsync.
         let options = ServerOptions::new(kind)
             .append_only()
             .config("appendfsync everysec");

@@ -1,40 +1,40 @@
-//! What the command line asks for.
+//! Command-line parsing.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 const USAGE: &str = "usage: contention-demo [--seconds S] [--workers N]";
 
-/// A demo.
+/// The options for a demo run.
 pub(crate) struct Options {
-    /// How long workers work.
+    /// The duration of the run.
     pub(crate) span: Duration,
-    /// How many there are.
+    /// The number of workers.
     pub(crate) workers: usize,
 }
 
-/// One worker's task, as the demo tells it to a process it starts.
+/// The configuration that the demo passes to a worker process.
 pub(crate) struct Task {
-    /// Which worker it is.
+    /// The worker's index.
     pub(crate) number: usize,
-    /// Where the ledger is.
+    /// The ledger's directory.
     pub(crate) dir: PathBuf,
     /// The servers.
     pub(crate) urls: Vec<String>,
 }
 
-/// What this process is.
+/// The role of this process.
 pub(crate) enum Mode {
-    /// The one that the user started.
+    /// The main process, which the user started.
     Demo(Options),
-    /// One of those that contend.
+    /// A worker process that competes for the lock.
     Worker(Task),
 }
 
 impl Task {
     const FLAG: &str = "--worker";
 
-    /// The arguments that tell a process this task.
+    /// Returns the command-line arguments that start a worker with this task.
     pub(crate) fn arguments(&self) -> [String; 4] {
         let dir = self.dir.display().to_string();
         [
@@ -47,7 +47,7 @@ impl Task {
 }
 
 impl Options {
-    /// The mode in `words`; a complaint where they make no sense.
+    /// Parses the arguments. Returns a usage message if they are invalid.
     pub(crate) fn parse(words: impl Iterator<Item = String>) -> Result<Mode, String> {
         let words: Vec<String> = words.collect();
         if let [flag, number, dir, urls] = &words[..]
@@ -69,14 +69,13 @@ impl Options {
             match word.as_str() {
                 "--seconds" => {
                     let seconds = value.parse().ok().filter(|s| (4..=3600).contains(s));
-                    let complaint =
-                        || format!("--seconds {value}: must be from 4 to 3600\n{USAGE}");
-                    options.span = Duration::from_secs(seconds.ok_or_else(complaint)?);
+                    let error = || format!("--seconds {value}: must be from 4 to 3600\n{USAGE}");
+                    options.span = Duration::from_secs(seconds.ok_or_else(error)?);
                 }
                 "--workers" => {
                     let workers = value.parse().ok().filter(|n| (2..=32).contains(n));
-                    let complaint = || format!("--workers {value}: must be from 2 to 32\n{USAGE}");
-                    options.workers = workers.ok_or_else(complaint)?;
+                    let error = || format!("--workers {value}: must be from 2 to 32\n{USAGE}");
+                    options.workers = workers.ok_or_else(error)?;
                 }
                 _ => return Err(USAGE.to_owned()),
             }

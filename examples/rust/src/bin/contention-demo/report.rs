@@ -1,4 +1,4 @@
-//! What every worker saw, what happened, and the verdict.
+//! The final report: worker statistics, failures and the result.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::faults::Faults;
 use crate::ledger::{Entry, Ledger};
 use crate::screen::{Ink, Screen};
 
-/// Prints the report; true where no update was lost and everything is as it must be.
+/// Prints the report. Returns `true` if all checks passed.
 pub(crate) fn print(
     screen: &Screen,
     crew: &Crew,
@@ -23,13 +23,13 @@ pub(crate) fn print(
 }
 
 fn workers(screen: &Screen, crew: &Crew, entries: &[Entry]) {
-    println!("\n{}\n", screen.ink(Ink::Strong, "What each worker saw"));
+    println!("\n{}\n", screen.ink(Ink::Strong, "Worker statistics"));
     let head = format!(
         "  {:<9} {:>7} {:>8} {:>12} {:>10} {:>10} {:>10} {:>5} {:>5} {:>6}",
         "worker",
         "pid",
         "updates",
-        "from others",
+        "handoffs",
         "wait p50",
         "p99",
         "longest",
@@ -69,7 +69,7 @@ fn workers(screen: &Screen, crew: &Crew, entries: &[Entry]) {
     }
 }
 
-/// How often `worker` got the lock from somebody else.
+/// Counts how many times `worker` acquired the lock directly after a different worker.
 fn handed_to(worker: usize, entries: &[Entry]) -> usize {
     let to = |pair: &&[Entry]| pair[0].worker != worker && pair[1].worker == worker;
     entries.windows(2).filter(to).count()
@@ -78,10 +78,7 @@ fn handed_to(worker: usize, entries: &[Entry]) -> usize {
 fn timeline(screen: &Screen, crew: &Crew, faults: &Faults, end: Duration) {
     println!(
         "\n{}\n",
-        screen.ink(
-            Ink::Strong,
-            "What happened, and how long nothing moved after it"
-        )
+        screen.ink(Ink::Strong, "Failures, and the longest pause after each")
     );
     for (index, happening) in faults.happened.iter().enumerate() {
         let next = faults.happened.get(index + 1).map_or(end, |next| next.at);
@@ -101,14 +98,14 @@ fn timeline(screen: &Screen, crew: &Crew, faults: &Faults, end: Duration) {
     }
 }
 
-/// The longest time without an update between `from` and `to`, and how many there were.
+/// Returns the longest pause between `from` and `to`, and the number of updates.
 fn standstill(updates: &[Duration], from: Duration, to: Duration) -> (Duration, usize) {
     let (mut longest, mut last, mut count) = (Duration::ZERO, None, 0);
     for &update in updates
         .iter()
         .filter(|&&update| update >= from && update < to)
     {
-        // The start-up of the processes is no pause.
+        // Do not count process startup as a pause.
         let since = last.unwrap_or(if from.is_zero() { update } else { from });
         longest = longest.max(update.saturating_sub(since));
         last = Some(update);
@@ -160,7 +157,7 @@ fn verdict(screen: &Screen, crew: &Crew, entries: &[Entry], count: u64) -> bool 
     let workers = format!("{ended} of {}", crew.workers.len());
     line(
         ended == crew.workers.len(),
-        "workers that ended as they should",
+        "workers that exited as expected",
         workers,
     );
     println!();

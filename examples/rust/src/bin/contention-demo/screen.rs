@@ -1,4 +1,4 @@
-//! The live view: drawn in place on a terminal, plain lines elsewhere.
+//! Live progress: redrawn in place on a terminal, or printed as plain lines otherwise.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use crate::crew::{Crew, Worker};
 use crate::nodes::{Nodes, State};
 
-/// Widest bar of a worker's sections.
+/// The maximum width of a worker's progress bar.
 const BAR: usize = 32;
-/// How often a line is written where nothing can be drawn in place.
+/// The interval between progress lines if the output is not a terminal.
 const PLAIN_EVERY: Duration = Duration::from_secs(1);
 
 /// Colours by meaning.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Ink {
-    /// As it should be.
+    /// Success.
     Good,
-    /// As it must not be.
+    /// Failure.
     Bad,
-    /// Not as usual.
+    /// Warning.
     Odd,
     /// Less important.
     Faint,
@@ -26,17 +26,17 @@ pub(crate) enum Ink {
     Strong,
 }
 
-/// Where the demo shows itself.
+/// The demo's console output.
 pub(crate) struct Screen {
     in_place: bool,
     coloured: bool,
-    /// Lines drawn in place at present.
+    /// The number of lines to erase before the next redraw.
     drawn: usize,
     next_plain: Duration,
 }
 
 impl Screen {
-    /// The standard output.
+    /// Creates a screen that writes to standard output.
     pub(crate) fn new() -> Screen {
         let named = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
@@ -49,7 +49,7 @@ impl Screen {
         }
     }
 
-    /// `text` in `ink`, where there are colours.
+    /// Returns `text` in the given style, if colours are enabled.
     pub(crate) fn ink(&self, ink: Ink, text: &str) -> String {
         if !self.coloured {
             return text.to_owned();
@@ -64,12 +64,12 @@ impl Screen {
         format!("\x1b[{code}m{text}\x1b[0m")
     }
 
-    /// The first line.
+    /// Prints the title.
     pub(crate) fn headline(&self, text: &str) {
         println!("{} {text}\n", self.ink(Ink::Strong, "Quorlock"));
     }
 
-    /// Something that happened; it stays.
+    /// Prints an event that stays on the screen.
     pub(crate) fn event(&mut self, at: Duration, what: &str) {
         self.clear();
         println!(
@@ -79,7 +79,7 @@ impl Screen {
         );
     }
 
-    /// How things stand.
+    /// Shows the current progress.
     pub(crate) fn draw(&mut self, at: Duration, nodes: &Nodes, crew: &Crew) {
         if !self.in_place {
             if at >= self.next_plain {
@@ -131,12 +131,12 @@ impl Screen {
         self.clear();
         self.drawn = lines.len();
         let mut out = std::io::stdout().lock();
-        // A terminal that has gone is noticed by its signal, not here.
+        // Ignore write errors. A closed terminal is detected through its signal.
         let _ = writeln!(out, "{}", lines.join("\n"));
         let _ = out.flush();
     }
 
-    /// Takes away what was drawn in place.
+    /// Erases the progress display.
     pub(crate) fn clear(&mut self) {
         if self.drawn > 0 {
             print!("\x1b[{}A\x1b[J", self.drawn);
@@ -145,7 +145,7 @@ impl Screen {
     }
 }
 
-/// Everything on one line.
+/// Formats the progress as one line.
 fn plain(at: Duration, nodes: &Nodes, crew: &Crew) -> String {
     let down: Vec<String> = nodes
         .nodes

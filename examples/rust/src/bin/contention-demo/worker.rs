@@ -1,7 +1,7 @@
-//! One worker: a process of its own that adds to the ledger under the lock, again and again.
+//! A worker process that repeatedly increments the ledger while holding the lock.
 //!
-//! It tells what it saw line by line on its standard output, and takes orders on its standard
-//! input; when that closes, the demo is gone and so is the worker.
+//! The worker prints events to standard output and reads commands from standard input. It exits
+//! when standard input closes.
 
 use std::io::BufRead;
 use std::process::ExitCode;
@@ -14,16 +14,16 @@ use quorlock::{AcquireOptions, Client, Fencing, Mutex};
 use crate::ledger::{Entry, Ledger};
 use crate::options::Task;
 
-/// What all workers want.
+/// The name of the lock that all workers compete for.
 pub(crate) const RESOURCE: &str = "demo:ledger";
-/// How soon others go on when a worker dies.
+/// The lock's TTL, which limits how long a killed worker blocks the other workers.
 pub(crate) const TTL: Duration = Duration::from_secs(1);
-/// The order to add no more.
+/// The command to stop.
 pub(crate) const STOP: &str = "stop";
-/// The order to stand still in the middle of the next section, to be killed there.
+/// The command to freeze in the next critical section, so that the demo can kill the worker.
 pub(crate) const FREEZE: &str = "freeze";
 
-/// How long a section takes: time enough for two holders to overwrite each other.
+/// The duration of a critical section. Two concurrent holders would overwrite each other's writes.
 const SECTION: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct Orders {
     freeze: AtomicBool,
 }
 
-/// Works until told to stop.
+/// Runs the worker until it receives the stop command.
 pub(crate) fn run(task: &Task) -> ExitCode {
     let orders = Arc::new(Orders::default());
     listen(Arc::clone(&orders));
@@ -61,7 +61,7 @@ fn listen(orders: Arc<Orders>) {
             }
         }
         if !orders.stop.load(Ordering::SeqCst) {
-            // The demo was killed: nobody reads, nobody clears up after this worker.
+            // The demo was killed, so no other process will clean up after this worker.
             std::process::exit(1);
         }
     });
@@ -103,7 +103,7 @@ async fn section(
     let waited = called.elapsed();
     let token = guard
         .fencing_token()
-        .ok_or("a lock without a token, though it is required")?;
+        .ok_or("the lock has no fencing token")?;
     let seen = ledger.read().map_err(|error| error.to_string())?;
     if orders.freeze.load(Ordering::SeqCst) {
         println!("frozen");
@@ -124,7 +124,7 @@ async fn section(
     } else {
         println!("late");
     }
-    // What became of it is the engine's business: the next section waits for the lock anyhow.
+    // Ignore the release result. The next iteration waits for the lock in any case.
     let _ = guard.release().await;
     Ok(())
 }
