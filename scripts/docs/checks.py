@@ -203,7 +203,7 @@ def main() -> None:
     site = ROOT / "target/docs/site"
     git = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     listed = subprocess.check_output(git, cwd=ROOT, text=True).split("\0")
-    # The recorded interfaces are those of an earlier release, so they mention its pages.
+    # The recorded interfaces belong to an earlier release, and mention its pages.
     current = [file for file in listed if not file.startswith("tests/release/recorded/")]
     files = [file for file in current if (ROOT / file).is_file()]
     problems = [
