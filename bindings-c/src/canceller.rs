@@ -147,7 +147,8 @@ pub(crate) fn wait_cancellable<T: Send + 'static>(
 ///
 /// A canceller cannot be reset. After it is cancelled, new calls that use it are cancelled immediately.
 ///
-/// Ownership: free the canceller with `quorlock_canceller_free`. Threads: any.
+/// Ownership: free the canceller with `quorlock_canceller_free`. Threads: you can call this
+/// function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_canceller_new(
     canceller_out: *mut *mut CancellerHandle,
@@ -167,12 +168,13 @@ pub unsafe extern "C" fn quorlock_canceller_new(
 /// Cancels every call that uses this canceller. Each call returns `QUORLOCK_CANCELLED` and holds no
 /// lock afterwards, unless it had already finished. Calling this again has no further effect.
 ///
-/// This includes `_async` calls. If such a call has acquired its lock but its completion has not been
-/// collected, the lock is released and the completion has `QUORLOCK_CANCELLED`.
+/// `_async` calls are cancelled too. If an `_async` call has acquired its lock but you have not yet
+/// read its completion with `quorlock_queue_next`, the lock is released and the completion has
+/// `QUORLOCK_CANCELLED`.
 ///
 /// Returns `QUORLOCK_FORKED` if the canceller was inherited from the parent process.
 ///
-/// Threads: any, but not from a signal handler.
+/// Threads: you can call this function from any thread, but not from a signal handler.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_canceller_cancel(canceller: *const CancellerHandle) -> Status {
     boundary((), |()| CANCELLERS.get("canceller", canceller)?.cancel())
@@ -181,7 +183,7 @@ pub extern "C" fn quorlock_canceller_cancel(canceller: *const CancellerHandle) -
 /// Frees a canceller without cancelling it. Calls that use it keep waiting, and can no longer be
 /// cancelled. Does nothing if `canceller` is NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_canceller_free(canceller: *mut CancellerHandle) -> Status {
     boundary((), |()| CANCELLERS.remove("canceller", canceller).map(drop))

@@ -24,8 +24,8 @@ use crate::wait::{wait, wait_or_cancel};
 /// A client for a set of independent Redis or Valkey servers (nodes). A lock is held when a majority of
 /// the nodes has granted it. Create a client with `quorlock_client_connect`.
 ///
-/// Threads: any number of threads may use it concurrently. Fork: it keeps working in the child, which
-/// opens new connections.
+/// Threads: any number of threads may use it concurrently. Fork: the client keeps working in a
+/// child process, and opens new connections there.
 pub struct ClientHandle {
     _opaque: [u8; 0],
 }
@@ -110,7 +110,8 @@ impl EventSink {
 ///   `nodes[i]`.
 /// - `QUORLOCK_INVALID_ARGUMENT`: an option is invalid. The last error names the option.
 ///
-/// Ownership: free the client with `quorlock_client_free`. Threads: any.
+/// Ownership: free the client with `quorlock_client_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_connect(
     nodes: *const *const c_char,
@@ -143,7 +144,7 @@ pub unsafe extern "C" fn quorlock_client_connect(
 ///
 /// Ownership: you must still free the client with `quorlock_client_free`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_close(
     client: *const ClientHandle,
@@ -162,14 +163,15 @@ pub unsafe extern "C" fn quorlock_client_close(
 
 /// Adds or removes one node while the client is in use. `nodes` is the complete new list, in any order.
 ///
-/// Blocks for up to `wait_ms`, until the new list has confirmed every lock of this client. With
-/// `QUORLOCK_UNSET`, the client's `wait_ms` applies. `canceller` may be NULL.
+/// Blocks for up to `wait_ms`, until a majority of the nodes in the new list has confirmed every
+/// lock that this client holds. With `QUORLOCK_UNSET`, the client's `wait_ms` applies. `canceller`
+/// may be NULL.
 ///
 /// Wait until this call has returned `QUORLOCK_OK` in every process before you make the next change.
 /// Otherwise two clients could hold the same lock.
 ///
-/// An added node cannot vote until the largest TTL in use has passed, as after a restart. The client
-/// uses the old list until then.
+/// An added node does not count towards a majority until the longest lock TTL in use has passed, as
+/// after a restart. The client uses the old list until then.
 ///
 /// Errors:
 /// - `QUORLOCK_INVALID_CONFIG`: the list is invalid or differs by more than one node, or another change
@@ -179,7 +181,7 @@ pub unsafe extern "C" fn quorlock_client_close(
 ///   the same list.
 /// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_change_nodes(
     client: *const ClientHandle,
@@ -204,11 +206,12 @@ pub unsafe extern "C" fn quorlock_client_change_nodes(
 /// The client's locks stay held until their guards are released or freed. To release all of them, call
 /// `quorlock_client_close` first.
 ///
-/// Waits for running `on_event`, `on_pulse` and `credentials` callbacks, and prevents further ones. You
-/// can free their user data afterwards. Exception: inside a callback this function does not wait, so
-/// callbacks may still be running when it returns.
+/// Waits for running `on_event`, `on_pulse` and `credentials` callbacks, and ensures that they are
+/// not called again. You can free their user data afterwards. Exception: inside a callback this
+/// function does not wait, so callbacks may still be running when it returns.
 ///
-/// Threads: any. Calls that are running on other threads finish normally.
+/// Threads: you can call this function from any thread. Calls that are running on other threads
+/// finish normally.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_free(client: *mut ClientHandle) -> Status {
     boundary((), |()| {

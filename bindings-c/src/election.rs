@@ -71,7 +71,8 @@ pub(crate) fn election_of(
 ///
 /// Errors: `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`.
 ///
-/// Ownership: free the election with `quorlock_election_free`. Threads: any.
+/// Ownership: free the election with `quorlock_election_free`. Threads: you can call this function
+/// from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_elect(
     client: *const ClientHandle,
@@ -115,7 +116,8 @@ pub unsafe extern "C" fn quorlock_client_elect(
 /// - `QUORLOCK_NOT_HELD`: the candidate resigned or was freed.
 /// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`, `QUORLOCK_FORKED`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_wait_until_leader(
     election: *const ElectionHandle,
@@ -141,7 +143,8 @@ pub unsafe extern "C" fn quorlock_election_wait_until_leader(
 
 /// Deprecated alias of `quorlock_election_wait_until_leader`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_won(
     election: *const ElectionHandle,
@@ -160,7 +163,7 @@ pub unsafe extern "C" fn quorlock_election_won(
 /// false immediately. It is also false for an invalid handle and in a forked child. Does not change the
 /// last error.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_is_leader(election: *const ElectionHandle) -> bool {
     boundary_or(false, || {
@@ -176,7 +179,7 @@ pub extern "C" fn quorlock_election_is_leader(election: *const ElectionHandle) -
 /// The token is 0 if this candidate is not the leader, or if no tokens are available (see
 /// `quorlock_guard_fencing_token`).
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_fencing_token(
     election: *const ElectionHandle,
@@ -191,13 +194,15 @@ pub unsafe extern "C" fn quorlock_election_fencing_token(
     })
 }
 
-/// Gets the current leader's label, in the form `host/pid/language/text`, or NULL if there is no
-/// leader. Blocks until the nodes reply. The leader may have changed by the time this returns.
+/// Gets a description of the current leader, in the form `host/pid/language/label`, or NULL if
+/// there is no leader. Blocks until the nodes reply. The leader may have changed by the time this
+/// returns.
 ///
 /// Errors: `QUORLOCK_QUORUM_UNAVAILABLE` if too few nodes responded, `QUORLOCK_CLOSED`,
 /// `QUORLOCK_FORKED`.
 ///
-/// Ownership: the string is valid until the election is freed. Threads: any.
+/// Ownership: the string is valid until the election is freed. Threads: you can call this function
+/// from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_leader(
     election: *const ElectionHandle,
@@ -235,7 +240,7 @@ impl ElectionEntry {
 /// Returns `QUORLOCK_OK` if the candidate is the leader or is only waiting for another leader. The
 /// candidate retries automatically after an error.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_trouble(election: *const ElectionHandle) -> Status {
     boundary((), |()| match election_of(election)?.election.trouble() {
@@ -252,7 +257,8 @@ pub extern "C" fn quorlock_election_trouble(election: *const ElectionHandle) -> 
 ///
 /// Returns `QUORLOCK_FORKED` if the election was inherited from the parent process.
 ///
-/// Ownership: you must still free the election with `quorlock_election_free`. Threads: any.
+/// Ownership: you must still free the election with `quorlock_election_free`. Threads: you can call
+/// this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_resign(
     election: *const ElectionHandle,
@@ -275,7 +281,7 @@ pub unsafe extern "C" fn quorlock_election_resign(
 ///
 /// Ownership: the strings are valid until the election is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_election_resign_outcome(
     election: *const ElectionHandle,
@@ -293,8 +299,8 @@ pub unsafe extern "C" fn quorlock_election_resign_outcome(
 /// Frees an election. If this candidate is the leader, it resigns in the background. Does nothing if
 /// `election` is NULL. In a forked child, the parent's candidate is not affected.
 ///
-/// Threads: any. Calls that are waiting in `quorlock_election_wait_until_leader` return
-/// `QUORLOCK_NOT_HELD`.
+/// Threads: you can call this function from any thread. Calls that are waiting in
+/// `quorlock_election_wait_until_leader` return `QUORLOCK_NOT_HELD`.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_free(election: *mut ElectionHandle) -> Status {
     boundary((), |()| ELECTIONS.remove("election", election).map(drop))

@@ -97,7 +97,7 @@ pub(crate) fn guard_of(
 /// false immediately. It is also false for an invalid handle and in a forked child. Does not change the
 /// last error.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_is_held(guard: *const GuardHandle) -> bool {
     boundary_or(false, || {
@@ -110,7 +110,7 @@ pub extern "C" fn quorlock_guard_is_held(guard: *const GuardHandle) -> bool {
 /// Gets the number of milliseconds for which the lock stays valid without another renewal, or 0 if the
 /// lock is not held. Does no I/O.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_remaining(
     guard: *const GuardHandle,
@@ -131,7 +131,7 @@ pub unsafe extern "C" fn quorlock_guard_remaining(
 /// The token is 0 if fencing is off, or if the ACL on a majority of nodes denies the commands that
 /// fencing needs.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_fencing_token(
     guard: *const GuardHandle,
@@ -150,7 +150,7 @@ pub unsafe extern "C" fn quorlock_guard_fencing_token(
 /// ticket's creator acquired it. The result is false if `relock` had to acquire the lock again. Does no
 /// I/O.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_is_adopted(
     guard: *const GuardHandle,
@@ -169,7 +169,7 @@ pub unsafe extern "C" fn quorlock_guard_is_adopted(
 ///
 /// Ownership: the string is valid until the guard is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_resource(
     guard: *const GuardHandle,
@@ -192,7 +192,7 @@ pub unsafe extern "C" fn quorlock_guard_resource(
 ///
 /// Ownership: the array and its strings are valid until the guard is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_resources(
     guard: *const GuardHandle,
@@ -222,7 +222,7 @@ pub unsafe extern "C" fn quorlock_guard_resources(
 ///
 /// Ownership: the array is valid until the guard is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_slots(
     guard: *const GuardHandle,
@@ -246,15 +246,17 @@ pub unsafe extern "C" fn quorlock_guard_slots(
     })
 }
 
-/// Creates another guard for the same lock, for nested code that needs its own guard. Use it instead of
-/// acquiring a lock that you already hold, which would wait for yourself. Does no I/O.
+/// Creates another guard for the same lock, for nested code that needs its own guard. Locks are not
+/// reentrant, so acquiring a lock that you already hold would block. Use this function instead.
+/// Does no I/O.
 ///
-/// The lock is released with its last guard. Releasing any other guard has the result
+/// The lock stays held until its last guard is released. Releasing any other guard has the result
 /// `QUORLOCK_RELEASE_RESULT_STILL_HELD`. If the lock is lost, all its guards report the loss.
 ///
 /// Errors: the same as `quorlock_guard_check`.
 ///
-/// Ownership: free the new guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the new guard with `quorlock_guard_free`. Threads: you can call this function
+/// from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_reenter(
     guard: *const GuardHandle,
@@ -277,7 +279,7 @@ pub unsafe extern "C" fn quorlock_guard_reenter(
 /// - `QUORLOCK_NOT_HELD`: the guard was released or handed over.
 /// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_check(guard: *const GuardHandle) -> Status {
     boundary((), |()| Ok(guard_of(guard)?.guard.check()?))
@@ -291,7 +293,7 @@ pub extern "C" fn quorlock_guard_check(guard: *const GuardHandle) -> Status {
 ///   previous deadline.
 /// - The errors of `quorlock_guard_check`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
@@ -306,13 +308,15 @@ pub extern "C" fn quorlock_guard_extend(guard: *const GuardHandle) -> Status {
 /// For a guard from `quorlock_client_adopt` or `quorlock_once_begin`, releasing also marks the job as
 /// done, even if the lock was already lost. If the work failed, call `quorlock_guard_abandon` instead.
 ///
-/// `result_out` may be NULL. An expired lock or too few replies is reported there, and is not an error.
+/// `result_out` may be NULL. If the lock had expired or too few nodes replied, the call still
+/// returns `QUORLOCK_OK`, and `result_out` reports the problem.
 ///
 /// Errors:
 /// - `QUORLOCK_NOT_HELD`: the lock was handed over with `quorlock_guard_detach`.
 /// - `QUORLOCK_FORKED`: the guard was inherited from the parent process.
 ///
-/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: you can call this
+/// function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_release(
     guard: *const GuardHandle,
@@ -335,7 +339,7 @@ pub unsafe extern "C" fn quorlock_guard_release(
 ///
 /// Ownership: the strings are valid until the guard is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_release_outcome(
     guard: *const GuardHandle,
@@ -352,7 +356,7 @@ pub unsafe extern "C" fn quorlock_guard_release_outcome(
 
 /// Gets the reason why the lock was lost, or `QUORLOCK_LOSS_NONE` if it was not lost. Does no I/O.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_loss(
     guard: *const GuardHandle,
@@ -371,7 +375,8 @@ pub unsafe extern "C" fn quorlock_guard_loss(
 ///
 /// Returns `QUORLOCK_NOT_HELD` as soon as the lock is released or handed over.
 ///
-/// Threads: any. Other threads may use the guard during the wait.
+/// Threads: you can call this function from any thread. Other threads may use the guard during the
+/// wait.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_wait_lost(
     guard: *const GuardHandle,
@@ -405,7 +410,8 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
 /// If the lock is already lost, the callback runs on this thread before the function returns. See
 /// `quorlock_loss_callback` for what a callback may do.
 ///
-/// Ownership: `user_data` must stay valid until `quorlock_guard_free` returns. Threads: any.
+/// Ownership: `user_data` must stay valid until `quorlock_guard_free` returns. Threads: you can
+/// call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_on_lost(
     guard: *const GuardHandle,
@@ -427,11 +433,12 @@ pub unsafe extern "C" fn quorlock_guard_on_lost(
 /// If the lock is still held, it is released in the background, without marking its job as done. In a
 /// forked child, the parent's lock is not affected.
 ///
-/// Waits for the guard's running loss callbacks, and prevents further ones. You can free their user
-/// data afterwards. Exception: inside a callback this function does not wait, so a loss callback may
-/// still be running when it returns.
+/// Waits for the guard's running loss callbacks, and ensures that they are not called again. You
+/// can free their user data afterwards. Exception: inside a callback this function does not wait,
+/// so a loss callback may still be running when it returns.
 ///
-/// Threads: any. Concurrent calls on this guard finish normally or return `QUORLOCK_INVALID_ARGUMENT`.
+/// Threads: you can call this function from any thread. Concurrent calls on this guard finish
+/// normally or return `QUORLOCK_INVALID_ARGUMENT`.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_free(guard: *mut GuardHandle) -> Status {
     boundary((), |()| {

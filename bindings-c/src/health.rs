@@ -19,7 +19,8 @@ use crate::wait::wait;
 
 /// The result of `quorlock_client_health`. Read it with `quorlock_health_read`.
 ///
-/// Threads: any number of threads may use it concurrently. Fork: it stays valid in the child.
+/// Threads: any number of threads may use it concurrently. Fork: the handle stays valid in a child
+/// process.
 pub struct HealthHandle {
     _opaque: [u8; 0],
 }
@@ -48,12 +49,13 @@ fn health_of(handle: *const HealthHandle) -> Result<Arc<Live<StoredHealth>>, Box
 
 /// Checks whether each node can take part in locks: its reachability, role, version, persistence
 /// and eviction policy, and whether a server is listed twice. Problems with nodes are part of the
-/// report and do not make the call fail. Waits for about two connection timeouts if a node does
-/// not respond.
+/// report and do not make the call fail. If a node does not respond, the call blocks for about
+/// twice `connect_timeout_ms`.
 ///
 /// Returns `QUORLOCK_CLOSED` if the client is closed.
 ///
-/// Ownership: free the report with `quorlock_health_free`. Threads: any.
+/// Ownership: free the report with `quorlock_health_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_health(
     client: *const ClientHandle,
@@ -71,7 +73,7 @@ pub unsafe extern "C" fn quorlock_client_health(
 
 /// Reads the summary of a health report, including the numbers of nodes and warnings.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_health_read(
     health: *const HealthHandle,
@@ -91,7 +93,7 @@ pub unsafe extern "C" fn quorlock_health_read(
 ///
 /// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `node_count`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_health_node(
     health: *const HealthHandle,
@@ -115,7 +117,7 @@ pub unsafe extern "C" fn quorlock_health_node(
 ///
 /// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `warning_count`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_health_warning(
     health: *const HealthHandle,
@@ -137,7 +139,7 @@ pub unsafe extern "C" fn quorlock_health_warning(
 
 /// Frees a health report and its strings. Does nothing if `health` is NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_health_free(health: *mut HealthHandle) -> Status {
     boundary((), |()| REPORTS.remove("health", health).map(drop))

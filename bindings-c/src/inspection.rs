@@ -21,7 +21,8 @@ use crate::wait::wait;
 
 /// A snapshot of what the nodes store for one lock. Read it with `quorlock_inspection_read`.
 ///
-/// Threads: any number of threads may use it concurrently. Fork: it stays valid in the child.
+/// Threads: any number of threads may use it concurrently. Fork: the handle stays valid in a child
+/// process.
 pub struct InspectionHandle {
     _opaque: [u8; 0],
 }
@@ -60,14 +61,15 @@ fn inspection_of(
 }
 
 /// Reads from every node who holds the mutex and the read/write lock called `name`. Writes nothing.
-/// A node that does not respond is part of the result and does not make the call fail. Waits for
-/// at most one connection timeout and two node timeouts. For a semaphore, use
+/// A node that does not respond is part of the result and does not make the call fail. The call
+/// blocks for at most `connect_timeout_ms` plus twice `node_timeout_ms`. For a semaphore, use
 /// `quorlock_semaphore_inspect`.
 ///
 /// Returns `QUORLOCK_INVALID_ARGUMENT` for an invalid name, and `QUORLOCK_CLOSED` if the client is
 /// closed.
 ///
-/// Ownership: free the inspection with `quorlock_inspection_free`. Threads: any.
+/// Ownership: free the inspection with `quorlock_inspection_free`. Threads: you can call this
+/// function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_inspect(
     client: *const ClientHandle,
@@ -89,7 +91,7 @@ pub unsafe extern "C" fn quorlock_client_inspect(
 /// Reads the summary of an inspection, including the holder and the state of the lock. The strings
 /// are valid until the inspection is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_read(
     inspection: *const InspectionHandle,
@@ -109,7 +111,7 @@ pub unsafe extern "C" fn quorlock_inspection_read(
 ///
 /// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `node_count`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_node(
     inspection: *const InspectionHandle,
@@ -133,7 +135,7 @@ pub unsafe extern "C" fn quorlock_inspection_node(
 ///
 /// Returns `QUORLOCK_INVALID_ARGUMENT` unless `index` is less than `slot_count`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_slot(
     inspection: *const InspectionHandle,
@@ -159,7 +161,7 @@ pub unsafe extern "C" fn quorlock_inspection_slot(
 /// Returns `QUORLOCK_INVALID_ARGUMENT` unless `node` is less than `node_count` and `index` is less
 /// than that node's `sharer_count`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_inspection_sharer(
     inspection: *const InspectionHandle,
@@ -185,7 +187,7 @@ pub unsafe extern "C" fn quorlock_inspection_sharer(
 
 /// Frees an inspection and its strings. Does nothing if `inspection` is NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_inspection_free(inspection: *mut InspectionHandle) -> Status {
     boundary((), |()| {

@@ -60,7 +60,7 @@ pub type LossCallback = Option<unsafe extern "C" fn(loss: Loss, user_data: *mut 
 /// Returns the stable name of a `quorlock_loss`, such as `expired`. Returns `none` for
 /// `QUORLOCK_LOSS_NONE`, and `unknown` for an invalid value. The string is static and never NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_loss_name(loss: i32) -> *const c_char {
     boundary_or(c"unknown", || name(loss)).as_ptr()

@@ -33,7 +33,8 @@ use crate::status::Status;
 /// - `QUORLOCK_CLOSED`: the client is closed.
 /// - `QUORLOCK_INVALID_ARGUMENT`: the name or an option is invalid.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_mutex_acquire(
     client: *const ClientHandle,
@@ -55,7 +56,8 @@ pub unsafe extern "C" fn quorlock_mutex_acquire(
 /// Returns `QUORLOCK_CONTENDED` if the lock is held. The other errors are the same as for
 /// `quorlock_mutex_acquire`, except that `QUORLOCK_TIMEOUT` does not occur.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_mutex_try_acquire(
     client: *const ClientHandle,
@@ -80,7 +82,8 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire(
 ///
 /// Errors: the same as `quorlock_mutex_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_acquire(
     client: *const ClientHandle,
@@ -103,7 +106,8 @@ pub unsafe extern "C" fn quorlock_multi_acquire(
 /// Returns `QUORLOCK_CONTENDED` if any of the locks is held. The other errors are the same as for
 /// `quorlock_mutex_try_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_try_acquire(
     client: *const ClientHandle,

@@ -35,12 +35,13 @@ use crate::wait::{wait, wait_or_cancel};
 /// ```
 ///
 /// The job runs under the mutex `name`, and its guard cannot be handed over. A server without
-/// persistence loses its completion records when it restarts. With such servers, wait `retention_ms`
-/// between restarts.
+/// persistence loses its completion records when it restarts. After restarting one such server,
+/// wait `retention_ms` before you restart the next.
 ///
 /// Errors: the same as `quorlock_mutex_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_begin(
     client: *const ClientHandle,
@@ -74,7 +75,7 @@ pub unsafe extern "C" fn quorlock_once_begin(
 /// Errors: `QUORLOCK_QUORUM_UNAVAILABLE` if too few nodes responded, `QUORLOCK_INVALID_ARGUMENT`,
 /// `QUORLOCK_CLOSED`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_is_done(
     client: *const ClientHandle,
@@ -111,11 +112,11 @@ pub(crate) unsafe fn once(
 /// Releases the lock like `quorlock_guard_release`, but returns an error unless a majority of nodes
 /// recorded the job as done. Use it for a guard from `quorlock_once_begin` or `quorlock_client_adopt`.
 ///
-/// Blocks for up to `node_timeout_ms`. If too few nodes respond, a run-once job keeps waiting until its
-/// lock would have expired, which takes at most one TTL.
+/// Blocks for up to `node_timeout_ms`. For a run-once job, if too few nodes respond, this call
+/// keeps waiting for them until the lock's TTL has passed.
 ///
-/// If the lock has other guards (`quorlock_guard_reenter`), nothing is recorded yet. The last guard
-/// decides whether the job is done.
+/// If the lock has other guards (`quorlock_guard_reenter`), nothing is recorded yet. The job is
+/// recorded as done only if the last remaining guard is completed or released.
 ///
 /// Errors:
 /// - `QUORLOCK_LEASE_LOST`: the lock was lost first. The job is not marked as done, and may run again.
@@ -123,7 +124,8 @@ pub(crate) unsafe fn once(
 ///   library keeps retrying in the background.
 /// - The errors of `quorlock_guard_release`.
 ///
-/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: you can call this
+/// function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
     boundary((), |()| {
@@ -140,7 +142,8 @@ pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
 ///
 /// Returns `QUORLOCK_FORKED` if the guard was inherited from the parent process.
 ///
-/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: you must still free the guard with `quorlock_guard_free`. Threads: you can call this
+/// function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_abandon(guard: *const GuardHandle) -> Status {
     boundary((), |()| {

@@ -160,7 +160,8 @@ impl AcquireOptionsGiven {
 /// languages that cannot expand C macros. Pass the size of your struct as `size`:
 /// `sizeof(quorlock_client_options)` in C.
 ///
-/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: any.
+/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: you
+/// can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_options_init(
     options: *mut ClientOptions,
@@ -176,7 +177,8 @@ pub unsafe extern "C" fn quorlock_client_options_init(
 /// languages that cannot expand C macros. Pass the size of your struct as `size`:
 /// `sizeof(quorlock_acquire_options)` in C.
 ///
-/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: any.
+/// Returns `QUORLOCK_INVALID_ARGUMENT`, and writes nothing, if the size is invalid. Threads: you
+/// can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_acquire_options_init(
     options: *mut AcquireOptionsGiven,

@@ -84,7 +84,7 @@ impl PulseSender {
 /// interval shorter than `silence_max_ms`. If the loop does not respond for longer than that, for
 /// example because of a deadlock, the client's locks are lost with `QUORLOCK_LOSS_HOST_SILENT`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_beat(client: *const ClientHandle) -> Status {
     boundary((), |()| {

@@ -21,8 +21,9 @@ pub enum ReleaseResult {
     /// The lock was released. Either a majority of nodes deleted the key, or the lock passed directly to
     /// the next waiter of the same client (`local_handover`).
     Released = 1,
-    /// The lock had already expired on a majority of nodes. This is also the result if the client was
-    /// closed before a run-once job or an adopted lock was released. That job is not marked as done.
+    /// The lock had already expired on a majority of nodes. You also get this result if you release
+    /// the lock of a run-once job or an adopted ticket after closing the client. In that case, the
+    /// job is not marked as done.
     AlreadyExpired = 2,
     /// Too few nodes responded to confirm the release. The library keeps retrying until they respond or the
     /// TTL has passed. `quorlock_guard_release_outcome` lists these nodes.
@@ -67,7 +68,7 @@ impl UnconfirmedNodes {
 /// Returns the stable name of a `quorlock_release_result`: `released`, `already_expired`, `unknown` or
 /// `still_held`. Returns `none` for any other value. The string is static and never NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_release_result_name(result: i32) -> *const c_char {
     let name = boundary_or(c"none", || match result {

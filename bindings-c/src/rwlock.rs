@@ -65,7 +65,7 @@ impl Mode {
 /// Returns the stable name of a `quorlock_mode`: `read`, `upgradeable` or `write`. Returns `none` for
 /// any other value. The string is static and never NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_mode_name(mode: i32) -> *const c_char {
     let name = boundary_or(c"none", || match mode {
@@ -90,7 +90,8 @@ pub extern "C" fn quorlock_mode_name(mode: i32) -> *const c_char {
 ///
 /// Errors: the same as `quorlock_mutex_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_acquire(
     client: *const ClientHandle,
@@ -113,7 +114,8 @@ pub unsafe extern "C" fn quorlock_rwlock_acquire(
 /// Returns `QUORLOCK_CONTENDED` if the lock is held in a conflicting mode, or if earlier waiters have
 /// priority. The other errors are the same as for `quorlock_mutex_try_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_try_acquire(
     client: *const ClientHandle,
@@ -147,7 +149,7 @@ pub(crate) unsafe fn rwlock(
 /// Gets the mode in which a read/write lock is held, or `QUORLOCK_MODE_NONE` for other lock types. Does
 /// no I/O.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_mode(
     guard: *const GuardHandle,
@@ -165,19 +167,21 @@ pub unsafe extern "C" fn quorlock_guard_mode(
 ///
 /// - An upgradeable guard blocks for up to `wait_ms` until all readers have released the lock. New
 ///   readers must wait meanwhile.
-/// - A read guard makes only one attempt, because two waiting readers would deadlock.
-/// - A write guard is unchanged.
+/// - A guard in read mode makes only one attempt, because two readers that both wait to upgrade
+///   would block each other forever.
+/// - If the guard is already in write mode, the call does nothing.
 ///
 /// Only `wait_ms` and `canceller` are used from `options`, which may be NULL.
 ///
 /// After an error the guard keeps its previous mode, unless the lock was lost. Errors:
 /// - `QUORLOCK_TIMEOUT`: other readers still held the lock after `wait_ms`.
 /// - `QUORLOCK_CONTENDED`: other readers hold the lock, and the call does not wait.
-/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or it was re-entered.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or the lock has additional
+///   guards that `quorlock_guard_reenter` created.
 /// - `QUORLOCK_CANCELLED`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_CLOSED`.
 /// - The errors of `quorlock_guard_check`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_upgrade(
     guard: *const GuardHandle,
@@ -193,14 +197,15 @@ pub unsafe extern "C" fn quorlock_guard_upgrade(
     })
 }
 
-/// Downgrades a read/write lock to read mode, which admits other readers. The guard keeps its validity
-/// and its fencing token. Blocks only until a renewal that is in progress has finished.
+/// Downgrades a read/write lock to read mode, which admits other readers. The lock's expiry time
+/// and fencing token do not change. Blocks only until a renewal that is in progress has finished.
 ///
 /// Errors:
-/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or it was re-entered.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or the lock has additional
+///   guards that `quorlock_guard_reenter` created.
 /// - The errors of `quorlock_guard_check`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_downgrade(guard: *const GuardHandle) -> Status {
     boundary((), |()| {

@@ -22,9 +22,10 @@ use crate::wait::wait;
 /// Acquires a permit of the semaphore `name`, which has `limit` permits in total (1 to 1,000). Blocks
 /// like `quorlock_mutex_acquire`.
 ///
-/// To acquire several permits, all or none, set `permits` in `options`. `quorlock_guard_slots` returns
-/// their slot numbers. Waiters are served in order, but smaller requests may overtake a request that
-/// does not fit, up to 16 times.
+/// To acquire several permits, all or none, set `permits` in `options`. `quorlock_guard_slots`
+/// returns their slot numbers. Waiters are served in order, with one exception. If the first waiter
+/// needs more permits than are free, later callers that need fewer permits may go first, up to 16
+/// times.
 ///
 /// Use the same `limit` in all callers. If the limits differ, each caller uses only the slots below its
 /// own limit, so the total never exceeds the largest limit. A semaphore is independent of a mutex with
@@ -32,7 +33,8 @@ use crate::wait::wait;
 ///
 /// Errors: the same as `quorlock_mutex_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_acquire(
     client: *const ClientHandle,
@@ -55,7 +57,8 @@ pub unsafe extern "C" fn quorlock_semaphore_acquire(
 /// Returns `QUORLOCK_CONTENDED` if too few permits are free, or if other callers are already waiting.
 /// The other errors are the same as for `quorlock_mutex_try_acquire`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_try_acquire(
     client: *const ClientHandle,
@@ -72,14 +75,15 @@ pub unsafe extern "C" fn quorlock_semaphore_try_acquire(
     }
 }
 
-/// Gets the holder of each slot of the semaphore `name`, and the number of waiters on each node. Writes
-/// nothing to the nodes. Blocks for up to one connection timeout.
+/// Gets the holder of each slot of the semaphore `name`, and the number of waiters on each node.
+/// Writes nothing to the nodes. Blocks for up to `connect_timeout_ms`.
 ///
 /// An unreachable node is reported in the result, and does not make the call fail.
 ///
 /// Errors: `QUORLOCK_INVALID_ARGUMENT`, `QUORLOCK_CLOSED`.
 ///
-/// Ownership: free the result with `quorlock_inspection_free`. Threads: any.
+/// Ownership: free the result with `quorlock_inspection_free`. Threads: you can call this function
+/// from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_inspect(
     client: *const ClientHandle,

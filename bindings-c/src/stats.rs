@@ -10,7 +10,7 @@ use crate::status::Status;
 /// Reads this client's counters and timings for the current process. Does no I/O, and also works
 /// after `quorlock_client_close`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_stats(
     client: *const ClientHandle,

@@ -32,8 +32,8 @@ pub enum Status {
     QUORLOCK_INVALID_CONFIG = -11,
     /// The client was closed.
     QUORLOCK_CLOSED = -12,
-    /// The handle was inherited from the parent process through `fork`. Guards also return this after the
-    /// program has closed the library's descriptors.
+    /// The handle was inherited from the parent process through `fork`. Functions on a guard also
+    /// return this status if the program has closed file descriptors that the library opened.
     QUORLOCK_FORKED = -13,
     /// A server sent an invalid reply. Retryable.
     QUORLOCK_PROTOCOL = -20,
@@ -72,7 +72,7 @@ fn kind_of(status: i32) -> Option<ErrorKind> {
 /// name as `error.code`. Returns `QUORLOCK_UNKNOWN` for an invalid value. The string is static and
 /// never NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_status_name(status: i32) -> *const c_char {
     let name = boundary_or(c"QUORLOCK_UNKNOWN", || code(status));
@@ -81,7 +81,7 @@ pub extern "C" fn quorlock_status_name(status: i32) -> *const c_char {
 
 /// Returns true if a call that failed with `status` may succeed when you retry it later.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_status_is_retryable(status: i32) -> bool {
     boundary_or(false, || {

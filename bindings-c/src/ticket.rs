@@ -27,7 +27,8 @@ use crate::wait::{wait, wait_or_cancel};
 ///
 /// Treat the encoded ticket like a password: any client that has it can take over the lock.
 ///
-/// Threads: any number of threads may use it concurrently. Fork: it stays valid in the child.
+/// Threads: any number of threads may use it concurrently. Fork: the handle stays valid in a child
+/// process.
 pub struct TicketHandle {
     _opaque: [u8; 0],
 }
@@ -45,7 +46,8 @@ pub struct TicketInfo {
     pub resource: *const c_char,
     /// The time in milliseconds, from the ticket's creation, within which it must be adopted.
     pub ttl_ms: u64,
-    /// The fencing token of the guard that was detached, or 0 if it had none.
+    /// The fencing token that the lock had when the ticket was created, or 0 if the lock had no
+    /// token.
     pub fencing_token: u64,
 }
 
@@ -82,12 +84,13 @@ pub(crate) fn ticket_of(
 }
 
 /// Hands the lock over by turning it into a ticket that another process can pass to
-/// `quorlock_client_adopt`. The guard ends, but the lock stays held on the nodes. Blocks for up to
-/// `node_timeout_ms`.
+/// `quorlock_client_adopt`. The guard no longer holds the lock afterwards, but the lock stays
+/// reserved on the nodes for the ticket. Blocks for up to `node_timeout_ms`.
 ///
 /// The ticket is valid for `ttl_ms` from now (10 ms to 24 hours), and is not renewed until it is
-/// adopted. Pass `QUORLOCK_UNSET` to use the lock's TTL. Unlike in the other bindings and the
-/// command-line tool, a `ttl_ms` that is shorter than the lock's TTL is not raised to it.
+/// adopted. Pass `QUORLOCK_UNSET` to use the lock's TTL. This function uses `ttl_ms` exactly, even
+/// if it is shorter than the lock's TTL. The other languages and the command-line tool use the
+/// longer of the two.
 ///
 /// ```c
 /// quorlock_ticket *ticket;
@@ -107,7 +110,7 @@ pub(crate) fn ticket_of(
 /// - The errors of `quorlock_guard_check`.
 ///
 /// Ownership: free the ticket with `quorlock_ticket_free`. You must still free the guard with
-/// `quorlock_guard_free`. Threads: any.
+/// `quorlock_guard_free`. Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_detach(
     guard: *const GuardHandle,
@@ -137,7 +140,8 @@ pub(crate) fn start_detach(guard: &Guard, ttl: Option<Duration>) -> Pending<Tick
 /// Returns `QUORLOCK_INVALID_ARGUMENT` if `text` is not a valid ticket. The error message does not
 /// contain `text`.
 ///
-/// Ownership: free the ticket with `quorlock_ticket_free`. Threads: any.
+/// Ownership: free the ticket with `quorlock_ticket_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_ticket_decode(
     text: *const c_char,
@@ -158,7 +162,7 @@ pub unsafe extern "C" fn quorlock_ticket_decode(
 ///
 /// Ownership: the string is valid until the ticket is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_ticket_encode(
     ticket: *const TicketHandle,
@@ -176,7 +180,7 @@ pub unsafe extern "C" fn quorlock_ticket_encode(
 ///
 /// Ownership: the strings are valid until the ticket is freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_ticket_read(
     ticket: *const TicketHandle,
@@ -222,7 +226,8 @@ pub unsafe extern "C" fn quorlock_ticket_read(
 /// - `QUORLOCK_QUORUM_UNAVAILABLE`: too few nodes responded.
 /// - `QUORLOCK_CANCELLED`, `QUORLOCK_CLOSED`.
 ///
-/// Ownership: free the guard with `quorlock_guard_free`. You must still free the ticket. Threads: any.
+/// Ownership: free the guard with `quorlock_guard_free`. You must still free the ticket. Threads:
+/// you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_adopt(
     client: *const ClientHandle,
@@ -245,7 +250,7 @@ pub unsafe extern "C" fn quorlock_client_adopt(
 
 /// Frees a ticket without affecting its lock. Does nothing if `ticket` is NULL.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_ticket_free(ticket: *mut TicketHandle) -> Status {
     boundary((), |()| TICKETS.remove("ticket", ticket).map(drop))

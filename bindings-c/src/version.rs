@@ -14,7 +14,7 @@ const VERSION: &CStr =
 /// Returns the library's version, such as `1.0.0`. The string is static and never NULL.
 /// `QUORLOCK_VERSION` is the version of this header.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_version() -> *const c_char {
     boundary_or(VERSION, || VERSION).as_ptr()
@@ -23,7 +23,7 @@ pub extern "C" fn quorlock_version() -> *const c_char {
 /// Returns the library's ABI version. A program that is compiled with this header works with any
 /// library whose ABI version is at least `QUORLOCK_ABI_VERSION`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_abi_version() -> u32 {
     boundary_or(ABI_VERSION, || ABI_VERSION)

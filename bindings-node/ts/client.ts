@@ -107,8 +107,8 @@ export class Client {
   }
 
   /**
-   * Returns the mutex called `name`. Does no I/O. The first acquisition rejects a name that is empty or longer than 1
-   * KiB.
+   * Returns the mutex called `name`. Does no I/O. A name that is empty or longer than 1 KiB causes an error when you
+   * first acquire the lock.
    *
    * @throws {InvalidArgumentError} if `name` is not a well-formed string, or contains a mistake such as
    *   `[object Object]`
@@ -159,8 +159,8 @@ export class Client {
   /**
    * Returns the job called `name`, which does not run again for `retentionMs` after it completes. Does no I/O.
    *
-   * Servers without persistence lose their records of completed jobs when they restart. Wait for `retentionMs` between
-   * restarts of such servers.
+   * Servers without persistence lose their records of completed jobs when they restart. After restarting one such
+   * server, wait for `retentionMs` before you restart the next.
    *
    * @param retentionMs how long the job counts as done, in milliseconds, from 1 s to 366 days
    * @throws {InvalidArgumentError} if an argument has the wrong type
@@ -199,7 +199,8 @@ export class Client {
    * await guard.release()
    * ```
    *
-   * @throws {NotHeldError} if the ticket is spent, adopted by another caller, or expired. See `ticketState`.
+   * @throws {NotHeldError} if the ticket's job is already done, another caller has adopted the ticket, or the ticket
+   *   has expired. See `ticketState`.
    * @throws {QuorumUnavailableError | LockContendedError | AbortError | ClientClosedError}
    */
   async adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard> {
@@ -235,11 +236,11 @@ export class Client {
   }
 
   /**
-   * Ends the restart guard's waiting period for a node, for all clients. A node that restarts without its data does not
-   * count towards a majority until its earlier locks have expired.
+   * Lets a restarted node count towards a majority again immediately, for all clients. A node that restarts without its
+   * data does not count towards a majority until its earlier locks have expired.
    *
-   * Call it only if no lock from before the restart is still valid, or none matters. Otherwise a lock that the node has
-   * lost can get a second holder.
+   * Call this method only if every lock from before the restart has expired or been released, or if a second holder
+   * would do no harm. Otherwise a lock that the node has lost can get a second holder.
    *
    * @param node the node's name, as {@link Client.health} reports it
    * @throws {InvalidArgumentError} if `node` is not one of the client's nodes, or the restart guard is off
@@ -254,8 +255,8 @@ export class Client {
   }
 
   /**
-   * Adds or removes one node while locks are held and waited for. Resolves when a majority of the new list has
-   * confirmed every lock of this client.
+   * Adds or removes one node while locks are held and waited for. Resolves when a majority of the nodes in the new list
+   * has confirmed every lock that this client holds.
    *
    * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
    * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client

@@ -17,7 +17,7 @@ export interface ElectOptions {
   readonly ttlMs?: number | undefined
   /** The maximum length of a leadership term, in milliseconds. Set it to rotate leaders. Default: no limit. */
   readonly holdMaxMs?: number | undefined
-  /** An older alias of `holdMaxMs`. */
+  /** A deprecated alias of `holdMaxMs`. */
   readonly holdMsMax?: number | undefined
 }
 
@@ -27,7 +27,7 @@ export interface WonOptions {
   readonly waitMs?: number | undefined
   /** Stops waiting when aborted. The candidate stays in the election. */
   readonly signal?: AbortSignal | undefined
-  /** An older alias of `waitMs`. */
+  /** A deprecated alias of `waitMs`. */
   readonly limitMs?: number | undefined
 }
 
@@ -80,7 +80,7 @@ export class Election {
   }
 
   /**
-   * The error that recently prevented this candidate from being elected, such as unreachable nodes, or `null`. The
+   * The most recent error that prevented this candidate from being elected, such as unreachable nodes, or `null`. The
    * candidate keeps retrying. Does no I/O.
    */
   get trouble(): QuorlockError | null {
@@ -92,8 +92,8 @@ export class Election {
    * Waits until this candidate is the leader, and returns a guard for the term.
    *
    * The guard has the term's fencing token, and its signal is aborted when the term ends. Releasing it does not end the
-   * term, and it cannot be detached. If you call this method repeatedly, release each guard: one whose signal was read
-   * stays in memory until the term ends.
+   * term, and it cannot be detached. If you call this method repeatedly, release each guard. Otherwise, every guard
+   * whose `signal` property you have read stays in memory until the term ends.
    *
    * @throws {LockTimeoutError} if the candidate was not elected within `waitMs`
    * @throws {NotHeldError} if the candidate has resigned
@@ -113,7 +113,7 @@ export class Election {
     return guardOf(guard, this.#client, this.name, this)
   }
 
-  /** Waits until this candidate is the leader. An older alias of {@link Election.waitUntilLeader}. */
+  /** Waits until this candidate is the leader. A deprecated alias of {@link Election.waitUntilLeader}. */
   won(options?: WonOptions): Promise<Guard> {
     return this.waitUntilLeader(options)
   }
@@ -131,7 +131,7 @@ export class Election {
 
   /**
    * Leaves the election. If this candidate is the leader, it releases the lock immediately, and the term's guards are
-   * lost with the reason `resigned`. Otherwise the result is `already_expired`.
+   * lost with the reason `resigned`. If this candidate is not the leader, the result is `already_expired`.
    */
   resign(): Promise<Released> {
     return call((id) => {

@@ -23,9 +23,12 @@ export type ErrorCode =
 
 /** The fields of an error other than its message. */
 export interface ErrorDetails {
-  /** Default: the code of the error's class. */
+  /** The error code. Default: the code of the error's class, such as `QUORLOCK_TIMEOUT` for `LockTimeoutError`. */
   readonly code?: ErrorCode
-  /** Default: the value that Quorlock reports for this code. */
+  /**
+   * Whether the failed call can succeed if it is retried. Default: `true` if `code` is `QUORLOCK_CONTENDED`,
+   * `QUORLOCK_TIMEOUT`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_PROTOCOL` or `ABORT_ERR`, and `false` otherwise.
+   */
   readonly isRetryable?: boolean
   readonly field?: string | null
   readonly argument?: string | null

@@ -20,8 +20,8 @@ import { Ticket, ticketOf } from './ticket.js'
 /** Options of {@link Guard.detach}. */
 export interface DetachOptions {
   /**
-   * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. The lease's TTL is both the
-   * default and the effective minimum.
+   * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. Default: the lock's TTL. A shorter
+   * value is raised to the lock's TTL.
    */
   readonly ttlMs?: number | undefined
 }
@@ -190,8 +190,8 @@ export class Guard {
    * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
    * `AsyncLocalStorage` context in which it was first read.
    *
-   * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
-   * longer, use {@link Guard.waitForLoss}.
+   * If the signal has a listener and the lock is due to expire within 5 s, Node.js does not exit until the lock expires
+   * or is renewed. To keep the process running until a later loss, use {@link Guard.waitForLoss}.
    */
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
@@ -226,8 +226,9 @@ export class Guard {
   /**
    * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
    *
-   * The lock is held until its last guard is released. Earlier releases return `still_held`, and only the last one
-   * decides whether the work counts as done. If the lock is lost, all of its guards are lost.
+   * The lock is held until its last guard is released. Releasing any other guard returns `still_held`. For a run-once
+   * job or an adopted ticket, the job is recorded as done only if the last guard is released and not abandoned. If the
+   * lock is lost, all of its guards are lost.
    *
    * @throws {LeaseLostError} if the lock was lost
    * @throws {NotHeldError} if this guard was released or the lock was detached
@@ -307,9 +308,9 @@ export class Guard {
   /**
    * Upgrades a read/write lock to write mode, with a new and larger fencing token.
    *
-   * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A read guard
-   * makes one attempt and never waits, because two waiting readers would deadlock. If the call fails or is aborted, the
-   * guard keeps its previous mode.
+   * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A guard in read
+   * mode makes one attempt and never waits, because two readers that both wait to upgrade would block each other
+   * forever. If the call fails or is aborted, the guard keeps its previous mode.
    *
    * ```ts
    * const guard = await client.rwlock('catalogue').upgradeable().acquire()
@@ -323,7 +324,8 @@ export class Guard {
    *
    * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
    * @throws {LockContendedError} if other readers hold the lock and the call does not wait
-   * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
+   *   created
    * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
    */
   async upgrade(options?: UpgradeOptions): Promise<void> {
@@ -342,7 +344,8 @@ export class Guard {
    * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
    * token do not change.
    *
-   * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
+   *   created
    * @throws {LeaseLostError | NotHeldError}
    */
   downgrade(): Promise<void> {

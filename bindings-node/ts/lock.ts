@@ -112,7 +112,8 @@ export abstract class Lock<Options extends AcquireOptions> {
    * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
    *
    * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
-   * that work finishes. Start reading such a result within 10 s. See docs/guides/return-values.md.
+   * that work finishes. Start reading a returned generator or stream within 10 s, or Quorlock releases the lock. See
+   * docs/guides/return-values.md.
    *
    * ```ts
    * const status = await client.mutex('sync').using(async (guard, signal) => {

@@ -9,9 +9,11 @@ import type { AcquireOptions } from './options.js'
  * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.
  *
  * Each resource is the same lock as the mutex with its name, so the two exclude each other. All resources share one
- * guard and one fencing token. A waiting caller holds none of them, so the order of the names cannot cause a deadlock.
+ * guard and one fencing token. While a caller waits, it holds none of the resources, so the order of the names cannot
+ * cause a deadlock.
  *
- * It takes 1 to 64 distinct names. The first acquisition rejects any other list.
+ * The list must have 1 to 64 distinct names. An invalid list causes an error when you first acquire the lock, not when
+ * you create it.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {

@@ -89,7 +89,8 @@ export class Once {
   }
 
   /**
-   * Returns whether the job is done. After `false`, another caller may start the job at any time.
+   * Returns whether the job is done. A result of `false` can be outdated immediately, because another caller may start
+   * the job at any time.
    *
    * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
    */

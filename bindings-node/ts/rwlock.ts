@@ -13,8 +13,9 @@ import type { Mode } from './reports.js'
  * A lock that many readers or one writer can hold at a time, across all processes that use the same nodes. Create one
  * with {@link Client.rwlock}.
  *
- * Neither readers nor writers starve. A waiting writer blocks new readers, and those readers go before the next writer.
- * A mutex with the same name is a separate lock, and does not exclude this one.
+ * Neither readers nor writers starve. While a writer waits, new readers wait too. After that writer releases the lock,
+ * the waiting readers go before the next writer. A mutex with the same name is a separate lock, and does not exclude
+ * this one.
  *
  * ```ts
  * const catalogue = client.rwlock('catalogue')

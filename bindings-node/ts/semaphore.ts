@@ -11,11 +11,12 @@ import type { Inspection } from './reports.js'
  * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
  *
  * Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more holders than slots.
- * Waiters are served in order, except that smaller requests may overtake a request for more permits than are free, up
- * to 16 times.
+ * Waiters are served in order, with one exception. If the first waiter needs more permits than are free, later callers
+ * that need fewer permits may go first, up to 16 times.
  *
- * If clients use different limits, the largest one bounds the total, and each client's limit bounds that client. The
- * limit must be from 1 to 1,000. The first acquisition rejects any other value.
+ * If clients use different limits, each client holds at most its own limit, and all clients together hold at most the
+ * largest limit. The limit must be from 1 to 1,000. An invalid limit causes an error when you first acquire the
+ * semaphore, not when you create it.
  *
  * ```ts
  * await client.semaphore('printers', 3).using({ permits: 2 }, async (guard) => {
@@ -28,7 +29,7 @@ export class Semaphore extends Lock<PermitOptions> {
   readonly name: string
   /** The total number of permits. */
   readonly limit: number
-  /** An older alias of `limit`. */
+  /** A deprecated alias of `limit`. */
   readonly permits: number
   readonly #native: NativeClient
 

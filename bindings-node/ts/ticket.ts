@@ -63,7 +63,10 @@ export class Ticket {
     return this.#report.ttlMs
   }
 
-  /** The fencing token of the detached lease, or `null` if it had none. The adopter gets a larger token. */
+  /**
+   * The fencing token that the lock had when this ticket was created, or `null` if the lock had no token. The process
+   * that takes over the lock with this ticket gets a new, larger token.
+   */
   get fencingToken(): number | null {
     return this.#report.fencingToken
   }
@@ -74,8 +77,9 @@ export class Ticket {
   }
 
   /**
-   * Returns only the resource and the id, which are safe to log. The result cannot be adopted: use
-   * {@link Ticket.encode} for job data. The first call in a process emits the warning `QUORLOCK_TICKET_NOT_ENCODED`.
+   * Returns only the resource and the id, which are safe to log. A worker cannot take over the lock with this result,
+   * so store the string from {@link Ticket.encode} in job data instead. The first call in a process emits the warning
+   * `QUORLOCK_TICKET_NOT_ENCODED`.
    */
   toJSON(): { readonly resource: string; readonly id: string } {
     if (!isWarned) {

@@ -186,8 +186,8 @@ impl Guard {
     /// Releases the lock on all nodes, and waits up to one node timeout for their replies.
     ///
     /// For an adopted ticket or a [`Once`](crate::Once) job, this also marks the job as done, so that duplicates are
-    /// rejected. If the lock has other guards ([`Guard::reenter`]), only this guard ends, and the result is
-    /// [`Released::StillHeld`].
+    /// rejected. If the lock has other guards ([`Guard::reenter`]), the lock stays held for those guards, and the
+    /// result is [`Released::StillHeld`].
     ///
     /// Calling it again returns the same result. Once started, the release continues even if the future is dropped.
     ///
@@ -235,7 +235,8 @@ impl Guard {
     /// Releases the lock like [`Guard::release`], but returns an error unless a majority confirms the release. Use it
     /// to be sure that a job is recorded as done.
     ///
-    /// If too few nodes respond, a [`Once`](crate::Once) job keeps waiting for them until the lock would have expired.
+    /// For a [`Once`](crate::Once) job, if too few nodes respond, this call keeps waiting for them until the lock's TTL
+    /// has passed.
     ///
     /// # Errors
     /// * `LeaseLost` if the lock was lost first. The job is not marked as done, and another caller may run it.
@@ -248,8 +249,8 @@ impl Guard {
     /// Completes a [`Once`](crate::Once) job like [`Guard::complete`], and keeps its record for `retention` from now
     /// instead of the job's own retention.
     ///
-    /// Use it to make a job runnable again at a fixed time after its start. `retention` must be from 1 s to 366 days.
-    /// It has no effect on other locks.
+    /// For example, to run a job again one hour after it started, pass one hour minus the job's running time.
+    /// `retention` must be from 1 s to 366 days. It has no effect on other locks.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -379,8 +380,8 @@ impl Guard {
     /// ```
     ///
     /// # Errors
-    /// `InvalidArgument` if `ttl` is out of range, and the errors of [`Guard::extend`]. A shorter TTL shortens the
-    /// guard's validity even if too few nodes confirm it.
+    /// `InvalidArgument` if `ttl` is out of range, and the errors of [`Guard::extend`]. If the new TTL is shorter, the
+    /// guard expires at the earlier time even if the call fails because too few nodes confirmed.
     pub async fn extend_for(&self, ttl: Duration) -> Result<()> {
         self.start_extend_for(ttl).await
     }
@@ -410,8 +411,9 @@ impl Guard {
 
     /// Upgrades a read/write lock to write mode. The guard gets a new, larger fencing token.
     ///
-    /// An upgradeable guard waits for the readers to release, and blocks new readers meanwhile. A read guard makes only
-    /// one attempt, because two waiting readers would deadlock. A write guard is unchanged.
+    /// An upgradeable guard waits for the readers to release, and blocks new readers meanwhile. A guard in read mode
+    /// makes only one attempt, because two readers that both wait to upgrade would block each other forever. If the
+    /// guard is already in write mode, the call does nothing.
     ///
     /// Only `wait` is used from `options`. If the call fails or is cancelled, the guard keeps its previous mode.
     ///
@@ -431,7 +433,8 @@ impl Guard {
     ///
     /// # Errors
     /// * `Timeout` if other readers still hold the lock after the wait, or `Contended` if there was no wait.
-    /// * `InvalidArgument` for the field `guard` if this is not a read/write lock or it was re-entered.
+    /// * `InvalidArgument` for the field `guard` if this is not a read/write lock or the lock has additional guards
+    ///   that `reenter` created.
     /// * `QuorumUnavailable`, `Closed` and the errors of [`Guard::check`].
     pub async fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
         self.start_upgrade(options.into()).await
@@ -449,12 +452,12 @@ impl Guard {
         }
     }
 
-    /// Downgrades a read/write lock to read mode, which admits other readers. Does not wait for the nodes. The guard
-    /// keeps its validity and its fencing token.
+    /// Downgrades a read/write lock to read mode, which admits other readers. Does not wait for the nodes. The lock's
+    /// expiry time and fencing token do not change.
     ///
     /// # Errors
-    /// `InvalidArgument` for the field `guard` if this is not a read/write lock or it was re-entered, and the errors of
-    /// [`Guard::check`].
+    /// `InvalidArgument` for the field `guard` if this is not a read/write lock or the lock has additional guards that
+    /// `reenter` created, and the errors of [`Guard::check`].
     pub async fn downgrade(&self) -> Result<()> {
         self.start_downgrade().await
     }
@@ -472,8 +475,10 @@ impl Guard {
 
     /// Returns another guard for the same lock, for nested code that needs its own guard. Does no I/O.
     ///
-    /// Acquiring a lock that you already hold would wait for yourself, so use this instead. The lock is released with
-    /// its last guard, and that guard decides whether a job is marked as done. All guards report a loss.
+    /// Locks are not reentrant, so acquiring a lock that you already hold would block. Use this method instead. The
+    /// lock stays held until its last guard is released. A run-once job or an adopted ticket's job is marked as done
+    /// only if that last guard is released, and not abandoned or dropped. If the lock is lost, all of its guards report
+    /// the loss.
     ///
     /// ```
     /// # use quorlock::{blocking::Client, Released};
@@ -496,7 +501,7 @@ impl Guard {
     }
 
     /// Turns the lock into a [`Ticket`] that another process can pass to [`Client::adopt`](crate::Client::adopt). This
-    /// guard ends, but the lock stays held on the nodes.
+    /// guard no longer holds the lock afterwards, but the lock stays reserved on the nodes for the ticket.
     ///
     /// The ticket is valid for one TTL from now, and is not renewed until it is adopted. If you drop the future early,
     /// either this guard still holds the lock, or the lock stays held until its TTL expires.

@@ -25,7 +25,7 @@ use crate::ticket::{TicketHandle, ticket_of};
 /// Starts `quorlock_mutex_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_mutex_acquire_async(
     client: *const ClientHandle,
@@ -50,7 +50,7 @@ pub unsafe extern "C" fn quorlock_mutex_acquire_async(
 /// Starts `quorlock_mutex_try_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_mutex_try_acquire_async(
     client: *const ClientHandle,
@@ -75,7 +75,7 @@ pub unsafe extern "C" fn quorlock_mutex_try_acquire_async(
 /// Starts `quorlock_semaphore_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_acquire_async(
     client: *const ClientHandle,
@@ -101,7 +101,7 @@ pub unsafe extern "C" fn quorlock_semaphore_acquire_async(
 /// Starts `quorlock_semaphore_try_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_try_acquire_async(
     client: *const ClientHandle,
@@ -127,7 +127,7 @@ pub unsafe extern "C" fn quorlock_semaphore_try_acquire_async(
 /// Starts `quorlock_rwlock_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_acquire_async(
     client: *const ClientHandle,
@@ -153,7 +153,7 @@ pub unsafe extern "C" fn quorlock_rwlock_acquire_async(
 /// Starts `quorlock_rwlock_try_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_rwlock_try_acquire_async(
     client: *const ClientHandle,
@@ -179,7 +179,7 @@ pub unsafe extern "C" fn quorlock_rwlock_try_acquire_async(
 /// Starts `quorlock_multi_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_acquire_async(
     client: *const ClientHandle,
@@ -205,7 +205,7 @@ pub unsafe extern "C" fn quorlock_multi_acquire_async(
 /// Starts `quorlock_multi_try_acquire` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_multi_try_acquire_async(
     client: *const ClientHandle,
@@ -231,7 +231,7 @@ pub unsafe extern "C" fn quorlock_multi_try_acquire_async(
 /// Starts `quorlock_once_begin` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_begin_async(
     client: *const ClientHandle,
@@ -260,7 +260,7 @@ pub unsafe extern "C" fn quorlock_once_begin_async(
 /// Starts `quorlock_client_adopt` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_adopt_async(
     client: *const ClientHandle,
@@ -283,9 +283,10 @@ pub unsafe extern "C" fn quorlock_client_adopt_async(
 /// Starts `quorlock_election_wait_until_leader` without blocking.
 /// The result is in the completion's `guard` field.
 ///
-/// Cancelling the call does not end the candidacy. Resign or free the election for that.
+/// If you cancel the call, the candidate stays in the election. To leave the election, call
+/// `quorlock_election_resign` or `quorlock_election_free`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_wait_until_leader_async(
     election: *const ElectionHandle,

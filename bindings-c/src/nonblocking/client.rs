@@ -25,7 +25,7 @@ use crate::status::Status;
 /// Starts `quorlock_client_close` without blocking.
 /// The result is in the completion's `finished` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_close_async(
     client: *const ClientHandle,
@@ -50,7 +50,7 @@ pub extern "C" fn quorlock_client_close_async(
 
 /// Starts `quorlock_client_change_nodes` without blocking.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_change_nodes_async(
     client: *const ClientHandle,
@@ -75,7 +75,7 @@ pub unsafe extern "C" fn quorlock_client_change_nodes_async(
 /// Starts `quorlock_client_health` without blocking.
 /// The result is in the completion's `health` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_client_health_async(
     client: *const ClientHandle,
@@ -99,7 +99,7 @@ pub extern "C" fn quorlock_client_health_async(
 /// Starts `quorlock_client_inspect` without blocking.
 /// The result is in the completion's `inspection` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_client_inspect_async(
     client: *const ClientHandle,
@@ -118,7 +118,7 @@ pub unsafe extern "C" fn quorlock_client_inspect_async(
 /// Starts `quorlock_semaphore_inspect` without blocking.
 /// The result is in the completion's `inspection` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
     client: *const ClientHandle,
@@ -138,7 +138,7 @@ pub unsafe extern "C" fn quorlock_semaphore_inspect_async(
 /// Starts `quorlock_once_is_done` without blocking.
 /// The result is in the completion's `done` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_once_is_done_async(
     client: *const ClientHandle,
@@ -167,7 +167,7 @@ pub unsafe extern "C" fn quorlock_once_is_done_async(
 ///
 /// Completes with `QUORLOCK_NOT_HELD` if the election is freed before the completion is collected.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_leader_async(
     election: *const ElectionHandle,
@@ -197,7 +197,7 @@ pub extern "C" fn quorlock_election_leader_async(
 /// Starts `quorlock_election_resign` without blocking.
 /// The result is in the completion's `result` field.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_election_resign_async(
     election: *const ElectionHandle,

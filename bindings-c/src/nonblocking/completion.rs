@@ -18,8 +18,8 @@ use crate::versioned::Versioned;
 /// The result of one `_async` call. Set `size` with `QUORLOCK_COMPLETION_INIT`.
 ///
 /// Each out-parameter of the blocking function has a field here: `guard_out` is `guard`, and so on.
-/// Fields that the call does not set are NULL, 0 or false. If the call failed, that applies to all
-/// result fields.
+/// Fields that the call does not set are NULL, 0 or false. If the call failed, all result fields
+/// are NULL, 0 or false.
 ///
 /// Ownership: free each handle with the `_free` function of its type.
 #[repr(C)]
@@ -37,7 +37,8 @@ pub struct Completion {
     pub inspection: *mut InspectionHandle,
     /// The report from `quorlock_client_health_async`.
     pub health: *mut HealthHandle,
-    /// The leader's label from `quorlock_election_leader_async`. Valid until the election is freed.
+    /// The description of the leader from `quorlock_election_leader_async`. Valid until the
+    /// election is freed.
     pub leader: *const c_char,
     /// The status that the blocking function would have returned.
     pub status: Status,

@@ -22,7 +22,7 @@ use crate::ticket::{TicketHandle, start_detach, ticket_handle};
 ///
 /// You may free the guard as soon as this returns.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_release_async(
     guard: *const GuardHandle,
@@ -49,7 +49,7 @@ pub extern "C" fn quorlock_guard_release_async(
 ///
 /// You may free the guard as soon as this returns.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_complete_async(
     guard: *const GuardHandle,
@@ -66,7 +66,7 @@ pub extern "C" fn quorlock_guard_complete_async(
 ///
 /// You may free the guard as soon as this returns.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_abandon_async(
     guard: *const GuardHandle,
@@ -81,7 +81,7 @@ pub extern "C" fn quorlock_guard_abandon_async(
 
 /// Starts `quorlock_guard_extend` without blocking.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_extend_async(
     guard: *const GuardHandle,
@@ -96,7 +96,7 @@ pub extern "C" fn quorlock_guard_extend_async(
 
 /// Starts `quorlock_guard_downgrade` without blocking.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_downgrade_async(
     guard: *const GuardHandle,
@@ -113,7 +113,7 @@ pub extern "C" fn quorlock_guard_downgrade_async(
 ///
 /// An upgrade that succeeded before it was cancelled completes with `QUORLOCK_OK`.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_guard_upgrade_async(
     guard: *const GuardHandle,
@@ -137,7 +137,7 @@ pub unsafe extern "C" fn quorlock_guard_upgrade_async(
 ///
 /// You may free the guard as soon as this returns.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_detach_async(
     guard: *const GuardHandle,
@@ -171,7 +171,7 @@ pub extern "C" fn quorlock_guard_detach_async(
 /// It has no timeout. It completes when the lock is lost, or with `QUORLOCK_NOT_HELD` when the guard
 /// is released, handed over or freed.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_guard_wait_lost_async(
     guard: *const GuardHandle,

@@ -48,7 +48,8 @@ pub(super) fn queue_of(handle: *const QueueHandle) -> Result<Arc<Live<Queue>>, B
 /// Pass NULL as `on_ready` if you poll `quorlock_queue_fd` or wait in `quorlock_queue_next`. Otherwise
 /// `on_ready` is called with `user_data`, which must stay valid until `quorlock_queue_free` returns.
 ///
-/// Ownership: free the queue with `quorlock_queue_free`. Threads: any.
+/// Ownership: free the queue with `quorlock_queue_free`. Threads: you can call this function from
+/// any thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_queue_new(
     on_ready: ReadyCallback,
@@ -75,7 +76,7 @@ pub unsafe extern "C" fn quorlock_queue_new(
 ///
 /// Returns -1 and sets the last error on failure. On Windows it always fails: use `on_ready` there.
 ///
-/// Threads: any.
+/// Threads: you can call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_queue_fd(queue: *const QueueHandle) -> i32 {
     let mut number = -1;
@@ -93,10 +94,12 @@ pub extern "C" fn quorlock_queue_fd(queue: *const QueueHandle) -> i32 {
 /// `QUORLOCK_OK` only means that a completion was returned. The result of the call is the completion's
 /// `status`. If that is an error, it also becomes this thread's last error.
 ///
-/// A returned guard holds its lock. If the lock was lost while the completion was in the queue, `status`
-/// is `QUORLOCK_LEASE_LOST`, or `QUORLOCK_CLOSED` if the client was closed.
+/// If the completion contains a guard, that guard holds its lock. If the lock was lost while the
+/// completion was in the queue, `status` is `QUORLOCK_LEASE_LOST`, or `QUORLOCK_CLOSED` if the
+/// client was closed.
 ///
-/// Ownership: free the handles in the completion. Threads: any.
+/// Ownership: free the handles in the completion. Threads: you can call this function from any
+/// thread.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorlock_queue_next(
     queue: *const QueueHandle,
@@ -136,12 +139,14 @@ fn collect(call: Call) -> Completion {
 
 /// Frees a queue and closes its descriptor. Does nothing if `queue` is NULL.
 ///
-/// Calls that accept a canceller are cancelled. Other calls, such as a release, finish in the background.
-/// Uncollected completions are discarded and their locks are released. The lock of an uncollected ticket
-/// is released too, unless its client is closed first: then it expires with the ticket.
+/// Calls that accept a canceller are cancelled. Other calls, such as a release, finish in the
+/// background. Uncollected completions are discarded and their locks are released. If a discarded
+/// completion contains a ticket, the ticket's lock is released too. If the client is closed before
+/// that release, the lock stays held until the ticket expires.
 ///
-/// When this returns, `on_ready` is not running and is not called again, unless this is called inside
-/// a callback. In a forked child it does not affect the parent's calls. Threads: any.
+/// When this returns, `on_ready` is not running and is not called again, unless this is called
+/// inside a callback. In a forked child it does not affect the parent's calls. Threads: you can
+/// call this function from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorlock_queue_free(queue: *mut QueueHandle) -> Status {
     boundary((), |()| {

@@ -23,7 +23,9 @@ export interface JobLock {
    * the work completed, in which case the next worker acquires the lock by name.
    */
   readonly ticket: string | null
-  /** A random id that identifies this publication. Unlike the ticket, it never changes. */
+  /**
+   * A random id that is assigned when the job is published. It stays the same when a retry replaces the job's ticket.
+   */
   readonly publication?: string
   /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
   readonly queue?: string | null
@@ -31,9 +33,15 @@ export interface JobLock {
   readonly id?: string
   /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
   readonly ttlMs?: number
-  /** True if a failed attempt left the ticket, so the work is known to be incomplete. */
+  /**
+   * True if an attempt to run the job failed and stored this ticket for the retry. The job's work is then known to be
+   * incomplete.
+   */
   readonly failed?: boolean
-  /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
+  /**
+   * Set if the processor's `key` returned `resource` for this job. If the job's data changes later, the next attempt
+   * calls `key` again to get the lock name.
+   */
   readonly keyed?: boolean
   /** The names of a multi-resource lock. */
   readonly resources?: readonly string[]

@@ -73,8 +73,9 @@ export type LockedWork<T, R, G extends Guard | null = Guard> = (
 /** Options of {@link lockedProcessor}. */
 export interface LockedProcessorOptions {
   /**
-   * Lease options, as for `client.adopt`. If the lock is busy, the job waits in its worker for up to `waitMs` before it
-   * is requeued. Waiting jobs get the lock in the order in which they started. `waitMs` defaults to 0.
+   * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
+   * busy, the job waits in its worker for up to `waitMs` before it is requeued. Waiting jobs get the lock in the order
+   * in which they started. `waitMs` defaults to 0.
    */
   readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
   /**
@@ -107,8 +108,9 @@ export interface LockedProcessorOptions {
    */
   readonly whenUnlocked?: 'lock' | 'fail' | undefined
   /**
-   * Returns the lock name for a job, as its publisher would name it. A job that was published without a lock acquires
-   * this name. If a job changes its data so that the name changes, its next attempt acquires the new name.
+   * Returns the lock name for a job. Use the same name as the code that publishes the job. If a job was published
+   * without a lock, the worker acquires the lock with this name. If a job updates its data so that `key` returns
+   * another name, the job's next attempt acquires the lock with the new name.
    */
   readonly key?: ((job: Job) => string) | undefined
 }

@@ -27,8 +27,8 @@ export interface PublishOptions {
    * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
    * total of 24 h. Default: the lease's TTL, or 10 s for a delayed job.
    *
-   * Set it higher than the longest wait in your queue. After the lock expires, the same work can be published again,
-   * and both jobs then run one after the other.
+   * Set it higher than the longest wait in your queue. If the lock expires while the job is still queued, a duplicate
+   * job can be published. The two jobs then both run, one after the other.
    */
   readonly ttlMs?: number | undefined
   /** The job options to pass to BullMQ's `queue.add`. */
@@ -60,8 +60,8 @@ export interface LockedQueue<T> {
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
  * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
- *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, and those
- *   count too.
+ *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their ids
+ *   also prevent a new job from being added.
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
 export async function addLocked<T extends object>(

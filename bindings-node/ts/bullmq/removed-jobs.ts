@@ -123,8 +123,8 @@ export function trackPublished(queue: object, id: string, client: Client, ticket
 }
 
 /**
- * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. Examples are
- * a dashboard, or BullMQ removing a flow.
+ * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. For example,
+ * a user can remove a job in a dashboard, and BullMQ removes jobs when it removes their flow.
  *
  * ```ts
  * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))

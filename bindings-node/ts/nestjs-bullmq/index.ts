@@ -52,8 +52,9 @@ const INJECTED = Symbol('quorlock.host')
  * }
  * ```
  *
- * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the
- * lock. If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ * An override of `process` should call `super.process()`. If the override calls `this.work()` instead, that call
+ * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
+ * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
  * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
  */

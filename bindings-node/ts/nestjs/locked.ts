@@ -48,7 +48,7 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
   readonly key: LockKey<Args>
   /** Uses a semaphore instead of a mutex, and allows this many concurrent calls across all processes. */
   readonly limit?: number | undefined
-  /** An older alias of `limit`. */
+  /** A deprecated alias of `limit`. */
   readonly permits?: number | undefined
   /** Uses a read/write lock in this mode instead of a mutex. Readers run concurrently, and a writer runs alone. */
   readonly mode?: Mode | undefined
@@ -60,11 +60,11 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
    * something once per period, use {@link Client.once}.
    *
-   * With `'skip'`, a recursive call is skipped. A call that is awaited by a different method holding the same lock
-   * throws `InvalidArgumentError`, because it could never run.
+   * With `'skip'`, a recursive call is skipped. If another method holds the same lock and awaits this method, the call
+   * throws `InvalidArgumentError`, because it would be skipped every time.
    *
-   * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the job's
-   * crashed worker.
+   * If an argument is a BullMQ job that was redelivered after it stalled, the call waits for the lock instead of being
+   * skipped. The lock may still belong to the crashed worker, and skipping would drop the job.
    */
   readonly whenHeld?: 'wait' | 'skip' | undefined
   /**

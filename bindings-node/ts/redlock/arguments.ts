@@ -10,11 +10,14 @@ export interface Settings {
   readonly retryCount: number
   /** Time between retries, in milliseconds. A waiter is notified as soon as the lock is free. Default: 200. */
   readonly retryDelay: number
-  /** Accepted, with no effect: waiters are queued. */
+  /**
+   * Accepted for compatibility with redlock, and ignored. Quorlock queues waiting callers, so they need no random
+   * delay.
+   */
   readonly retryJitter: number
-  /** Accepted, with no effect: the engine applies its own allowance for clock drift. */
+  /** Accepted for compatibility with redlock, and ignored. Quorlock applies its own allowance for clock drift. */
   readonly driftFactor: number
-  /** Accepted, with no effect: `using` renews the lock after a third of its duration. */
+  /** Accepted for compatibility with redlock, and ignored. `using` renews the lock after a third of its duration. */
   readonly automaticExtensionThreshold: number
 }
 

@@ -3,7 +3,7 @@
 import type { NodeOutcome } from '../reports.js'
 import type { RedisClient } from './clients.js'
 
-/** The vote of each client's server in one attempt. */
+/** Which servers granted or rejected the request in one attempt. */
 export interface ExecutionStats {
   readonly membershipSize: number
   readonly quorumSize: number
@@ -16,7 +16,7 @@ export interface ExecutionResult {
   readonly attempts: readonly Promise<ExecutionStats>[]
 }
 
-/** The vote of a server on which the resource is locked by another holder. */
+/** The error that is recorded for one server if another holder has locked the resource on that server. */
 export class ResourceLockedError extends Error {
   override readonly name = 'ResourceLockedError'
 }

@@ -39,7 +39,8 @@ export type RedlockAbortSignal = AbortSignal & { readonly error?: Error }
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>
 
 /**
- * Implements redlock's interface on the same keys, so that both libraries exclude each other.
+ * Implements the interface of the `redlock` package. It uses the same Redis keys, so a lock that one library holds also
+ * blocks the other library.
  *
  * ```ts
  * import Redlock from 'quorlock/redlock'
@@ -54,7 +55,7 @@ export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>
 export class Redlock extends EventEmitter {
   /** The {@link Lock} class, which redlock 4 exposes as a static property. */
   static readonly Lock = Lock
-  /** The name of {@link ExecutionError} in redlock 4. */
+  /** An alias of {@link ExecutionError}, which redlock 4 calls `LockError`. */
   static readonly LockError = ExecutionError
   /** The Redis clients that were passed to the constructor. */
   readonly clients: Set<RedisClient>

@@ -88,7 +88,7 @@ export class Lock {
     return this.#redlock
   }
 
-  /** The name of {@link Lock.resources} in redlock 4. */
+  /** An alias of {@link Lock.resources}, which redlock 4 calls `resource`. */
   get resource(): string[] {
     return this.resources
   }

@@ -59,8 +59,9 @@ class Holding:
         """Returns the guard of the innermost `locked` function or locked job that is running.
 
         Raises:
-            LookupError: No such function is running in this thread or task, or its guard belongs to the
-                other client class.
+            LookupError: No locked function or job is running in this thread or task. Also raised if you
+                call `Guard.current` under an `AsyncClient` lock, or `AsyncGuard.current` under a
+                `Client` lock.
         """
         guard = _scopes.current()
         if not isinstance(guard, cls):
@@ -116,7 +117,7 @@ class Holding:
 
     @property
     def is_adopted(self) -> bool:
-        """Whether the lock was adopted from a ticket, and held continuously since it was published."""
+        """Whether the lock was taken over with a ticket and stayed held since its job was published."""
         return self._native.is_adopted
 
     @property
@@ -142,8 +143,9 @@ class Holding:
     def keep_until(self, future: object) -> None:
         """Keeps the lock until `future` is done, even if the block or locked function ends first.
 
-        Returns immediately. The guard stays valid after its `with` block, and the lock is released
-        in the background. If the future fails or is cancelled, the job does not count as done.
+        Returns immediately. The guard stays valid after its `with` block ends, and the lock is released
+        in the background when the future is done. If the future fails or is cancelled, the job does not
+        count as done.
 
         Args:
             future: A future or task of `concurrent.futures` or `asyncio`, a pool's `AsyncResult`,

@@ -46,10 +46,10 @@ class AsyncClient(_Closable):
     It has the same methods as `Client`. Await the methods that do I/O. A call can be cancelled at any
     point without leaking a lock. Durations are in seconds, or a `datetime.timedelta`.
 
-    You can create a client outside an event loop and use it on any loop. Callbacks run on the loop that
-    made the latest call. If the loop is blocked for `host_silence_max`, its locks are lost, so that a
-    deadlocked process does not keep them. A client that is created before `fork` also works in the
-    child, on a new loop.
+    You can create a client outside an event loop and use it on any loop. Callbacks run on the event
+    loop from which you last called the client. If the loop is blocked for `host_silence_max`, the
+    client's locks are lost, so that a deadlocked process does not keep them. A client that is created
+    before `fork` also works in the child, on a new loop.
 
     Trio is not supported, and calls raise `RuntimeError`. Use `Client` in a worker thread instead.
 
@@ -81,9 +81,11 @@ class AsyncClient(_Closable):
             on_event: Called with every `Event`, on the event loop.
             credentials: A function that takes a `CredentialsRequest` and returns `Credentials`. It is
                 called for each connection, before credentials expire, and after a server rejects them.
-                A coroutine function runs on the event loop, and any other on a separate thread.
+                An `async def` function runs on the event loop, and a regular function runs on a
+                separate thread.
             host_silence_max: How long the event loop may be blocked before its locks are lost, in
-                seconds. At least 0.1. With `None`, only each lock's `hold_max` applies.
+                seconds. At least 0.1. With `None`, a blocked loop keeps each lock until the lock's
+                `hold_max`.
             **options: See `ClientOptions`.
 
         Raises:
@@ -101,7 +103,8 @@ class AsyncClient(_Closable):
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. A name of invalid length raises only when you
+                first use the lock.
         """
         warn_of_none(name)
         return AsyncMutex(self, self._native.mutex(name))
@@ -110,8 +113,8 @@ class AsyncClient(_Closable):
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: `names` is not an iterable of strings. The number of names is
-                checked on first use.
+            InvalidArgumentError: `names` is not an iterable of strings. An invalid number of names
+                raises only when you first use the lock.
         """
         lock = AsyncMulti(self, self._native.multi(names))
         warn_of_none(*lock.names)
@@ -124,11 +127,13 @@ class AsyncClient(_Closable):
 
         Args:
             name: The semaphore's name.
-            permits: The limit as a positional argument. As a keyword, a deprecated alias of `limit`.
+            permits: The same as `limit`. Pass it by position, as in `semaphore("printers", 3)`. The
+                keyword `permits=` is deprecated.
             limit: The maximum number of permits that can be held concurrently.
 
         Raises:
-            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
+            InvalidArgumentError: An argument has an invalid type. A value that is out of range raises
+                only when you first use the returned object.
         """
         warn_of_none(name)
         return AsyncSemaphore(self, name, limit_of(permits, limit))
@@ -137,7 +142,8 @@ class AsyncClient(_Closable):
         """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. A name of invalid length raises only when you
+                first use the lock.
         """
         warn_of_none(name)
         return AsyncRwLock(self, name)
@@ -145,15 +151,16 @@ class AsyncClient(_Closable):
     def once(self, name: str, retention: Span) -> AsyncOnce:
         """Returns a job that runs only once within `retention`, across all processes. Does no I/O.
 
-        A server without persistence forgets completed jobs when it restarts. With such servers, wait
-        for `retention` between two restarts.
+        A server without persistence forgets completed jobs when it restarts. After restarting one such
+        server, wait for `retention` before you restart the next.
 
         Args:
             name: The job's name.
             retention: How long the nodes remember that the job is done, in seconds: 1 s to 366 days.
 
         Raises:
-            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
+            InvalidArgumentError: An argument has an invalid type. A value that is out of range raises
+                only when you first use the returned object.
         """
         warn_of_none(name)
         return AsyncOnce(self, name, retention)
@@ -240,10 +247,11 @@ class AsyncClient(_Closable):
         return Stats._from_native(self._native.stats())
 
     async def admit(self, node: str) -> None:
-        """Lets a node vote immediately after it has restarted without its data.
+        """Lets a node that restarted without its data count towards a majority again immediately.
 
-        This overrides the restart guard, which excludes such a node until the leases that it forgot
-        have expired. If one of those leases is still valid, its lock can get a second holder.
+        Normally, the restart guard ignores such a node until all locks that the node lost have expired.
+        If you call this method while one of those locks is still held, that lock can get a second
+        holder.
 
         Args:
             node: One of this client's nodes, as `health` reports it.
@@ -320,8 +328,8 @@ class AsyncClient(_Closable):
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | None]]]:
         """Decorates a coroutine function or method so that it runs under a lock.
 
-        Inside the function, `AsyncGuard.current` returns the guard. Other decorators may be between
-        this one and the coroutine function. See `Client.locked` for the arguments and errors.
+        Inside the function, `AsyncGuard.current` returns the guard. You can put other decorators
+        between `@client.locked` and the `async def`. See `Client.locked` for the arguments and errors.
         """
         options = {
             "wait": wait,

@@ -83,7 +83,7 @@ class AsyncElection(Candidacy):
         return guard
 
     async def leader(self) -> str | None:
-        """Returns the leader as `host/pid/language/text`, or `None` if there is none.
+        """Returns the leader as `host/pid/language/label`, or `None` if there is none.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
@@ -94,7 +94,8 @@ class AsyncElection(Candidacy):
     async def resign(self) -> Released:
         """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        If it is not the leader, the result's status is `already_expired`.
+        If this candidate is not the leader, the `result` field of the returned object is
+        `already_expired`.
 
         Raises:
             ForkedProcessError: This is a forked child.

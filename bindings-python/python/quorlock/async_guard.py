@@ -58,8 +58,10 @@ class AsyncGuard(Holding):
     def reenter(self) -> AsyncGuard:
         """Returns another guard for the same lock, for nested use. Does no I/O.
 
-        Release each guard separately. Only the last release frees the lock, and decides whether the
-        work counts as done. Earlier releases return `still_held`. A loss affects all guards.
+        Release each guard separately. Only the last release frees the lock. Earlier releases return
+        `still_held`. For a run-once job or an adopted ticket, the job is recorded as done only if the
+        last guard is released and not abandoned. If the lock is lost, all of its guards report the
+        loss.
 
         Raises:
             LeaseLostError: The lock was lost.
@@ -73,8 +75,9 @@ class AsyncGuard(Holding):
     async def upgrade(self, timeout: Span | None = None, *, wait: Span | None = None) -> None:
         """Upgrades a read/write lock to write mode, with a new, larger fencing token.
 
-        An upgradeable guard blocks new readers and waits for the current ones. A read guard makes one
-        attempt regardless of `wait`, because two waiting readers would deadlock.
+        An upgradeable guard blocks new readers and waits for the current ones. A guard in read mode
+        makes one attempt regardless of `wait`, because two readers that both wait to upgrade would
+        block each other forever.
 
         After an error, the guard keeps its previous mode. If the call is cancelled, the upgrade may
         have just completed, so check `mode`.
@@ -89,7 +92,8 @@ class AsyncGuard(Holding):
             QuorumUnavailableError: Too few nodes responded.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
+            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
+                from `reenter`.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.upgrade(wait=wait, timeout=timeout))
@@ -100,7 +104,8 @@ class AsyncGuard(Holding):
         Raises:
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the guard was re-entered.
+            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
+                from `reenter`.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.downgrade())
@@ -133,9 +138,10 @@ class AsyncGuard(Holding):
     def abandon(self) -> None:
         """Releases the lock in the background, without marking the work as done. Returns immediately.
 
-        Use this method after a failure. An adopted ticket is not consumed, so a redelivered job can
-        run. An `async with` block that raises an exception does the same, and waits for the release.
-        This method does nothing if the guard was released or detached, or in a forked child.
+        Use this method after a failure. If the lock was taken over with a ticket, the job is not
+        recorded as done, so it can run again when the queue redelivers it. An `async with` block that
+        raises an exception also abandons the lock, and waits for the release. This method does nothing
+        if the guard was released or detached, or in a forked child.
         """
         self._fail_kept_work()
         self._native.abandon()
@@ -164,8 +170,9 @@ class AsyncGuard(Holding):
         the ticket is adopted. If the call is cancelled, the lock may stay held until it expires.
 
         Args:
-            ttl: How long the ticket is valid, in seconds. Cover the job's time in its queue. The
-                default and the minimum is the lease's TTL.
+            ttl: How long the ticket is valid, in seconds. Set it higher than the longest time that the
+                job can wait in its queue. Default: the lock's TTL. A shorter value is raised to the
+                lock's TTL.
 
         Raises:
             InvalidArgumentError: `ttl` is out of range.

@@ -85,7 +85,10 @@ class AsyncSemaphore(AsyncLock):
         hold_max: Span | None = None,
         on_lost: Callable[[AsyncGuard], object] | None = None,
     ) -> AsyncGuard | None:
-        """Acquires permits without waiting. Returns `None` if too few are free or others wait."""
+        """Acquires permits without waiting. Returns their guard on success.
+
+        Returns `None` if too few permits are free, or if other callers are already waiting.
+        """
         callback_of("on_lost", on_lost)
         bridge = self._client._ready()
         native = await bridge.run(

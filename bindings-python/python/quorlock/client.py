@@ -102,7 +102,8 @@ class Client(_Closable):
         """Returns the mutex with this name. Does no I/O, and does not acquire the lock.
 
         Raises:
-            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. A name of invalid length raises only when you
+                first use the lock.
         """
         warn_of_none(name)
         return Mutex(self, self._native.mutex(name))
@@ -111,8 +112,8 @@ class Client(_Closable):
         """Returns a lock that acquires all of the named resources or none. Does no I/O.
 
         Raises:
-            InvalidArgumentError: `names` is not an iterable of strings. The number of names is
-                checked on first use.
+            InvalidArgumentError: `names` is not an iterable of strings. An invalid number of names
+                raises only when you first use the lock.
         """
         lock = Multi(self, self._native.multi(names))
         warn_of_none(*lock.names)
@@ -125,11 +126,13 @@ class Client(_Closable):
 
         Args:
             name: The semaphore's name.
-            permits: The limit as a positional argument. As a keyword, a deprecated alias of `limit`.
+            permits: The same as `limit`. Pass it by position, as in `semaphore("printers", 3)`. The
+                keyword `permits=` is deprecated.
             limit: The maximum number of permits that can be held concurrently.
 
         Raises:
-            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
+            InvalidArgumentError: An argument has an invalid type. A value that is out of range raises
+                only when you first use the returned object.
         """
         warn_of_none(name)
         return Semaphore(self, name, limit_of(permits, limit))
@@ -138,7 +141,8 @@ class Client(_Closable):
         """Returns the read/write lock with this name. Does no I/O.
 
         Raises:
-            InvalidArgumentError: `name` is not a string. Its length is checked on first use.
+            InvalidArgumentError: `name` is not a string. A name of invalid length raises only when you
+                first use the lock.
         """
         warn_of_none(name)
         return RwLock(self, name)
@@ -146,15 +150,16 @@ class Client(_Closable):
     def once(self, name: str, retention: Span) -> Once:
         """Returns a job that runs only once within `retention`, across all processes. Does no I/O.
 
-        A server without persistence forgets completed jobs when it restarts. With such servers, wait
-        for `retention` between two restarts.
+        A server without persistence forgets completed jobs when it restarts. After restarting one such
+        server, wait for `retention` before you restart the next.
 
         Args:
             name: The job's name.
             retention: How long the nodes remember that the job is done, in seconds: 1 s to 366 days.
 
         Raises:
-            InvalidArgumentError: An argument has an invalid type. Ranges are checked on first use.
+            InvalidArgumentError: An argument has an invalid type. A value that is out of range raises
+                only when you first use the returned object.
         """
         warn_of_none(name)
         return Once(self, name, retention)
@@ -195,22 +200,25 @@ class Client(_Closable):
 
         Args:
             ticket: The ticket that came with the job.
-            wait: The maximum time to wait for a concurrent adoption, or for the lock with `relock`.
+            wait: The maximum time to wait while another worker is adopting the same ticket. With
+                `relock`, also the maximum time to wait for the lock.
             timeout: Deprecated alias of `wait`.
             ttl: How long the lease lasts without renewal. This is independent of the ticket's TTL.
             renew: Whether the lease is renewed in the background.
             hold_max: The maximum total time for which the lock is held.
-            relock: Whether to acquire the lock again if the ticket has expired. Completing the work
-                still consumes the ticket, so a redelivered job does not run twice.
+            relock: Whether to acquire the lock again if the ticket has expired. The job is still
+                recorded as done when it completes, so a redelivered job does not run twice.
             redelivery: The time that the queue may take to redeliver the job, such as the visibility
-                timeout of SQS. The nodes remember the consumed ticket for this time plus the client's
+                timeout of SQS. The nodes remember that the job is done for this time plus the client's
                 `ticket_retention`. At most 366 days.
             on_lost: Called with the guard if the lock is lost.
 
         Raises:
-            NotHeldError: The ticket is consumed, in use or expired. See the error's `ticket_state`.
+            NotHeldError: The ticket's job is already done, another worker has adopted the ticket, or
+                the ticket has expired. See the error's `ticket_state`.
             QuorumUnavailableError: Too few nodes responded.
-            LockContendedError: Several callers adopted the ticket concurrently, and none won in time.
+            LockContendedError: Several callers adopted the ticket concurrently, and none got a majority
+                of the nodes in time.
             InvalidArgumentError: An argument is invalid. `field` names the argument.
             ClientClosedError: The client was closed.
         """
@@ -259,10 +267,11 @@ class Client(_Closable):
         return Stats._from_native(self._native.stats())
 
     def admit(self, node: str) -> None:
-        """Lets a node vote immediately after it has restarted without its data.
+        """Lets a node that restarted without its data count towards a majority again immediately.
 
-        This overrides the restart guard, which excludes such a node until the leases that it forgot
-        have expired. If one of those leases is still valid, its lock can get a second holder.
+        Normally, the restart guard ignores such a node until all locks that the node lost have expired.
+        If you call this method while one of those locks is still held, that lock can get a second
+        holder.
 
         Args:
             node: One of this client's nodes, as `health` reports it.
@@ -277,12 +286,13 @@ class Client(_Closable):
     def change_nodes(self, nodes: Iterable[str], *, wait: Span | None = None) -> None:
         """Adds or removes one node while locks are in use.
 
-        Returns when every lock of this client is confirmed by the new list. **Wait until this call has
-        returned in every process before you make the next change.** Otherwise a lock can have two
-        holders.
+        Returns when a majority of the nodes in the new list has confirmed every lock that this client
+        holds. **Wait until this call has returned in every process before you make the next change.**
+        Otherwise a lock can have two holders.
 
-        An added node cannot vote until the largest TTL in use has passed. The client uses the old list
-        until then. `docs/operations/changing-servers.md` describes the procedure for a fleet.
+        An added node does not count towards a majority until the longest lock TTL in use has passed.
+        The client uses the old list until then. `docs/operations/changing-servers.md` describes the
+        procedure for a fleet.
 
         Args:
             nodes: The complete new list of URLs, in any order. If it equals the current list, the call
@@ -371,8 +381,9 @@ class Client(_Closable):
                 a lock of this client, or a callable that takes the same arguments as the function and
                 returns a name or a lock.
             when_held: What a call does if the lock is held. `"wait"` waits, `"fail"` raises
-                `LockContendedError`, and `"skip"` returns `None`. Skipping only prevents overlap.
-                To run a job only once, use `once`.
+                `LockContendedError`, and `"skip"` returns `None`. `"skip"` only prevents overlapping
+                runs: a call that starts after another has finished still runs. To run a job only once,
+                use `once`.
             wait: The maximum time to wait in seconds. Default: the client's `wait`, or 0 with
                 `"fail"` and `"skip"`.
             timeout: Deprecated alias of `wait`.
@@ -385,9 +396,9 @@ class Client(_Closable):
 
         Raises:
             InvalidArgumentError: When decorating, if the key uses an unknown parameter, or the function
-                is a coroutine function, a generator function or already a task. When calling, if a
-                value in the key is missing or would differ between processes, or an enclosing call
-                already holds the lock.
+                is a coroutine function, a generator function or already a task. When calling, if an
+                argument that the key uses is missing or would format differently in each process (such
+                as an object's memory address), or an enclosing call already holds the lock.
 
         Examples:
             >>> client = Client(["memory://locked-doc"])

@@ -37,7 +37,10 @@ class Candidacy:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this candidate is the leader now. Does no I/O, and is accurate even after a pause."""
+        """Whether this candidate is the leader now. Does no I/O.
+
+        If the leadership expired while the process was paused, this is `False` immediately.
+        """
         return self._native.is_leader()
 
     @property
@@ -50,7 +53,10 @@ class Candidacy:
 
     @property
     def trouble(self) -> QuorlockError | None:
-        """The error that recently prevented an election, or `None`. The campaign continues anyway."""
+        """The most recent error that kept this candidate from being elected, or `None`.
+
+        The candidate keeps retrying after an error.
+        """
         return cast("QuorlockError | None", self._native.trouble())
 
     def __repr__(self) -> str:
@@ -65,8 +71,8 @@ class Election(Candidacy):
     holds the mutex of the election's name. It steps down immediately on `resign`, at the end of a
     `with` block, when it is garbage-collected, or when the client closes.
 
-    The client's limits for ordinary locks do not end a leadership term. Only the `hold_max` argument
-    of `Client.elect` does. In a forked child, the election is inactive.
+    The client's `hold_max` and `renewals_max` options do not apply to a leader. To limit how long a
+    candidate leads, pass `hold_max` to `Client.elect`. In a forked child, the election is inactive.
 
     Examples:
         >>> from quorlock import Client
@@ -132,7 +138,7 @@ class Election(Candidacy):
         return guard
 
     def leader(self) -> str | None:
-        """Returns the leader as `host/pid/language/text`, or `None` if there is none.
+        """Returns the leader as `host/pid/language/label`, or `None` if there is none.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.
@@ -143,7 +149,8 @@ class Election(Candidacy):
     def resign(self) -> Released:
         """Stops campaigning. If this candidate is the leader, releases leadership immediately.
 
-        If it is not the leader, the result's status is `already_expired`.
+        If this candidate is not the leader, the `result` field of the returned object is
+        `already_expired`.
 
         Raises:
             ForkedProcessError: This is a forked child.

@@ -168,8 +168,8 @@ class Multi(Lock):
     """A lock on several resources that are acquired and released together. See `Client.multi`.
 
     Each resource is the same lock as the mutex of that name. The resources are requested in one round,
-    and share one guard and one fencing token. A waiter holds none of them, so the order of the names
-    cannot cause a deadlock.
+    and share one guard and one fencing token. While a caller waits, it holds none of the resources, so
+    the order of the names cannot cause a deadlock.
 
     Examples:
         >>> from quorlock import Client

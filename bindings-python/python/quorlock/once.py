@@ -91,7 +91,10 @@ class Once:
         return None if native is None else Guard(self._client, native, on_lost)
 
     def is_done(self) -> bool:
-        """Returns whether the job is done. After `False`, another caller may start it at any time.
+        """Returns whether the job is done.
+
+        A result of `False` can be outdated immediately, because another caller may start the job at any
+        time.
 
         Raises:
             QuorumUnavailableError: Too few nodes responded.

@@ -17,8 +17,9 @@ __all__ = ["ModeLock", "RwLock"]
 class RwLock:
     """A lock for many readers or one writer, across all processes. Create it with `Client.rwlock`.
 
-    The lock is phase-fair. A waiting writer blocks new readers, and those readers are served before the
-    next writer. A read/write lock does not exclude a mutex of the same name.
+    Readers and writers take turns. While a writer waits, new readers wait too. After that writer
+    releases the lock, the waiting readers go before the next writer. A read/write lock does not exclude
+    a mutex of the same name.
 
     Examples:
         >>> from quorlock import Client

@@ -25,8 +25,8 @@ class Semaphore(Lock):
     """A lock with a limited number of permits, across all processes. Create it with `Client.semaphore`.
 
     Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more
-    holders than slots. Waiters are served in order, but smaller requests may overtake a request for
-    more permits than are free, up to 16 times.
+    holders than slots. Waiters are served in order, with one exception. If the first waiter needs more
+    permits than are free, later callers that need fewer permits may go first, up to 16 times.
 
     If clients use different limits, each client holds at most its own limit, and all clients together
     hold at most the largest limit.
@@ -108,7 +108,10 @@ class Semaphore(Lock):
         hold_max: Span | None = None,
         on_lost: Callable[[Guard], object] | None = None,
     ) -> Guard | None:
-        """Acquires permits without waiting. Returns `None` if too few are free or others wait."""
+        """Acquires permits without waiting. Returns their guard on success.
+
+        Returns `None` if too few permits are free, or if other callers are already waiting.
+        """
         callback_of("on_lost", on_lost)
         native = self._client._run(
             self._native.try_acquire, permits=permits, ttl=ttl, renew=renew, hold_max=hold_max

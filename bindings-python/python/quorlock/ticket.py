@@ -51,7 +51,7 @@ class Ticket:
 
     @property
     def resource(self) -> str:
-        """The resource this ticket is for."""
+        """The name of the lock that this ticket transfers."""
         return self._native.resource
 
     @property
@@ -61,7 +61,10 @@ class Ticket:
 
     @property
     def fencing_token(self) -> int | None:
-        """The fencing token of the detached guard. The adopting guard gets a larger one."""
+        """The fencing token that the lock had when this ticket was created.
+
+        The process that takes over the lock with this ticket gets a new, larger token.
+        """
         return self._native.fencing_token
 
     def __eq__(self, other: object) -> bool:

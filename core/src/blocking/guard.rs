@@ -81,12 +81,13 @@ impl Guard {
     /// Releases the lock, and marks its job as done if it has one.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::release`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::release`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn release(&self) -> Result<Released> {
         start_and_wait(|| self.inner.start_release())
     }
 
-    /// Returns another guard for the same lock. The lock is released with its last guard.
+    /// Returns another guard for the same lock. The lock stays held until its last guard is released.
     ///
     /// # Errors
     /// Same as [`crate::Guard::reenter`].
@@ -97,7 +98,8 @@ impl Guard {
     /// Releases the lock, and returns an error unless a majority confirms the release.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::complete`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::complete`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn complete(&self) -> Result<()> {
         start_and_wait(|| self.inner.start_complete())
     }
@@ -105,7 +107,8 @@ impl Guard {
     /// Completes a run-once job, and keeps its record for `retention` from now.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::complete_for`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::complete_for`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn complete_for(&self, retention: Duration) -> Result<()> {
         start_and_wait(|| self.inner.start_complete_for(retention))
     }
@@ -122,7 +125,8 @@ impl Guard {
     /// Renews the lock now for its current TTL.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::extend`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::extend`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn extend(&self) -> Result<()> {
         start_and_wait(|| self.inner.start_extend())
     }
@@ -130,7 +134,8 @@ impl Guard {
     /// Renews the lock now and changes its TTL to `ttl`.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::extend_for`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::extend_for`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn extend_for(&self, ttl: Duration) -> Result<()> {
         start_and_wait(|| self.inner.start_extend_for(ttl))
     }
@@ -143,7 +148,8 @@ impl Guard {
     /// Upgrades a read/write lock to write mode.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::upgrade`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::upgrade`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
         start_and_wait(|| self.inner.start_upgrade(options.into()))
     }
@@ -151,7 +157,8 @@ impl Guard {
     /// Downgrades a read/write lock to read mode.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::downgrade`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::downgrade`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn downgrade(&self) -> Result<()> {
         start_and_wait(|| self.inner.start_downgrade())
     }
@@ -159,7 +166,8 @@ impl Guard {
     /// Turns the lock into a ticket that another process can adopt.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::detach`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::detach`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn detach(&self) -> Result<Ticket> {
         start_and_wait(|| self.inner.start_detach(None))
     }
@@ -167,7 +175,8 @@ impl Guard {
     /// Turns the lock into a ticket that is valid for `ttl`, or for the lock's own TTL if that is longer.
     ///
     /// # Errors
-    /// Same as [`crate::Guard::detach_for`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Guard::detach_for`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn detach_for(&self, ttl: Duration) -> Result<Ticket> {
         start_and_wait(|| self.inner.start_detach(Some(ttl)))
     }

@@ -46,7 +46,8 @@ impl<K> Lock<K> {
     /// Acquires the lock, and blocks while waiting for it. Pass `()` to use the client's settings.
     ///
     /// # Errors
-    /// Same as [`crate::Lock::acquire`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Lock::acquire`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn acquire(&self, options: impl Into<AcquireOptions>) -> Result<Guard> {
         start_and_wait(|| self.inner.start_acquire(options.into())).map(Guard::new)
     }
@@ -54,7 +55,8 @@ impl<K> Lock<K> {
     /// Acquires the lock without waiting. Returns `None` if the lock is held or other callers are waiting for it.
     ///
     /// # Errors
-    /// Same as [`crate::Lock::try_acquire`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Lock::try_acquire`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let tried = start_and_wait(|| self.inner.start_try_acquire(options.into()))?;
         Ok(tried.map(Guard::new))
@@ -94,7 +96,8 @@ impl Semaphore {
     /// Returns the holder of each slot, and the number of waiters on each node.
     ///
     /// # Errors
-    /// Same as [`crate::Semaphore::inspect`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Semaphore::inspect`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn inspect(&self) -> Result<Inspection> {
         start_and_wait(|| self.inner.start_inspect())
     }
@@ -145,7 +148,7 @@ impl RwLock {
         self.in_mode(Mode::Upgradeable)
     }
 
-    /// Selects `mode`.
+    /// Returns this lock in the given `mode`, ready to be acquired.
     pub fn in_mode(&self, mode: Mode) -> ModeLock {
         let inner = self.inner.in_mode(mode);
         Lock { inner }
@@ -167,7 +170,8 @@ impl Once {
     /// Returns a guard if the caller should run the job, or `None` if the job is already done.
     ///
     /// # Errors
-    /// Same as [`crate::Once::begin`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Once::begin`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn begin(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let begun = start_and_wait(|| self.inner.start_begin(options.into()))?;
         Ok(begun.map(Guard::new))
@@ -178,7 +182,8 @@ impl Once {
     /// Losing the lock does not interrupt `work`. The call returns `LeaseLost` after `work` has finished.
     ///
     /// # Errors
-    /// Same as [`crate::Once::run`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Once::run`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn run<T, E: From<Error>>(
         &self,
         options: impl Into<AcquireOptions>,
@@ -195,7 +200,8 @@ impl Once {
     /// Returns true if the job is recorded as done.
     ///
     /// # Errors
-    /// Same as [`crate::Once::is_done`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Once::is_done`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn is_done(&self) -> Result<bool> {
         start_and_wait(|| self.inner.start_is_done())
     }
@@ -226,7 +232,8 @@ impl Election {
     /// Blocks until this candidate is the leader, and returns a guard for the term.
     ///
     /// # Errors
-    /// Same as [`crate::Election::wait_until_leader`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Election::wait_until_leader`]. Also returns `InvalidArgument` if you call this blocking method
+    /// from an async task.
     pub fn wait_until_leader(&self) -> Result<Guard> {
         start_and_wait(|| self.inner.start_wait_until_leader(None)).map(Guard::new)
     }
@@ -234,7 +241,8 @@ impl Election {
     /// Blocks for at most `limit` until this candidate is the leader, and returns a guard for the term.
     ///
     /// # Errors
-    /// Same as [`crate::Election::wait_until_leader_within`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Election::wait_until_leader_within`]. Also returns `InvalidArgument` if you call this blocking
+    /// method from an async task.
     pub fn wait_until_leader_within(&self, limit: Duration) -> Result<Guard> {
         start_and_wait(|| self.inner.start_wait_until_leader(Some(limit))).map(Guard::new)
     }
@@ -255,10 +263,11 @@ impl Election {
         self.wait_until_leader_within(limit)
     }
 
-    /// Queries the nodes for the leader's label. Returns `None` if no candidate leads.
+    /// Queries the nodes for the leader's host, process ID, language and label. Returns `None` if no candidate leads.
     ///
     /// # Errors
-    /// Same as [`crate::Election::leader`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Election::leader`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn leader(&self) -> Result<Option<String>> {
         start_and_wait(|| self.inner.start_leader())
     }
@@ -271,7 +280,8 @@ impl Election {
     /// Leaves the election permanently, and releases the leadership if this candidate has it.
     ///
     /// # Errors
-    /// Same as [`crate::Election::resign`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Election::resign`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn resign(&self) -> Result<Released> {
         start_and_wait(|| self.inner.start_resign())
     }

@@ -103,7 +103,8 @@ impl Client {
     /// Takes over the lock of `ticket`, and returns its guard.
     ///
     /// # Errors
-    /// Same as [`crate::Client::adopt`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::adopt`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn adopt(&self, ticket: &Ticket) -> Result<Guard> {
         self.adopt_with(ticket, ())
     }
@@ -111,7 +112,8 @@ impl Client {
     /// Takes over the lock of `ticket` with options, and returns its guard.
     ///
     /// # Errors
-    /// Same as [`crate::Client::adopt_with`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::adopt_with`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn adopt_with(&self, ticket: &Ticket, options: impl Into<AcquireOptions>) -> Result<Guard> {
         start_and_wait(|| self.inner.start_adopt(ticket, &options.into())).map(Guard::new)
     }
@@ -119,7 +121,8 @@ impl Client {
     /// Returns who holds the lock `name`, as reported by each node.
     ///
     /// # Errors
-    /// Same as [`crate::Client::inspect`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::inspect`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn inspect(&self, name: &str) -> Result<Inspection> {
         start_and_wait(|| self.inner.start_inspect(name))
     }
@@ -127,7 +130,8 @@ impl Client {
     /// Inspects the mutex, read/write lock, semaphore and run-once job with this name.
     ///
     /// # Errors
-    /// Same as [`crate::Client::inspect_all`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::inspect_all`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn inspect_all(&self, name: &str) -> Result<FullInspection> {
         start_and_wait(|| self.inner.start_inspect_all(name))
     }
@@ -135,15 +139,18 @@ impl Client {
     /// Checks whether the nodes are suitable for locks, and returns a report.
     ///
     /// # Errors
-    /// Same as [`crate::Client::health`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::health`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn health(&self) -> Result<Health> {
         start_and_wait(|| self.inner.start_health())
     }
 
-    /// Lets `node` vote although the restart guard is blocking it. Read the warning at [`crate::Client::admit`] first.
+    /// Lets a node that restarted without its data count towards a majority again immediately. Read the warning at
+    /// [`crate::Client::admit`] first.
     ///
     /// # Errors
-    /// Same as [`crate::Client::admit`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::admit`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn admit(&self, node: &str) -> Result<()> {
         start_and_wait(|| self.inner.start_admit(node))
     }
@@ -151,7 +158,8 @@ impl Client {
     /// Adds or removes one node while the client is in use. Follow the procedure at [`crate::Client::change_nodes`].
     ///
     /// # Errors
-    /// Same as [`crate::Client::change_nodes`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::change_nodes`]. Also returns `InvalidArgument` if you call this blocking method from an
+    /// async task.
     pub fn change_nodes<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
@@ -171,7 +179,8 @@ impl Client {
     /// Closes the client and releases all its locks. Returns true if all calls and clean-up finished within `limit`.
     ///
     /// # Errors
-    /// Same as [`crate::Client::close`], and `InvalidArgument` inside an async task.
+    /// Same as [`crate::Client::close`]. Also returns `InvalidArgument` if you call this blocking method from an async
+    /// task.
     pub fn close(&self, limit: Duration) -> Result<bool> {
         start_and_wait(|| self.inner.start_close(limit))
     }

@@ -72,9 +72,11 @@ impl ClientBuilder {
         self.set_or_defer_error("cohort", local_handover.into())
     }
 
-    /// Sets the option that has `name` as its Rust name or alias. For bindings.
+    /// Sets an option by name. `name` is the option's Rust name or one of its aliases. Only Quorlock's language
+    /// bindings need this method.
     ///
-    /// `convert` receives the option's row and returns a value of the row's kind. `connect` checks the range.
+    /// `convert` receives the option's definition, and must return a value of the type that the definition specifies.
+    /// `connect` checks the range.
     #[doc(hidden)]
     pub fn set(
         &mut self,
@@ -91,7 +93,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the language that inspecting a lock shows. For bindings.
+    /// Sets the programming language that appears in the holder's description when a lock is inspected. Only Quorlock's
+    /// language bindings need this method.
     #[doc(hidden)]
     pub fn language(mut self, language: impl Into<String>) -> Self {
         let settings = &mut self.options.settings;
@@ -154,7 +157,9 @@ impl ClientBuilder {
         })
     }
 
-    /// Sets a credentials provider that returns immediately and answers later through its reply. For bindings.
+    /// Sets a callback that supplies credentials asynchronously. `provider` must return immediately, and send the
+    /// credentials later through the `CredentialsReply` that it receives. Only Quorlock's language bindings need this
+    /// method.
     #[doc(hidden)]
     pub fn credentials_later(
         self,
@@ -185,7 +190,8 @@ impl ClientBuilder {
         self.silence_max(silence_max).watch_event_loop(pulse)
     }
 
-    /// Sets a watchdog like [`ClientBuilder::pulse`], with the `silence_max` option or its default. For bindings.
+    /// Sets an event-loop watchdog like [`ClientBuilder::pulse`], but takes its time limit from the `silence_max`
+    /// option or that option's default. Only Quorlock's language bindings need this method.
     #[doc(hidden)]
     pub fn watch_event_loop(mut self, pulse: &Pulse) -> Self {
         self.pulse = Some(pulse.clone());

@@ -128,8 +128,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// * `NotHeld` if the ticket is spent, is held by another adopter or has expired. See [`Error::ticket_state`].
-    /// * `Contended` if concurrent adopters kept splitting the votes.
+    /// * `NotHeld` if the ticket's job is already done, another worker has adopted the ticket, or the ticket has
+    ///   expired. See [`Error::ticket_state`].
+    /// * `Contended` if several callers adopted the ticket concurrently, and none got a majority of the nodes.
     /// * `QuorumUnavailable` if too few nodes responded.
     /// * `Closed` if the client is closed.
     pub async fn adopt(&self, ticket: &Ticket) -> Result<Guard> {
@@ -206,7 +207,8 @@ impl Client {
     }
 
     /// Inspects everything that can use `name`: the mutex, the read/write lock, the semaphore and the run-once job.
-    /// Writes nothing. It reads all 1,000 possible permits, so it costs the nodes more than [`Client::inspect`].
+    /// Writes nothing. This method reads all 1,000 permits that a semaphore can have, so it puts more load on the nodes
+    /// than [`Client::inspect`].
     ///
     /// # Errors
     /// `InvalidArgument`, `Closed`. A node that does not respond is part of the result.
@@ -260,17 +262,18 @@ impl Client {
     /// Adds or removes one node while the client is in use. `nodes` is the complete new list, in any order, in the
     /// format of [`Client::connect`].
     ///
-    /// Returns when the new list has confirmed every lock of this client. **Wait until the call has returned in every
-    /// process before you make the next change.** Majorities of two lists that differ by one node always overlap.
-    /// Majorities of lists that differ by two nodes may not.
+    /// Returns when a majority of the nodes in the new list has confirmed every lock that this client holds. **Wait
+    /// until the call has returned in every process before you make the next change.** If two processes use lists that
+    /// differ by one node, their majorities always share a node, so only one process can get a lock. If the lists
+    /// differ by two nodes, both processes could get the same lock.
     ///
-    /// An added node cannot vote until the largest TTL in use has passed, as after a restart. The client uses the old
-    /// list until then. If that takes longer than `wait`, the list does not change. `None` uses
-    /// [`ClientBuilder::wait`].
+    /// An added node does not count towards a majority until the longest lock TTL in use has passed, as after a
+    /// restart. The client uses the old list until then. If that takes longer than `wait`, the list does not change. If
+    /// `wait` is `None`, the client's [`ClientBuilder::wait`] option applies.
     ///
     /// To rename a server, replace its address in one call, or add the new address and then remove the old one. The
-    /// client verifies that both addresses reach the same server. The server keeps its locks and has one vote
-    /// throughout.
+    /// client verifies that both addresses reach the same server. During the rename, the server keeps its locks and
+    /// counts only once towards a majority.
     ///
     /// Passing the current list is allowed, and waits until that list has confirmed every lock.
     ///
@@ -298,8 +301,8 @@ impl Client {
         self.start_change_nodes(nodes, wait).await
     }
 
-    /// Starts [`Client::change_nodes`] and returns its [`Pending`] result. If you drop the result before the new list
-    /// is in use, the old list stays.
+    /// Starts [`Client::change_nodes`] and returns its [`Pending`] result. If you drop the `Pending` before the client
+    /// has switched to the new node list, the client keeps the old list.
     pub fn start_change_nodes<S: AsRef<str>>(
         &self,
         nodes: impl IntoIterator<Item = S>,
@@ -329,11 +332,12 @@ impl Client {
         Ok((wanted, wait))
     }
 
-    /// Lets `node` vote immediately, although the restart guard is blocking it. This affects every client.
+    /// Lets a node that restarted without its data count towards a majority again immediately. This affects every
+    /// client.
     ///
-    /// The restart guard keeps a node that restarted without its data from voting until its lost locks have expired.
-    /// **Override it only if no lock from before the restart can still be held.** Otherwise two clients can hold the
-    /// same lock.
+    /// Normally, the restart guard ignores such a node until all locks that the node lost have expired. **Call this
+    /// method only if no lock from before the restart can still be held.** Otherwise two clients can hold the same
+    /// lock.
     ///
     /// # Errors
     /// * `InvalidArgument` if `node` is not an address that [`Client::health`] lists, or the restart guard is off.

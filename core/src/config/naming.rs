@@ -138,8 +138,8 @@ impl<N: Fn(&str) -> String> Renamed<'_, N> {
 
     /// Replaces the option names in `text` with the caller's names.
     ///
-    /// Anything in double quotes is left alone, because it came from the user. A name that is also an ordinary word,
-    /// such as `wait`, is replaced only if it is in backticks or is the subject in `name: message`.
+    /// Anything in double quotes is left alone, because it came from the user. An option name that is also an ordinary
+    /// word, such as `wait`, is replaced only if it is in backticks or precedes the colon, as in `wait: must be ...`.
     pub fn rename(&self, text: &str) -> String {
         let parts = text.split('"').enumerate().map(|(index, part)| {
             let is_quoted = index % 2 == 1;

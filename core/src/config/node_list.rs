@@ -15,13 +15,13 @@ const DEPTH_MAX: usize = 4;
 
 /// Splits a string from an environment variable or a file into node URLs.
 ///
-/// URLs can be separated by commas, semicolons or whitespace. They can be quoted, or form a JSON or YAML list. A `#`
-/// at the start of a line or after whitespace starts a comment. The hosts of a Sentinel or cluster URL stay together.
-/// A string without any URL returns an empty list.
+/// URLs can be separated by commas, semicolons or whitespace. They can be quoted, or form a JSON or YAML list. A `#` at
+/// the start of a line or after whitespace starts a comment. A Sentinel or cluster URL that lists several hosts is
+/// returned as one URL. A string without any URL returns an empty list.
 ///
 /// This function does not validate the URLs. [`Client::connect`](crate::Client::connect) does, and reports the position
-/// of an invalid one. An empty entry, as in `a,,b`, is kept so that it is reported there: it is usually an unset
-/// variable.
+/// of an invalid one. An empty entry, as in `a,,b`, usually comes from an unset variable, so it is kept and `connect`
+/// reports it as invalid.
 ///
 /// ```
 /// let nodes = quorlock::split_nodes("redis://a:6379, redis://b:6379\nredis://c:6379")?;

@@ -31,15 +31,16 @@ options! {
             aliases: [Python => "timeout"],
         }
 
-        /// Whether locks are renewed in the background until they are released. A renewal is due after a third of the
-        /// TTL.
+        /// Whether locks are renewed in the background until they are released. The client renews a lock each time a
+        /// third of its TTL has passed.
         renew(bool) -> bool {
             default: [true],
         }
 
         /// Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked
-        /// process cannot keep it forever. If `ttl` is longer than the default, the default is `ttl`. A call with a
-        /// `ttl` longer than this limit holds its lock for that `ttl`.
+        /// process cannot keep it forever. If you do not set this option and the client's `ttl` is longer than 1 h, the
+        /// limit equals that `ttl`. If one acquire call passes a `ttl` longer than the limit, the limit for that lock
+        /// is raised to the call's `ttl`.
         hold_max(Duration) -> Duration {
             field: "hold_ms_max", default: [1 h], min: [ttl],
             aliases: [Node => "holdMsMax", C => "hold_ms_max"],
@@ -50,8 +51,9 @@ options! {
             default: [100_000], min: [1], max: [4_294_967_295],
         }
 
-        /// Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By default, a call waits
-        /// half of the TTL, and at most 5 s, for a node that it needs for a majority.
+        /// Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is
+        /// not set and a call cannot reach a majority without a slow node, the call waits for that node for half of the
+        /// TTL, but no more than 5 s.
         node_timeout(Duration) -> Option<Duration> {
             field: "node_timeout_ms", min: [1 ms], max: [ttl],
             computed_default: "min(5000, ttl_ms / 2)",
@@ -67,16 +69,18 @@ options! {
             default: [empty], min: [0 bytes], max: [256 bytes],
         }
 
-        /// Whether each acquired lock gets a fencing token, a number that increases with every holder. With `auto`, it
-        /// gets one if the nodes that grant the lock and allow the fencing commands form a majority. With `required`,
-        /// acquiring fails without a token. `off` reduces the load on the servers.
+        /// Whether each acquired lock gets a fencing token, a number that increases with every holder. With `auto`, a
+        /// lock gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing
+        /// needs. With `required`, the acquire call fails if it cannot get a token. With `off`, locks have no token,
+        /// which reduces the load on the servers.
         fencing(Fencing) -> Fencing {
             default: [auto],
         }
 
-        /// How long the nodes remember that the job of a ticket has completed. Set it to at least the time in which
-        /// your queue can redeliver a job. Servers without persistence forget completed tickets when they restart, so
-        /// leave this much time between two restarts.
+        /// How long the nodes remember that a queued job has completed, if the job received its lock through a ticket.
+        /// During this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest
+        /// time that your queue can take to redeliver a job. A server without persistence loses these records when it
+        /// restarts, so wait this long after restarting one such server before you restart the next.
         ticket_retention(Duration) -> Duration {
             field: "ticket_retention_ms", default: [1 h], min: [1 s], max: [7 days],
         }
@@ -87,14 +91,15 @@ options! {
         }
 
         /// Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and
-        /// language. That whole text is truncated to 96 characters, and non-ASCII characters appear as `?`.
+        /// language. The combined string (host, process ID, language and description) is truncated to 96 characters,
+        /// and non-ASCII characters appear as `?`.
         label(impl Into<String>) -> String {
             field: "owner", default: [empty],
             aliases: [Rust => "owner", Python => "owner", Node => "owner", C => "owner"],
         }
 
-        /// Additional CA certificates to trust for `rediss://`, in PEM format. The bundled roots, the system's store,
-        /// `SSL_CERT_FILE` and `SSL_CERT_DIR` remain trusted.
+        /// Additional CA certificates to trust for `rediss://`, in PEM format. The client still trusts its built-in
+        /// root certificates, the operating system's certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
         tls_ca_pem(impl Into<String>) -> Option<Pem> {}
 
         /// Client certificate in PEM format, followed by any intermediate certificates. Redis and Valkey ask TLS
@@ -129,22 +134,23 @@ options! {
             default: [true],
         }
 
-        /// Whether a node that restarted without its data is excluded from voting until all locks that it may have
-        /// forgotten have expired. `auto` enables this for three or more nodes.
+        /// Whether to protect locks against a node that restarts without its data. Such a node then does not count
+        /// towards a majority until every lock that it may have lost has expired. `auto` enables this protection if the
+        /// client has three or more nodes.
         restart_guard(RestartGuard) -> RestartGuard {
             default: [auto],
         }
 
         /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`,
-        /// the restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data
-        /// at the same time.
+        /// the client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed.
+        /// This wait keeps locks exclusive even if all nodes lost their data at the same time.
         assume_fresh(bool) -> bool {
             default: [true],
         }
 
         /// Whether a released mutex passes directly to the next waiting call of this client, without a round trip to
-        /// the servers. The client does this for 10 ms at a time, and at most 16 times while other clients are waiting.
-        /// Each holder still gets a new fencing token.
+        /// the servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most
+        /// 16 times in a row while other clients are waiting. Each holder still gets a new fencing token.
         local_handover(bool) -> bool {
             field: "cohort", default: [true],
             aliases: [Rust => "cohort", Python => "cohort", Node => "cohort", C => "cohort"],
@@ -152,7 +158,8 @@ options! {
 
         /// Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a
         /// deadlocked process keeps its locks until `hold_max`. Node.js and Python's `AsyncClient` use 60 s by default.
-        /// Python's blocking `Client` does not have this option. C and Rust watch an event loop only if it is set.
+        /// Python's blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you
+        /// set this option.
         silence_max(Duration) -> Option<Duration> {
             field: "silence_ms_max", min: [100 ms],
             renamed: [Python => "host_silence_max", Node => "hostSilenceMaxMs"],
@@ -168,8 +175,8 @@ options! {
             field: "acquire.ttl_ms", min: [10 ms], max: [24 h],
         }
 
-        /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A try-acquire
-        /// never waits, whatever this option says.
+        /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. The
+        /// try-acquire methods ignore this option and never wait.
         wait(Duration) {
             field: "acquire.wait_ms", min: [0 s], max: [7 days],
             aliases: [Python => "timeout"],
@@ -194,15 +201,17 @@ options! {
             calls: Calls::Semaphore,
         }
 
-        /// Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire. Completing the
-        /// job still consumes the ticket, so a redelivered job does not run twice. Only for adopting a ticket.
+        /// Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it.
+        /// The call then waits like a normal acquire call. The job is still recorded as done when it completes, so a
+        /// redelivered job does not run twice. This option applies only to calls that adopt a ticket.
         relock(bool) {
             default: [false],
             calls: Calls::Adopt,
         }
 
-        /// Maximum time that the job's queue can take to redeliver it, such as the visibility timeout of SQS. The nodes
-        /// remember the completed ticket for this long in addition to `ticket_retention`. Only for adopting a ticket.
+        /// Maximum time that your job queue can take to deliver a job again, such as the visibility timeout of SQS. The
+        /// nodes remember that the job has completed for this time plus `ticket_retention`. This option applies only to
+        /// calls that adopt a ticket.
         redelivery(Duration) {
             field: "redelivery_ms", default: [0 s], min: [0 s], max: [366 days],
             calls: Calls::Adopt, missing_in: [C],

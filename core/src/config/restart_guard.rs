@@ -11,12 +11,13 @@ use crate::error::{Error, words};
 /// This enum is exhaustive and will not get new variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RestartGuard {
-    /// Enabled for three or more nodes. With fewer nodes, excluding one would block every acquire.
+    /// Enabled for three or more nodes. With one or two nodes, ignoring a restarted node would leave no majority, so no
+    /// lock could be acquired.
     #[default]
     Auto,
     /// Enabled for any number of nodes.
     On,
-    /// Disabled. A restarted node votes immediately, which can give a lock two holders.
+    /// Disabled. A node that restarts without its data grants locks again immediately, so a lock can get two holders.
     Off,
 }
 

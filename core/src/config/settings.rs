@@ -158,9 +158,10 @@ impl AcquireOptions {
         Self::default()
     }
 
-    /// Sets the option that has `name` as its Rust name or alias. For bindings.
+    /// Sets an option by name. `name` is the option's Rust name or one of its aliases. Only Quorlock's language
+    /// bindings need this method.
     ///
-    /// `convert` receives the option's row and returns a value of the row's kind.
+    /// `convert` receives the option's definition, and must return a value of the type that the definition specifies.
     #[doc(hidden)]
     pub fn set(
         &mut self,

@@ -71,7 +71,7 @@ impl Error {
 
     /// Creates an `InvalidArgument` error for `field`, such as `acquire.ttl_ms`.
     ///
-    /// Bindings use this for invalid values that Rust's types rule out.
+    /// The language bindings use this function to reject values that cannot occur in Rust, such as a negative duration.
     pub fn invalid(field: impl Into<String>, message: impl Into<Cow<'static, str>>) -> Self {
         let mut error = Error::new(ErrorKind::InvalidArgument, message);
         error.0.field = Some(field.into());
@@ -91,7 +91,8 @@ impl Error {
         Error::invalid(field, message).typed_as(alias)
     }
 
-    /// Sets the name under which the error shows its argument, for an argument that has several names. For bindings.
+    /// Sets the name under which the error shows its argument, for an argument that has several names. Only Quorlock's
+    /// language bindings need this method.
     #[doc(hidden)]
     pub fn typed_as(mut self, name: impl Into<Cow<'static, str>>) -> Self {
         self.0.typed = Some(name.into());

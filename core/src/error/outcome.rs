@@ -102,7 +102,8 @@ impl fmt::Display for NodeOutcome {
     }
 }
 
-/// The category of a [`Fault`]. It determines how the node's vote is counted and whether a retry can help.
+/// The category of a [`Fault`]. The category determines how the node counts towards a majority, and whether a retry can
+/// help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FaultClass {
@@ -135,7 +136,7 @@ pub enum FaultClass {
     Unknown,
     /// The client was closed.
     Closed,
-    /// The restart guard excludes the node from voting, because it may have lost data.
+    /// The node may have lost its data in a restart, so it temporarily does not count towards a majority.
     Guarded,
 }
 

@@ -156,12 +156,14 @@ impl Election {
         })
     }
 
-    /// Queries the nodes for the leader's label, `host/pid/language/text`. Returns `None` if no candidate leads.
+    /// Queries the nodes for a description of the leader, in the form `host/pid/language/label`. Returns `None` if no
+    /// candidate leads.
     ///
     /// The leader may have changed by the time this returns.
     ///
     /// # Errors
-    /// `QuorumUnavailable` if too few nodes responded or may vote, `Closed` or `Forked`.
+    /// `QuorumUnavailable` if too few nodes responded or count towards a majority (for example after restarts),
+    /// `Closed` or `Forked`.
     pub async fn leader(&self) -> Result<Option<String>> {
         self.start_leader().await
     }

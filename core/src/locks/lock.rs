@@ -54,8 +54,9 @@ pub type Mutex = Lock<kind::Mutex>;
 /// Each resource is the same lock as the [`Mutex`] of that name. They share one guard and one fencing token, which is
 /// larger than every earlier token of each resource.
 ///
-/// A waiting caller holds none of the resources. It queues for one that is held, and moves to another queue if
-/// necessary. Callers that list the same resources in different orders therefore cannot deadlock.
+/// A waiting caller holds none of the resources. The caller waits in the queue of one resource that is held. If another
+/// resource is still held after that, the caller moves to that resource's queue. Callers that list the same resources
+/// in different orders therefore cannot deadlock.
 ///
 /// It takes 1 to 64 distinct names. Otherwise its first use returns `InvalidArgument` for the field `names`.
 ///
@@ -129,7 +130,8 @@ impl<K> Lock<K> {
         }
     }
 
-    /// Erases the lock's kind, for code that handles locks of any kind.
+    /// Converts the lock to a type that is the same for all kinds of lock, so that one function can accept a mutex, a
+    /// semaphore or any other lock.
     pub fn into_any(self) -> Lock {
         Lock::new(self.client, self.name, self.target)
     }
@@ -313,11 +315,13 @@ pub(super) async fn while_held<T>(
 ///
 /// Each permit is a numbered slot that is locked on a majority of nodes, so there are never more holders than slots.
 /// [`AcquireOptions::permits`] acquires several permits, all or none, and [`Guard::slots`] returns their numbers.
-/// Waiters are served in order, but smaller requests may overtake a request that does not fit, up to 16 times.
+/// Waiters are served in order, with one exception. If the first waiter needs more permits than are free, later callers
+/// that need fewer permits may go first, up to 16 times.
 ///
 /// Clients may use different limits, for example during a deployment. Each client uses only the slots below its own
-/// limit, so the total never exceeds the largest limit. A larger limit takes effect immediately, unless a client with a
-/// smaller limit is first in the queue. A smaller limit takes effect as the higher slots are released.
+/// limit, so the total never exceeds the largest limit. If you raise the limit, the extra permits are available
+/// immediately, unless the first waiter in the queue still uses the smaller limit. If you lower the limit, current
+/// holders keep their permits, and the total falls as they release them.
 ///
 /// A semaphore is independent of a mutex with the same name.
 ///
@@ -372,8 +376,8 @@ impl Semaphore {
 /// A lock for many readers or one writer, shared by all processes that use the same nodes and key prefix. Create it
 /// with [`Client::rwlock`].
 ///
-/// It is phase-fair: a waiting writer blocks new readers, and those readers go before the next writer. A read/write
-/// lock is independent of a mutex with the same name.
+/// Readers and writers take turns. While a writer waits, new readers wait too. After that writer releases the lock, the
+/// waiting readers go before the next writer. A read/write lock is independent of a mutex with the same name.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -426,7 +430,7 @@ impl RwLock {
         self.in_mode(Mode::Upgradeable)
     }
 
-    /// Selects `mode`. Does no I/O.
+    /// Returns this lock in the given `mode`, ready to be acquired. Does no I/O.
     pub fn in_mode(&self, mode: Mode) -> ModeLock {
         Lock::new(self.client.clone(), self.name.clone(), Target::Shared(mode))
     }

@@ -26,8 +26,9 @@ use crate::types::{InjectedBug, Keys};
 /// [`Client::once`](crate::Client::once).
 ///
 /// The job runs under the mutex of the same name. Releasing the guard records the job as done. If the guard is
-/// abandoned, dropped or lost, or the process crashes, the next caller runs the job again. The nodes keep the record
-/// for the retention, counted from the release. The record survives data loss on a minority of nodes.
+/// abandoned, dropped or lost, or the process crashes, the next caller runs the job again. The nodes remember that the
+/// job is done for the `retention` that you passed to `Client::once`, counted from the release of the guard. The record
+/// survives data loss on a minority of nodes.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

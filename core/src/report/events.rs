@@ -53,21 +53,22 @@ pub enum EventKind {
     Detached,
     /// A lock was adopted from a ticket.
     Adopted,
-    /// A node restarted without its data, or is new. The restart guard temporarily keeps it from voting.
+    /// A node restarted without its data, or is new. The node temporarily does not count towards a majority.
     Guarded,
-    /// The restart guard lets a node vote again.
+    /// A restarted or new node has finished its waiting period, and counts towards a majority again.
     Admitted,
     /// A node's TLS certificate is not verified, because `tls_verify` is off.
     Unverified,
-    /// A `memory://` node is used where other processes seem to expect the same locks, although each process has a
-    /// separate node. Emitted once in a forked or worker process, and by each client that mixes such a node with
-    /// servers.
+    /// The program seems to run as several processes but uses a `memory://` node, whose locks do not exclude other
+    /// processes. Emitted once in a forked or worker process, and by each client that mixes such a node with servers.
     Unshared,
     /// The client closed before a node had confirmed every release.
     LeftBehind,
-    /// A node has a problem that weakens its locks. Emitted once, after the first connection to the node.
+    /// A node has a configuration problem that makes locks less safe, such as an eviction policy that can delete them.
+    /// Emitted once, after the first connection to the node.
     Warned,
-    /// A node is unreachable or unusable. It cannot vote until [`EventKind::NodeBack`].
+    /// A node is unreachable or unusable. It does not count towards a majority until the client emits
+    /// [`EventKind::NodeBack`] for it.
     NodeLost,
     /// A node repeatedly responds later than `node_timeout`, or later than 250 ms if that option is not set.
     NodeSlow,
@@ -113,12 +114,14 @@ report! {
     pub struct Event {
         /// What happened. These kinds are about a node, and all others are about a lock:
         ///
-        /// - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
-        /// - `admitted`: a guarded node can vote again.
+        /// - `guarded`: the node restarted without its data, or is new, and temporarily does not count towards a
+        ///   majority.
+        /// - `admitted`: a restarted or new node counts towards a majority again.
         /// - `unverified`: the node's TLS certificate is not verified.
-        /// - `unshared`: a `memory://` node is used by one of several processes, which do not share it.
+        /// - `unshared`: a `memory://` node is used in a program with several processes. Each process has a separate
+        ///   copy, so its locks do not exclude the other processes.
         /// - `left_behind`: the client closed before the node had confirmed every release.
-        /// - `warned`: the first connection to the node found a problem that weakens its locks.
+        /// - `warned`: the first connection to the node found a configuration problem that makes locks less safe.
         /// - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or recovered.
         pub kind: EventKind,
         /// The name of the lock. Empty for an event about a node.

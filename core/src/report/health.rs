@@ -42,31 +42,32 @@ report! {
         pub warnings: Vec<Warning>,
     }
     computed {
-        /// True if a majority of nodes can vote, so that locks can be acquired.
+        /// True if a majority of nodes is able to grant locks, so that locks can be acquired.
         has_quorum: bool,
     }
 }
 
 impl Health {
-    /// Returns true if a majority of nodes can vote, so that locks can be acquired.
+    /// Returns true if a majority of nodes is able to grant locks, so that locks can be acquired.
     pub fn has_quorum(&self) -> bool {
         self.nodes.iter().filter(|node| node.votes()).count() >= self.quorum
     }
 }
 
 report! {
-    /// The state of one node in a health check. A server detail is `None` if the node did not respond or its ACL hides
-    /// that detail.
+    /// The state of one node in a health check. A field that describes the server, such as its version, is `None` if
+    /// the node did not respond or its ACL hides that information.
     ///
     /// This struct is exhaustive and will not gain fields.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct NodeHealth {
         /// The node's address, without credentials.
         pub node: String,
-        /// The error that keeps the node from voting, for example because it is unreachable, responds too slowly or
-        /// rejects writes. `None` if no error occurred.
+        /// The error that keeps the node from granting locks, for example because it is unreachable, responds too
+        /// slowly or rejects writes. `None` if no error occurred.
         pub fault: Option<Fault>,
-        /// The node's response time. For a slow node, this is the best of up to three attempts.
+        /// The node's response time. If the node is slow, the check measures up to three times and reports the shortest
+        /// time.
         pub round_trip: Duration,
         /// The server software: `redis`, `valkey` or `memory`. `None` if unknown.
         pub server: Option<String>,
@@ -82,7 +83,8 @@ report! {
         pub eviction: Option<String>,
         /// The number of connected replicas. `None` if unknown.
         pub replicas: Option<u64>,
-        /// The original name of `not_voting`, with the same value.
+        /// An alias of `not_voting`: the time until a node that restarted without its data counts towards a
+        /// majority again.
         pub guarded: Option<Duration>,
     }
     computed {

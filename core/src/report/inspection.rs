@@ -84,7 +84,8 @@ report! {
         /// The number of waiters in the mutex's queue on this node. `None` if unknown, for example because the ACL
         /// denies reading the queue.
         pub waiters: Option<u64>,
-        /// The original name of `not_voting`, with the same value.
+        /// An alias of `not_voting`: the time until a node that restarted without its data counts towards a
+        /// majority again.
         pub guarded: Option<Duration>,
         /// The holders of the read/write lock with the same name. A writer or upgradeable holder comes first, followed
         /// by the readers in order of expiry.
@@ -131,7 +132,7 @@ pub struct FullInspection {
     pub is_other_type: bool,
 }
 
-/// What the responses of the nodes prove about a lock. See [`Inspection::state`].
+/// Whether a lock is free, held or in an unknown state, according to the nodes. See [`Inspection::state`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockState {
@@ -158,8 +159,8 @@ field_types! {
 }
 
 impl Inspection {
-    /// Returns whether the lock is free, held or unknown. `holder` alone is `None` both for a free lock and during an
-    /// outage.
+    /// Returns whether the lock is free, held or unknown. Use this method instead of checking `holder`, which is `None`
+    /// both for a free lock and during an outage.
     ///
     /// For [`Client::inspect`](crate::Client::inspect), the state covers the mutex and the read/write lock of the name.
     /// For [`Semaphore::inspect`](crate::Semaphore::inspect), `Held` means that at least one permit is held.

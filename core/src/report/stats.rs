@@ -55,7 +55,8 @@ stats! {
         pub detached: u64,
         /// The number of locks that were adopted from tickets.
         pub adopted: u64,
-        /// The number of node errors in failed calls. One call can add one for each node.
+        /// The number of errors from individual nodes during calls that failed. For example, a call that fails on three
+        /// nodes adds 3.
         pub node_faults: u64,
         /// The total number of attempts that the acquired and adopted locks needed.
         pub rounds: u64,

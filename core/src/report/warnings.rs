@@ -22,7 +22,8 @@ use crate::types::{Fencing, wake_channel};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Warning {
-    /// Two addresses in the node list lead to the same server, which would vote twice. No lock can be acquired.
+    /// Two addresses in the node list lead to the same server, which would count twice towards a majority. No lock can
+    /// be acquired until you fix the list.
     SameServer(String, String),
     /// The node is a replica.
     NotPrimary(String),
@@ -40,26 +41,29 @@ pub enum Warning {
     /// The node's ACL denies the Pub/Sub channels that notify waiters, so waiters poll. The second value is the ACL
     /// rule that allows the channels.
     NoChannels(String, String),
-    /// The node's ACL denies the script that detects data loss, so the node votes even after it has lost its data.
+    /// The node's ACL denies the script that detects data loss, so the node still counts towards a majority right after
+    /// it has lost its locks.
     Unguarded(String),
-    /// The client cannot detect every restart or failover of the node. A server that returns with older data, or a
-    /// promoted replica, votes immediately.
+    /// The client cannot detect every restart or failover of the node. If the server restarts with outdated data or a
+    /// replica replaces it, the node counts towards a majority immediately, although it may have lost locks.
     RunUnknown(String),
     /// The address alternates between several writable servers that replicate each other. The node cannot vote.
     ActiveReplicas(String),
     /// AOF persistence is off, so a restart loses the node's locks. The node then temporarily cannot vote. If
     /// `restart_guard` is off, a lock can get two holders instead.
     NoPersistence(String),
-    /// The node may have replicas, but its votes do not wait for them. A failover can lose a lock.
+    /// The node may have replicas, but it grants locks without waiting until the replicas have stored them. A failover
+    /// can lose a lock.
     WeakVote(String),
-    /// The node cannot vote because it has too few replicas. The values are the address, the number of connected
-    /// replicas, and `min_replicas`.
+    /// The node does not count towards a majority, because it has too few replicas. The values are the address, the
+    /// number of connected replicas, and `min_replicas`.
     FewReplicas(String, u64, u8),
     /// The node is unreachable or rejects this client.
     Unreachable(String, Fault),
     /// The node responds but rejects writes, for example because its memory is full or it cannot save to disk.
     RefusesWrites(String, Fault),
-    /// The node responds too slowly to vote. The values are the address, the response time, and `node_timeout`.
+    /// The node responds too slowly to count towards a majority. The values are the address, the response time, and
+    /// `node_timeout`.
     TooSlow(String, Duration, Duration),
     /// The number of nodes is even. One node fewer would tolerate as many failures.
     EvenNodes(usize),

@@ -117,12 +117,14 @@ impl Ticket {
         &self.name
     }
 
-    /// Returns how long the lock stays reserved for an adopter, measured from the ticket's creation.
+    /// Returns how long another process has to take over the lock with this ticket, measured from the ticket's
+    /// creation.
     pub fn ttl(&self) -> Duration {
         self.ttl.as_duration()
     }
 
-    /// Returns the fencing token of the detached lease, or `None` if it had none. The adopter gets a larger token.
+    /// Returns the fencing token that the lock had when this ticket was created, or `None` if the lock had no token.
+    /// The process that takes over the lock with this ticket gets a new, larger token.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.fence
     }

@@ -183,7 +183,8 @@ impl TicketId {
 /// A number that strictly increases with each successive holder of a lock.
 ///
 /// Send the token with every write that you make under the lock. The storage system must reject a token that is smaller
-/// than the largest it has seen. It may accept an equal token only from the same lease.
+/// than the largest it has seen. The storage system may accept a token that equals the largest only if the write comes
+/// from the same lock holder.
 ///
 /// Tokens are below 2^53, so a JavaScript number represents them exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -79,10 +79,10 @@ class BlockingDropIn(_DropIn):
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquires the lock like the original `acquire`. Returns `True` on success.
+        """Acquires the lock like redis-py's `Lock.acquire`. Returns `True` on success.
 
         Raises:
-            ConfigError: A connection setting of the client cannot be honoured.
+            ConfigError: The Redis client has a connection setting that Quorlock does not support.
         """
         name = engine_name(self, token)
         if name is None:
@@ -125,10 +125,10 @@ class AsyncDropIn(_DropIn):
         blocking_timeout: float | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquires the lock like the original `acquire`. Returns `True` on success.
+        """Acquires the lock like redis-py's `Lock.acquire`. Returns `True` on success.
 
         Raises:
-            ConfigError: A connection setting of the client cannot be honoured.
+            ConfigError: The Redis client has a connection setting that Quorlock does not support.
         """
         name = engine_name(self, token)
         if name is None:

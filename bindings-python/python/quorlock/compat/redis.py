@@ -7,8 +7,9 @@ Add `lock_class=Lock`, or `lock_class=AsyncLock` with `redis.asyncio`:
     with redis.lock("invoice:42", timeout=10, blocking_timeout=5, lock_class=Lock):
         ...
 
-The lock is the same key on the same server, so it excludes redis-py's locks, and processes can migrate
-one at a time. `docs/guides/migrating-from-redis-py.md` lists the differences and supported settings.
+This lock uses the same key on the same server as redis-py's lock, so each blocks the other. You can
+therefore migrate one process at a time. `docs/guides/migrating-from-redis-py.md` lists the differences
+and supported settings.
 """
 
 from __future__ import annotations
@@ -43,12 +44,12 @@ class Lock(BlockingDropIn, redis.lock.Lock):
     _not_owned = LockNotOwnedError
 
     def __new__(cls, *args: Any, **options: Any) -> Any:
-        """Chooses the class whose exceptions match the client's library."""
+        """Creates a lock that raises the exceptions of the client's library, redis-py or valkey-py."""
         return (cls is Lock and _valkey_lock("Lock", args, options)) or super().__new__(cls)
 
 
 class AsyncLock(AsyncDropIn, redis.asyncio.lock.Lock):
-    """Replaces `redis.asyncio.lock.Lock`. Accepts a valkey-py client as `Lock` does."""
+    """Replaces `redis.asyncio.lock.Lock`. Also accepts a valkey-py client."""
 
     redis: Any
 
@@ -56,7 +57,7 @@ class AsyncLock(AsyncDropIn, redis.asyncio.lock.Lock):
     _not_owned = LockNotOwnedError
 
     def __new__(cls, *args: Any, **options: Any) -> Any:
-        """Chooses the class whose exceptions match the client's library."""
+        """Creates a lock that raises the exceptions of the client's library, redis-py or valkey-py."""
         return (cls is AsyncLock and _valkey_lock("AsyncLock", args, options)) or super().__new__(cls)
 
 

@@ -4,13 +4,13 @@ Each module requires its queue library. A job gets its lock in one of two ways:
 
 * **When it is published.** The publisher acquires the lock and stores a *ticket* in the job. The worker
   adopts the ticket, renews the lock while the job runs, and releases it at the end.
-* **When it runs.** Give the adapter a `key`, such as `"invoice:{invoice}"`. The function then
-  acquires that lock on every path: as a job, as a callback, and in a direct call. A redelivery runs the
-  job again, because only a ticket records that a job is done.
+* **When it runs.** Give the adapter a `key`, such as `"invoice:{invoice}"`. The function then acquires
+  that lock whenever it runs: as a job, as a callback, or in a direct call. If the queue redelivers such
+  a job, the job runs again, because Quorlock records completion only for jobs that have a ticket.
 
-A ticket is valid for `ticket_ttl` plus the job's delay. After that, the lock is free although the job
-is still queued, so the same work can be published again and both jobs run in turn. Set `ticket_ttl`
-higher than the maximum queue time, and let the job check whether its work is already done.
+A ticket is valid for `ticket_ttl` plus the job's delay. If the job is still queued after that time, its
+lock expires. A duplicate job can then be published, and both jobs run, one after the other. Set
+`ticket_ttl` higher than the maximum queue time, and let the job check whether its work is already done.
 
 All queues behave in the same way:
 
@@ -52,7 +52,7 @@ If a job has an expiry (`expires`, `ttl`, `_expires` or `max_age`), its ticket e
 
 **How long completed jobs are remembered.** A queue redelivers a job if the worker died before it
 acknowledged the job. Celery, for example, does so after the broker's `visibility_timeout`. The nodes
-remember a consumed ticket for that redelivery time, plus the ticket's TTL, plus the client's
+remember that a job is done for the queue's redelivery time, plus the ticket's TTL, plus the client's
 `ticket_retention` (default: one hour). Increase `ticket_retention` if a queue can be without workers
 for longer, such as over a weekend.
 """

@@ -11,7 +11,8 @@ Examples:
     Publish the job with `await enqueue_locked(pool, client, "invoice:42", "charge", 42)`. The call
     returns `None` if the lock is held or the job ID already exists.
 
-    A job with a `key` acquires its lock when it runs, also after `enqueue_job()` or from cron:
+    A job with a `key` acquires its lock when it runs, even if a plain `enqueue_job()` or cron started
+        it:
 
     >>> @locked_job(client, key="report:{day}", when_held="skip")
     ... async def report(ctx: dict[str, object], day: str) -> str:
@@ -108,14 +109,15 @@ async def enqueue_locked(
     Args:
         pool: The arq connection.
         client: Acquires the lock.
-        key: The resource to lock. If `locked_job` has a `key`, this must equal that key for the given
-            arguments. Otherwise the job fails in the worker.
+        key: The resource to lock. If the function's `locked_job` decorator also has a `key`, both must
+            produce the same lock name for this job's arguments. Otherwise the job fails in the worker.
         function: The name of a function that is decorated with `locked_job`. An undecorated function
             fails in the worker on the unexpected argument `quorlock_ticket`. Its lock then stays held
             until the ticket expires or the same work is enqueued again.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued, in seconds. Default: the
-            client's `ttl`. The job's delay is added, up to 24 h in total, and `_expires` limits it.
+            client's `ttl`. The job's delay is added to this time, up to 24 h in total. If the job's
+            `_expires` is earlier, the lock expires then.
         **options: Passed to `pool.enqueue_job`.
 
     Returns:
@@ -147,7 +149,7 @@ async def enqueue_locked(
 async def give_back(pool: ArqRedis, client: AsyncClient, job: Job | str) -> bool:
     """Releases the lock of a job that will not run, such as an aborted job. Works in any process.
 
-    A running job keeps its lock. If the job runs after all, it acquires the lock again.
+    A running job keeps its lock. If a worker runs the job anyway, it acquires the lock again.
 
     Args:
         pool: The arq connection on which the job was enqueued.
@@ -234,10 +236,11 @@ def locked_job(
     Args:
         client: Acquires and adopts the locks.
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
-            call: a template over its arguments, a lock or a callable, as for `AsyncClient.locked`.
-        when_held: What a job does if its lock is held. `"retry"` (default) requeues the job,
-            `"skip"` drops it, `"wait"` waits in the worker for up to the client's `wait`, and
-            `"fail"` fails it. A direct call cannot be requeued, so it waits instead.
+            call: a format string such as `"invoice:{invoice}"`, a lock or a callable, as for
+            `AsyncClient.locked`.
+        when_held: What a job does if its lock is held. `"retry"` (default) requeues the job, `"skip"`
+            drops it, `"wait"` waits in the worker for up to the client's `wait`, and `"fail"` fails it.
+            If you call the function directly, outside a worker, `"retry"` waits for the lock instead.
         busy: Deprecated alias of `when_held`.
         expired: What a job does if its ticket expired in the queue. `"relock"` acquires the lock
             again, `"fail"` raises `NotHeldError`, and `"skip"` drops the job.
@@ -245,10 +248,11 @@ def locked_job(
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds for requeued jobs. By default, the delay has jitter and
-            grows from 0.2 s to 5 s. A requeue does not count as a try. With `retry_jobs=False`, the
-            job waits in the worker instead.
+            grows from 0.2 s to 5 s. Requeuing a job does not count towards its retry limit. With
+            `retry_jobs=False`, the job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
-            for the retry's delay plus `busy_delay`. A later attempt acquires the lock again.
+            for the retry's delay plus `busy_delay`. If the retry starts after that time, it acquires
+            the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
     """

@@ -124,9 +124,9 @@ _started: WeakSet[Any] = WeakSet()
 class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     """The base class of locked tasks. Create it with `locked_task`.
 
-    `__call__` acquires the lock, so the lock also covers the application's task class. If a subclass
-    skips that `__call__`, `run` acquires the lock. The instance holds the wrapper of `run`, which
-    a subclass cannot override.
+    The lock is acquired in `__call__`, so the `__call__` of your application's own task class also runs
+    under the lock. If a subclass overrides `__call__` without calling `super()`, the lock is acquired
+    around `run` instead. A subclass cannot bypass the lock by overriding `run`.
     """
 
     abstract = True
@@ -175,13 +175,13 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Acquires the lock `key` and sends the task with its ticket.
 
         Args:
-            key: The resource to lock. If `locked_task` has a `key`, this must equal that key for the
-                given arguments.
+            key: The resource to lock. If you also passed a `key` to `locked_task`, both must produce
+                the same lock name for this task's arguments.
             args: The task's positional arguments.
             kwargs: The task's keyword arguments.
             ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: the
-                client's `ttl`. The task's delay is added, up to 24 h in total, and `expires` limits
-                it.
+                client's `ttl`. The task's delay is added to this time, up to 24 h in total. If the
+                task's `expires` is earlier, the lock expires then.
             **options: Passed to `apply_async`.
 
         Returns:
@@ -205,8 +205,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def give_back(self, task: AsyncResult | str | Mapping[str, Any]) -> bool:
         """Releases the lock of a task that will not run, such as a purged task. Works in any process.
 
-        A running task keeps its lock. If the task runs after all, it acquires the lock again. A worker
-        automatically releases the lock of a revoked or expired task when it discards the task.
+        A running task keeps its lock. If a worker runs the task anyway, it acquires the lock again. A
+        worker automatically releases the lock of a revoked or expired task when it discards the task.
 
         Args:
             task: The result of `lock_and_apply`, or the headers of the task's message. A task ID also
@@ -281,7 +281,10 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         )
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
-        """Sends the task. An eager task fails in the same cases as a task in a worker."""
+        """Sends the task, like Celery's `apply_async`.
+
+        With `task_always_eager`, the task fails in the same cases as it would in a worker.
+        """
         if self.app.conf.task_always_eager:
             options["headers"] = {**(options.get("headers") or {}), _SENT: True}
         return super().apply_async(*args, **options)
@@ -315,8 +318,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Runs the task under its lock.
 
         Raises:
-            NotHeldError: The task has no ticket or an expired ticket, and the options of `locked_task`
-                fail such tasks.
+            NotHeldError: The task has no ticket or an expired ticket, and the `unlocked` or `expired`
+                option of `locked_task` is `"fail"`.
         """
         call = super().__call__
         if self._is_message() and getattr(call, "__func__", None) is Task.__call__:
@@ -504,15 +507,17 @@ def locked_task(
     busy_delay: float = BACKOFF,
     inspect_result: bool = True,
 ) -> type[LockedTask]:
-    """Returns a `base` for tasks that lock with `client`. Tasks keep the application's task class.
+    """Returns a `base` for tasks that lock with `client`.
+
+    The tasks still inherit from the task class of your Celery application.
 
     Args:
         client: Acquires and adopts the locks.
-        key: The lock that the task acquires whenever its body runs without a ticket: a template over
-            its arguments, a lock or a callable, as for `Client.locked`.
-        when_held: What a task does if its lock is held. `"retry"` (default) requeues the task,
-            `"skip"` drops it, `"wait"` waits in the worker for up to the client's `wait`, and
-            `"fail"` fails it. A direct call cannot be requeued, so it waits instead.
+        key: The lock that the task acquires whenever its body runs without a ticket: a format string
+            such as `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
+        when_held: What a task does if its lock is held. `"retry"` (default) requeues the task, `"skip"`
+            drops it, `"wait"` waits in the worker for up to the client's `wait`, and `"fail"` fails it.
+            If you call the function directly, outside a worker, `"retry"` waits for the lock instead.
         busy: Deprecated alias of `when_held`.
         expired: What a task does if its ticket expired in the queue. `"relock"` acquires the lock
             again, `"fail"` raises `NotHeldError`, and `"skip"` drops the task.

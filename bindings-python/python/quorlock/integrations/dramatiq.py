@@ -17,7 +17,8 @@ Examples:
     The middleware applies to all actors of the broker. `unlocked="fail"` makes this actor require a
     lock, so `charge.send(42)` raises `NotLockedError`. By default, that message would run unlocked.
 
-    An actor with a `lock_key` acquires its lock when it runs, also after a plain `send()`:
+    An actor with a `lock_key` acquires its lock when it runs, even if you send the message with a plain
+        `send()`:
 
     >>> @dramatiq.actor(lock_key="report:{day}", when_held="skip")
     ... def report(day: str) -> str:
@@ -117,11 +118,12 @@ def send_locked(
 
     Args:
         client: Acquires the lock.
-        key: The resource to lock. If the actor has a `lock_key`, this must equal that key for the
-            message's arguments.
+        key: The resource to lock. If the actor also has a `lock_key`, both must produce the same lock
+            name for this message's arguments.
         message: The result of `actor.message(...)`.
         ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: the
-            client's `ttl`. `delay` is added, up to 24 h in total, and `max_age` limits it.
+            client's `ttl`. `delay` is added to this time, up to 24 h in total. If the message reaches
+            its `max_age` earlier, the lock expires then.
         delay: Milliseconds before the message may run, as for `broker.enqueue`.
         broker: The broker to send to. Default: the actor's broker, or else Dramatiq's global broker.
 
@@ -153,7 +155,8 @@ def send_locked(
 def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> bool:
     """Releases the lock of a message that will not run, such as a flushed one. Works in any process.
 
-    A running message keeps its lock. If the message runs after all, it acquires the lock again.
+    A running message keeps its lock. If a worker processes the message anyway, it acquires the lock
+    again.
 
     Args:
         client: A client with the same nodes and settings as the publisher's.
@@ -234,7 +237,7 @@ class QuorlockMiddleware(Middleware):
             busy_delay: A fixed delay in seconds for requeued messages. By default, the delay has
                 jitter and grows from 0.2 s to 5 s.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
-                24 h. A later attempt acquires the lock again.
+                24 h. If the retry starts after that time, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
                 keeps the lock until it finishes. An actor can override this option.
         """
@@ -250,8 +253,8 @@ class QuorlockMiddleware(Middleware):
     def actor_options(self) -> set[str]:
         """The options that this middleware adds to `@dramatiq.actor`.
 
-        * `lock_key`: the lock that a message without a ticket acquires. It is a template over the
-          actor's arguments, a lock or a callable, as for `Client.locked`.
+        * `lock_key`: the lock that a message without a ticket acquires. It is a format string such as
+          `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
         * `unlocked`: what happens to a message without a ticket. `"lock"` acquires `lock_key`,
           `"fail"` raises `NotLockedError`, and `"run"` runs it without a lock. Default: `"lock"`
           with a `lock_key`, otherwise `"run"`.

@@ -11,7 +11,8 @@ Examples:
     Publish the job with `enqueue_locked(queue, client, "invoice:42", charge, 42)`. The call returns
     `None` if the lock is held.
 
-    A job with a `key` acquires its lock when it runs, also after a plain `queue.enqueue()`:
+    A job with a `key` acquires its lock when it runs, even if you publish it with a plain
+        `queue.enqueue()`:
 
     >>> @locked_job(client, key="report:{day}", when_held="skip")
     ... def report(day: str) -> str:
@@ -138,12 +139,13 @@ def enqueue_locked(
     Args:
         queue: The queue for the job.
         client: Acquires the lock.
-        key: The resource to lock. If `locked_job` has a `key`, this must equal that key for the given
-            arguments.
+        key: The resource to lock. If the function's `locked_job` decorator also has a `key`, both must
+            produce the same lock name for this job's arguments.
         function: A function that is decorated with `locked_job`.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
-            in seconds. Default: the client's `ttl`. The job's own `ttl` limits it.
+            in seconds. Default: the client's `ttl`. If the job's RQ `ttl` is shorter, the lock expires
+            after that `ttl`.
         kwargs: Passed to the function.
         **options: Passed to `queue.enqueue`.
 
@@ -182,7 +184,7 @@ def enqueue_locked(
 def give_back(queue: Queue, client: Client, job: Job | str) -> bool:
     """Releases the lock of a job that will not run, such as a cancelled job. Works in any process.
 
-    A running job keeps its lock. If the job runs after all, it acquires the lock again.
+    A running job keeps its lock. If a worker runs the job anyway, it acquires the lock again.
 
     Args:
         queue: The queue on which the job was enqueued.
@@ -250,12 +252,12 @@ def locked_job(
     Args:
         client: Acquires and adopts the locks.
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
-            call or as a callback: a template over its arguments, a lock or a callable, as for
-            `Client.locked`.
+            call or as a callback: a format string such as `"invoice:{invoice}"`, a lock or a callable,
+            as for `Client.locked`.
         when_held: What a job does if its lock is held. `"retry"` (default) requeues the job, which
-            requires a worker with `--with-scheduler`. `"skip"` drops it, `"wait"` waits in the
-            worker for up to the client's `wait`, and `"fail"` fails it. A direct call cannot be
-            requeued, so it waits instead.
+            requires a worker with `--with-scheduler`. `"skip"` drops it, `"wait"` waits in the worker
+            for up to the client's `wait`, and `"fail"` fails it. If you call the function directly,
+            outside a worker, `"retry"` waits for the lock instead.
         busy: Deprecated alias of `when_held`.
         expired: What a job does if its ticket expired in the queue. `"relock"` acquires the lock
             again, `"fail"` raises `NotHeldError`, and `"skip"` drops the job.
@@ -264,8 +266,8 @@ def locked_job(
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
         busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, the delay has
             jitter and grows from 1 s to 5 s.
-        retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. A later
-            attempt acquires the lock again.
+        retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. If the retry
+            starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
     """

@@ -24,7 +24,7 @@ const INTERFACES: [(&Schema, &str); 9] = [
     (Warning::SCHEMA, ""),
     (
         Stats::SCHEMA,
-        "  /** The original name of `renewalMarginMinMs`, with the same value. */\n  \
+        "  /** An alias of `renewalMarginMinMs`, with the same value. */\n  \
          readonly renewalMarginMsMin: number | null\n",
     ),
     (Event::SCHEMA, ""),
