@@ -122,13 +122,15 @@ def bindings(folder: Path) -> str:
     """Returns the sections for Node.js and Python."""
     return f"""### Node.js
 
-The table shows cycles or handovers per second. Each row compares Quorlock with the fastest of `redlock`,
+The table shows acquire-and-release cycles per second. The "Handover" rows show how many times per second
+a lock passes from its holder to a waiter. Each row compares Quorlock with the fastest of `redlock`,
 `redis-semaphore`, `redlock-universal` and `@sesamecare-oss/redlock`.
 
 {node(json.loads((folder / "node.json").read_text()))}
 ### Python
 
-The table shows cycles per second. Each row compares Quorlock with the fastest of `pottery`, `redlock-ng`
+The table shows acquire-and-release cycles per second.
+Each row compares Quorlock with the fastest of `pottery`, `redlock-ng`
 and `aioredlock`. The rows for one server also include `redis-py`.
 
 {python(json.loads((folder / "python.json").read_text()))}
@@ -158,18 +160,20 @@ def tables(results: dict[str, list[dict[str, str | float]]]) -> str:
 ### Rust: one caller
 
 `rslock` is another Redlock crate. The *bare client* uses the `redis` crate to set and delete a key, with
-no lock logic. Neither provides fencing tokens.
+no lock logic. Neither `rslock` nor the bare client provides fencing tokens.
 
-One caller repeatedly acquires and releases a free lock. The table shows the median time per cycle.
+One caller repeatedly acquires and releases a free lock. The table shows the median time for one
+acquire and release.
 The number in parentheses is Quorlock's speed relative to `rslock`, so higher is better.
 
 {uncontended(free, "one after the other", "p50", " µs")}
 ### Rust: 100 concurrent callers
 
-Each caller uses a different lock. The table shows cycles per second.
+Each caller uses a different lock. The table shows acquire-and-release cycles per second.
 
 {uncontended(free, "100 at once", "throughput", "")}
-The next table shows Quorlock's cost per cycle with 100 callers. The cost for `rslock` is in parentheses.
+The next table shows Quorlock's cost for one acquire and release, with 100 callers. The cost for `rslock`
+is in parentheses.
 
 {costs(free)}
 ### Rust: renewing many leases
