@@ -397,7 +397,7 @@ pub unsafe extern "C" fn quorlock_guard_wait_lost(
                 Ok(())
             }
             Some(End::ByHolder) => {
-                let message = "the lock was released or handed over";
+                let message = "the lock was already released, or detached as a ticket";
                 Err(CallError::new(ErrorKind::NotHeld, message))
             }
         }

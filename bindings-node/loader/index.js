@@ -70,10 +70,13 @@ function fallBackToWebAssembly(error) {
   }
   // Warn only if the user can fix it by installing a package, and only on the main thread to avoid duplicates.
   if (isMainThread && hasNativePackage()) {
-    process.emitWarning(`${error.message}. Until then it runs as WebAssembly, which is slower`, {
-      type: 'QuorlockWarning',
-      code: 'QUORLOCK_WEBASSEMBLY',
-    })
+    process.emitWarning(
+      `${error.message}. Until that package loads, quorlock runs as WebAssembly, which is slower`,
+      {
+        type: 'QuorlockWarning',
+        code: 'QUORLOCK_WEBASSEMBLY',
+      },
+    )
   }
   return module
 }

@@ -191,6 +191,6 @@ test('stored locks pass between redlock and Quorlock in both directions', async 
   }
   const byUrl = new Redlock([server.url], SETTINGS)
   await assert.rejects(new Lock(byUrl, 'moved', 'unknown', 0).unlock(), /instead of URLs.*ticket/)
-  assert.throws(() => new Lock(byUrl, 'moved', 'unknown', 0).guard, /restored lock/)
+  assert.throws(() => new Lock(byUrl, 'moved', 'unknown', 0).guard, /lock that was restored/)
   assert.throws(() => new Lock(byUrl, 'moved'), /value/)
 })

@@ -177,7 +177,9 @@ function classify(
   try {
     if (typeof part === 'function') {
       if (types.isAsyncFunction(part) || types.isGeneratorFunction(part)) {
-        warnOnce(`${field} returned a function. Calling that function does not hold the lock.`)
+        warnOnce(
+          `${field} returned a function. If you call that function later, it runs without the lock.`,
+        )
       }
       return undefined
     }
@@ -222,8 +224,9 @@ function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOption
   const onUnread = (): void => {
     if (progress.isStarted) return
     const message =
-      `released the lock on ${inspect(guard.resource)} because reading the function's result ` +
-      `did not start within ${unreadMs} ms`
+      `released the lock on ${inspect(guard.resource)} because the locked function returned a stream or an ` +
+      `iterator, and the caller did not start reading it within ${unreadMs} ms. Read the result sooner, or read ` +
+      'it inside the function'
     const error = new NotHeldError(message, { code: 'QUORLOCK_NOT_HELD' })
     if (isOptional) {
       progress.finish(error)

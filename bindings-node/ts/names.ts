@@ -83,7 +83,7 @@ function checkName(field: string, name: string): string {
   const suspicious = isWarned ? undefined : findMatch(SUSPICIOUS_PATTERNS, name)
   if (suspicious !== undefined) {
     isWarned = true
-    const message = `the lock name ${describe(suspicious, name)}. Otherwise all callers without that value share one lock.`
+    const message = `the lock name ${describe(suspicious, name)}. All callers that lack the value share one lock.`
     process.emitWarning(message, { type: 'QuorlockWarning', code: 'QUORLOCK_NAME_DOUBTFUL' })
   }
   return name

@@ -72,7 +72,7 @@ def test_a_name_that_a_missing_value_ended_is_warned_of(client: Client) -> None:
         lambda: AsyncClient(["memory://"]).mutex("None"),
     ]
     for make in makers:
-        with pytest.warns(RuntimeWarning, match="ends in None, so all callers without") as warned:
+        with pytest.warns(RuntimeWarning, match="ends in None, .* All callers that lack") as warned:
             make()
         assert [warning.filename for warning in warned] == [__file__]
     # Words of their own; the tests let no warning pass.

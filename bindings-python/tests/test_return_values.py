@@ -212,7 +212,7 @@ def test_an_unread_generator_expires_and_the_original_stays_usable(
     late = returned(client, shared)
     until_free(client)
     for _ in range(2):
-        with pytest.raises(NotHeldError, match="did not start within"):
+        with pytest.raises(NotHeldError, match="did not start reading or awaiting it within"):
             next(late)
     assert list(shared) == [0, 1]
 

@@ -231,7 +231,7 @@ impl LossReply {
 impl Drop for LossReply {
     fn drop(&mut self) {
         if let Some(reply) = self.0.take() {
-            let message = "the lock was released or handed over";
+            let message = "the lock was already released, or detached as a ticket";
             reply.send(Err(CallError::new(ErrorKind::NotHeld, message)));
         }
     }

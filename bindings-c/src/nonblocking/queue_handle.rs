@@ -115,7 +115,12 @@ pub unsafe extern "C" fn quorlock_queue_next(
         }
         let wait = optional_span("wait_ms", wait_ms)?;
         let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
-        let empty = || CallError::new(ErrorKind::Timeout, "the queue has no completion");
+        let empty = || {
+            CallError::new(
+                ErrorKind::Timeout,
+                "no call on this queue completed within wait_ms",
+            )
+        };
         out.set(collect(queue.next(deadline)?.ok_or_else(empty)?));
         Ok(())
     })

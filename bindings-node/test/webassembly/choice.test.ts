@@ -60,7 +60,7 @@ test('a native package that should be there is named in a warning', () => {
   const { out, error } = run()
   writeFileSync(path, before)
   assert.equal(out, 'webassembly')
-  assert.match(error, /npm install @quorlock\/native-.*it runs as WebAssembly/)
+  assert.match(error, /npm install @quorlock\/native-.*quorlock runs as WebAssembly/)
 })
 
 test('QUORLOCK_ENGINE decides', async () => {

@@ -100,7 +100,7 @@ test('where the engine fails its locks are lost, its calls fail, and new clients
   assert.throws(() => {
     guard.check()
   }, LeaseLostError)
-  await assert.rejects(guard.release(), /the engine has stopped/)
+  await assert.rejects(guard.release(), /WebAssembly engine has stopped/)
   const next = new Client(memory())
   assert.equal(await next.mutex('a').using(() => guard.isHeld), false)
   await next.close()
@@ -170,5 +170,5 @@ test('an engine that cannot start says why, and does so whatever the program loa
       env: { ...process.env, NODE_OPTIONS: flags.join(' ') },
     }).stdout.trim()
   assert.equal(run('--require', first), 'works')
-  assert.match(run('--jitless'), /the engine cannot start: .*WebAssembly/)
+  assert.match(run('--jitless'), /WebAssembly engine cannot start: .*WebAssembly/)
 })

@@ -141,12 +141,13 @@ const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
 ])
 
 /** Advice that is appended to the error for an expired ticket. */
-const EXPIRED_ADVICE = ". Publish with a longer ttlMs, or process with whenExpired: 'acquire'"
+const EXPIRED_ADVICE =
+  ". Publish with a longer ttlMs, or set whenExpired: 'acquire' on the processor"
 
 /** The explanation for a ticket that the nodes report as expired before its TTL has elapsed. */
 const UNKNOWN_LOCK_ADVICE =
   "the job's lock has not expired, but the nodes have no record of it. Check that the worker uses the same nodes and " +
-  'keyPrefix as the publisher. Otherwise the lock was released, or the nodes lost their data.'
+  'keyPrefix as the publisher. If it does, the lock was released, or the nodes lost their data.'
 
 /** The tolerated difference between the clocks of the publisher and the worker. */
 const CLOCK_SKEW_MS = 1_000
@@ -408,7 +409,13 @@ async function adopt<T>(
   } catch (error) {
     if (!(error instanceof NotHeldError) || error.ticketState !== 'expired') throw error
     logToJob(job, UNKNOWN_LOCK_ADVICE)
-    warn(client, 'QUORLOCK_LOCK_UNKNOWN', `acquiring a job's lock again: ${UNKNOWN_LOCK_ADVICE}`)
+    const problem =
+      'the worker could not take over the lock that was acquired when the job was published'
+    warn(
+      client,
+      'QUORLOCK_LOCK_UNKNOWN',
+      `${problem}, and acquires it again: ${UNKNOWN_LOCK_ADVICE}`,
+    )
     return client.adopt(ticket, { ...adoptOptions, relock })
   }
 }

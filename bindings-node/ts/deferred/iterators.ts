@@ -177,7 +177,9 @@ function wrapObservable(observable: Observable, progress: Progress): object {
     this.add(() => {
       subscribers.delete(this)
       if (subscribers.size > 0) return
-      const message = 'the lock was released when the first subscription to this Observable ended'
+      const message =
+        'the lock was released when the first subscription to this Observable ended. ' +
+        'To subscribe again, call the locked function again'
       progress.reason ??= new NotHeldError(message, { code: 'QUORLOCK_NOT_HELD' })
       progress.finish()
     })

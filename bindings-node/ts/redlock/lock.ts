@@ -100,7 +100,9 @@ export class Lock {
    */
   get guard(): Guard {
     if (this.#lease !== undefined) return this.#lease.guard
-    const message = 'a restored lock has no guard. To pass a guard on, use detach() and adopt()'
+    const message =
+      'a lock that was restored with new Lock() has no guard. ' +
+      'To pass a guard to another process, use detach() and adopt()'
     throw invalid('guard', message)
   }
 
@@ -234,8 +236,9 @@ export class Lock {
     }
     throw invalid(
       'redlock',
-      'restoring a lock needs Redis clients instead of URLs, and cannot combine quorlock.keyPrefix with their ' +
-        'key prefix. Alternatively, pass the lock on as a ticket with guard.detach() and client.adopt()',
+      'restoring a lock with new Lock() needs Redis clients instead of URLs, and cannot combine ' +
+        "quorlock.keyPrefix with the clients' own key prefix. " +
+        'Alternatively, pass the lock on as a ticket with guard.detach() and client.adopt()',
     )
   }
 }

@@ -57,7 +57,9 @@ export async function updateStored(
     try {
       const count = Number(await withTimeout(REPLY_MS, evaluate(client, script, keys, values)))
       if (count === keys.length) return undefined
-      return new ResourceLockedError(`${count} of ${keys.length} resources have this lock's value`)
+      return new ResourceLockedError(
+        `this lock still holds only ${count} of its ${keys.length} resources on this server`,
+      )
     } catch (error) {
       return error as Error
     }

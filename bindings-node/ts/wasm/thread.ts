@@ -86,7 +86,8 @@ export class EngineThread implements Runner {
     }
     this.#worker.unref()
     const begun = this.#reply()
-    if (begun === undefined) throw new Error(`the engine cannot start: ${this.stopReason ?? ''}`)
+    if (begun === undefined)
+      throw new Error(`Quorlock's WebAssembly engine cannot start: ${this.stopReason ?? ''}`)
     this.info = JSON.parse(begun) as ModuleInfo
     processState().left.register(this, this.#worker)
     this.listen(true)

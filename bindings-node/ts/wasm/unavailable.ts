@@ -39,7 +39,9 @@ export function failureOf(code: string, message: string): Failure {
 }
 
 export function engineStopped(reason: string): Failure {
-  const message = `the engine has stopped (${reason}), so all locks of its clients are lost. Create new clients.`
+  const message =
+    `Quorlock's WebAssembly engine has stopped (${reason}), so all locks of its clients are lost. ` +
+    'Create new clients.'
   return failureOf('QUORLOCK_INTERNAL', message)
 }
 

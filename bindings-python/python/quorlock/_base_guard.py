@@ -162,7 +162,9 @@ class Holding:
         elif (poll := _running.poll_of(kind)) is not None:
             _running.hold_while_running([(poll, future)], self._hold())
         else:
-            raise invalid("future", f"must be a future, task, thread or process, is a {kind.__name__}")
+            raise invalid(
+                "future", f"must be a future, task, thread or process, but is a {kind.__name__}"
+            )
 
     def _hold(self) -> Hold:
         """Keeps the lock until the returned hold is finished."""

@@ -78,14 +78,25 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
         return
     if _is(result, CoroutineType) and inspect.getcoroutinestate(result) == inspect.CORO_CREATED:
         result.close()
-        raise invalid("function", "returned a coroutine that is never awaited, so it would not run")
+        raise invalid(
+            "function",
+            "returned a coroutine that is never awaited, so it would not run. Await it in the function",
+        )
     if function is not None and _is(result, Generator, AsyncGenerator):
         body = inspect.unwrap(function)
         if inspect.isgeneratorfunction(body) or inspect.isasyncgenfunction(body):
-            raise invalid("function", "is a generator function, so its body would never run")
+            raise invalid(
+                "function",
+                "is a generator function, so its body would never run: a job queue does not iterate "
+                "over results. Remove the yield",
+            )
 
     def leave(source: Any) -> Any:
-        _warn_once(type(source).__name__, "that is never read. Read it in the function")
+        _warn_once(
+            type(source).__name__,
+            "that is never read, because a job queue does not iterate over results. Read it in "
+            "the function",
+        )
         return source
 
     if inspect_result and guard.is_held:
@@ -180,7 +191,8 @@ class _Inspection:
 
     def _unsupported(self, part: Any, _: int) -> Any:
         _warn_once(
-            type(part).__name__, "that does not hold the lock when it runs. Run it in the function"
+            type(part).__name__,
+            "that does not hold the lock when it runs later. Run it in the function",
         )
         return part
 

@@ -106,8 +106,10 @@ class Reading:
 
     def _unread(self) -> str:
         return (
-            f"released the lock on {self._guard.resource!r} because reading the function's result "
-            f"did not start within {UNREAD_SECONDS:g} s"
+            f"released the lock on {self._guard.resource!r} because the locked function returned "
+            "an iterator or a coroutine, and the caller did not start reading or awaiting it "
+            f"within {UNREAD_SECONDS:g} s. Use the result sooner, or finish the work inside the "
+            "function"
         )
 
 

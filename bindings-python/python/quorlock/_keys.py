@@ -107,8 +107,9 @@ def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: di
         if _NONE_WITHIN.search(name):
             raise invalid(
                 "key",
-                f"is {name!r}, so all calls without that value would share one lock. "
-                "If that is intended, return a lock, such as client.mutex(name)",
+                f"is {name!r}, which contains None, so all calls that lack the value would share one "
+                "lock. If that is intended, make the key function return a lock, such as "
+                "client.mutex(name)",
             )
         _reject_unstable("key", name)
     return name

@@ -19,8 +19,9 @@ def warn_of_none(*names: object) -> None:
     for name in names:
         if isinstance(name, str) and name.endswith("None") and _ENDS_IN_NONE.search(name):
             warnings.warn(
-                f"the name {name!r} ends in None, so all callers without this value share one lock. "
-                "If that is intended, use another word, such as 'all'",
+                f"the name {name!r} ends in None, which suggests a missing value, such as an ID. All "
+                "callers that lack the value share one lock. If that is intended, replace None "
+                "with another word, such as 'all'",
                 RuntimeWarning,
                 stacklevel=3,
             )

@@ -42,7 +42,7 @@ class _Decorator:
             method: Any = function
             return cast("F", type(method)(self(method.__func__)))
         if not callable(function):
-            raise invalid("function", f"must be a function, is a {type(function).__name__}")
+            raise invalid("function", f"must be a function, but is a {type(function).__name__}")
         reject_task(function, "using")
         return cast("F", functools.wraps(function)(self._wrap(function)))
 

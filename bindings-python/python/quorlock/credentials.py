@@ -153,7 +153,7 @@ def _describe(error: Exception) -> str:
 def provider_of(provider: Any, *, awaits: bool) -> Any:
     """Validates and returns the `credentials` argument. `awaits` is true for `AsyncClient`."""
     if provider is not None and not callable(provider):
-        raise invalid("credentials", f"must be callable, is a {type(provider).__name__}")
+        raise invalid("credentials", f"must be callable, but is a {type(provider).__name__}")
     if not awaits and inspect.iscoroutinefunction(provider):
         raise invalid("credentials", "is a coroutine function. Use a plain function, or AsyncClient")
     return provider

@@ -76,7 +76,7 @@ class Locking(NamedTuple):
             found = "a class" if isinstance(function, type) else type(function).__name__
             raise invalid(
                 "function",
-                f"must be a function, is {found}. Put `locked` with its key, as in {_EXAMPLE}, "
+                f"must be a function, but is {found}. Put `locked` with its key, as in {_EXAMPLE}, "
                 "directly above the function or method, and below @property",
             )
         reject_task(function, "locked")
@@ -151,7 +151,9 @@ class Locking(NamedTuple):
             template = Template(key, function)
             return lambda args, kwargs: mutex(template(args, kwargs))
         if not callable(key):
-            raise invalid("key", f"must be a template, a lock or a callable, is a {type(key).__name__}")
+            raise invalid(
+                "key", f"must be a template, a lock or a callable, but is a {type(key).__name__}"
+            )
 
         def from_key_function(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
             lock = call_key_function(key, args, kwargs)

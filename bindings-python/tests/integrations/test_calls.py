@@ -111,7 +111,7 @@ def test_rq_locks_a_nested_call(inner: str, queue: Queue) -> None:
 def test_rq_locks_or_rejects_a_callback(queue: Queue) -> None:
     job = queue.enqueue(len, "7", on_success=Callback(on_success))
     assert queue.connection.get("callback") == b"account:7"
-    with pytest.raises(NotHeldError, match="callbacks cannot carry a ticket"):
+    with pytest.raises(NotHeldError, match="cannot pass a lock to a callback"):
         keyless(job, job.connection, None)
     with pytest.raises(LookupError, match="is_async=False"):
         keyless()

@@ -296,7 +296,7 @@ def test_a_task_whose_ticket_nobody_kept(client: Client) -> None:
     # Its publisher has it, without a result backend as well.
     assert task.give_back(sent)
     for unknown in (sent.id, {"task": "ran"}):
-        with pytest.raises(InvalidArgumentError, match="Pass the headers of its message") as error:
+        with pytest.raises(InvalidArgumentError, match="headers of the task's Celery message") as error:
             task.give_back(unknown)
         assert error.value.field == "task"
 

@@ -306,7 +306,7 @@ def test_what_is_no_client_is_refused(client: Client, async_client: AsyncClient)
             assert error.value.field == "client"
         with pytest.raises(InvalidArgumentError, match="busy_delay"):
             decorates(client, busy_delay=-1)
-    with pytest.raises(InvalidArgumentError, match="must be AsyncClient, is Client"):
+    with pytest.raises(InvalidArgumentError, match="must be AsyncClient, but is Client"):
         arq.locked_job(client)  # type: ignore[arg-type]
     with pytest.raises(InvalidArgumentError, match="must be a coroutine function"):
         arq.locked_job(async_client)(function)  # type: ignore[arg-type]

@@ -66,6 +66,12 @@ impl Failure {
         Failure { message, ..self }
     }
 
+    /// Replaces `text` with `other` in the message.
+    pub(crate) fn replace_text(self, text: &str, other: &str) -> Failure {
+        let message = self.message.map(|message| message.replace(text, other));
+        Failure { message, ..self }
+    }
+
     /// Converts an operating system error. A closed output pipe, as with `| head`, becomes a silent exit with code 0.
     pub(crate) fn system(error: io::Error) -> Failure {
         if error.kind() == io::ErrorKind::BrokenPipe {

@@ -141,7 +141,10 @@ impl Nodes {
                 builder = set(builder, input::existing_path(path));
             }
         }
-        Ok(configure(builder).connect(urls)?)
+        configure(builder).connect(urls).map_err(|error| {
+            // The library lists memory:// among the valid schemes, but the command rejects it.
+            Failure::from(error).replace_text(", unix:// or memory://", " or unix://")
+        })
     }
 }
 

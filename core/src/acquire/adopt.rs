@@ -192,7 +192,7 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::Adopted => not_held(
             TicketState::Adopted,
-            "another adopter of this ticket holds the lock",
+            "another worker has already adopted this ticket and holds the lock. Do not run the job now",
         ),
         AdoptFailReason::NewerFormat => not_held(
             TicketState::Adopted,
@@ -209,7 +209,8 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
             ErrorKind::Contended,
-            "several clients tried to adopt this ticket concurrently, and none reached a majority. Try again",
+            "several clients tried to adopt this ticket concurrently, and none \
+             reached a majority of the nodes. Try again",
         ),
         AdoptFailReason::NoQuorum(
             FailReason::Vote(VoteFailure::Unavailable | VoteFailure::Permanent)

@@ -484,7 +484,7 @@ async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
         _ => {
             let error = Error::new(
                 ErrorKind::QuorumUnavailable,
-                "the node did not confirm the request, so the restart guard may still hold it back. \
+                "the node did not confirm the request, so it may still be excluded from voting after its restart. \
                  Check that the node is reachable and accepts writes, then retry",
             );
             Err(error

@@ -213,8 +213,8 @@ impl AcquireOptions {
     /// Resolves the options for an election. A leader's lease is renewed without limit, unless `hold_max` is set.
     pub(crate) fn resolve_for_leader(&self, settings: &Settings) -> Result<LeaseOptions> {
         if self.wait.is_some() {
-            let message = "does not apply to an election, because a candidate keeps trying. Set a time limit when you \
-                           wait for leadership instead";
+            let message = "does not apply to an election, because a candidate keeps trying until it becomes \
+                           the leader. Set a time limit when you wait for leadership instead";
             return Err(Error::invalid("acquire.wait_ms", message));
         }
         if self.renew == Some(false) {

@@ -17,8 +17,8 @@ use crate::platform::HAS_PATH_SOCKETS;
 const SCHEMES: &str = "must begin with redis://, rediss://, redis+sentinel://, redis+cluster://, unix:// or \
                        memory://";
 const EMPTY: &str = "is empty. Expected a URL such as redis://host:6379. Check for an extra comma or an unset variable";
-const AMBIGUOUS: &str = "is ambiguous. In the user and the password, write / as %2F, ? as %3F, # as %23, @ as %40 \
-                         and % as %25";
+const AMBIGUOUS: &str = "is ambiguous, because its user or password may contain a special character. In the user \
+                         and the password, write / as %2F, ? as %3F, # as %23, @ as %40 and % as %25";
 const FRAGMENT: &str =
     "must not have a #fragment. In a password, write # as %23, and end the password with @";
 const REDIS_PORT: u16 = 6379;
@@ -275,7 +275,8 @@ fn endpoint(text: &str, port: u16) -> Parsed<Endpoint> {
     }
     let url = Url::parse(&format!("redis://{text}")).map_err(|error| match error {
         ParseError::InvalidPort => {
-            "has an invalid port. Use a number up to 65535, or end the password with @"
+            "has an invalid port. Use a number up to 65535. If the URL has a password, put @ between the password \
+             and the host"
         }
         ParseError::EmptyHost => "has no host",
         _ => "has an invalid host name or IP address",
@@ -375,7 +376,8 @@ const IGNORED_OPTIONS: [&str; 26] = [
 ];
 
 const CERTIFICATES: &str = "Set certificates with tls_ca_pem, tls_cert_pem and tls_key_pem instead";
-const CHECK: &str = "cannot turn off certificate verification. Set tls_verify instead";
+const CHECK: &str = "has a query option that turns off certificate verification, which a URL is not allowed to do. \
+                     Remove it from the URL. To skip verification, turn off the option tls_verify";
 const LIMITS: &str = "Set timeouts with node_timeout and connect_timeout instead";
 const PREFIX: &str = "Set the prefix with key_prefix instead";
 const PRIMARY: &str = "Put the primary's name in the path instead: redis+sentinel://host,host/name";

@@ -95,8 +95,9 @@ impl Engine {
         // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
         let size = change.wanted.len();
         if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
-            let message = "is auto, which means off for this client's initial nodes but on for the new list. Set it \
-                to on or off, and create a new client";
+            let message = "is auto, which means off for this client's initial nodes (fewer than three) but on for \
+                           the new list. A running client cannot turn it on. Set it to on or off, and create a new \
+                           client";
             change.require_rename(Error::config("restart_guard", message))?;
         }
         Ok(change)
@@ -237,8 +238,8 @@ fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let outcomes = next.connection_outcomes();
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
-            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: the restart \
-             guard holds back an empty node for the largest TTL in use",
+            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: a new or \
+             empty node may vote only after the largest lock TTL in use has passed",
             next.all[*node].address()
         ),
         None => no_quorum_message("use the new node list", next.size(), &outcomes),
@@ -433,7 +434,8 @@ fn same_server(
 /// Adds to `error` why the change was not accepted as a rename.
 fn not_a_rename(error: &Error, address: &NodeAddress) -> Error {
     let message = format!(
-        "{}. This is not a rename either: {address} could not be confirmed as the same server",
+        "{}. The change would be allowed if {address} were a new address of the server that it replaces, but it \
+         could not be confirmed as the same server",
         error.message()
     );
     Error::config(error.field().unwrap_or("nodes"), message)

@@ -58,7 +58,8 @@ impl LocalQueues {
             return Err(Error::new(
                 ErrorKind::Contended,
                 format!(
-                    "too many waiting calls: this client already has {limit}, which is its waiters_max"
+                    "too many waiting calls: this client already has {limit}, which is the limit that waiters_max \
+                     sets. Raise the limit, or make fewer concurrent calls"
                 ),
             ));
         }

@@ -280,7 +280,10 @@ impl Lease {
         if locked(&self.state).guards <= 1 {
             return Ok(());
         }
-        let message = format!("the lock was re-entered. Release its other guards before {action}");
+        let message = format!(
+            "the lock was re-entered with reenter(), so it has several guards. \
+             Release its other guards before {action}"
+        );
         Err(Error::invalid("guard", message))
     }
 

@@ -253,7 +253,8 @@ impl Lease {
             None => {
                 let error = Error::new(
                     ErrorKind::NotHeld,
-                    "the lock was detached, so only the adopter of its ticket can release it",
+                    "the lock was detached and turned into a ticket, so only the process that adopts the ticket can \
+                     release it",
                 );
                 Err(self.annotate("release", error))
             }

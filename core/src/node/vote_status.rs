@@ -145,7 +145,8 @@ impl VoteStatus {
     /// loses its data, this marker determines how long that node has to wait.
     fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
         let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
-        let why = "the node's restart marker has not recorded this lock's TTL yet, so its vote does not count";
+        let why = "the node has not recorded this lock's TTL yet, which is needed to protect \
+                   the lock if a server restarts, so its vote does not count";
         (ttl.as_millis() > known).then(|| Fault::refused(FaultClass::Guarded, why))
     }
 

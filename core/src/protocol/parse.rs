@@ -331,11 +331,12 @@ fn parse_marker(list: &[RespValue]) -> Result<Reply, Fault> {
 fn too_new(format: i64) -> Fault {
     let reason = if format > 0 {
         format!(
-            "the server requires a client that reads format {format}, but this client supports only up to \
-                format {FORMAT}. Upgrade Quorlock"
+            "Quorlock's data on this server requires a client that reads format {format}, but \
+             this client supports only up to format {FORMAT}. Upgrade Quorlock"
         )
     } else {
-        "a newer version of Quorlock wrote this server's restart marker. Upgrade this client"
+        "a newer version of Quorlock wrote this server's restart marker (the key that detects data loss), and this \
+         version cannot read it. Upgrade this client"
             .to_owned()
     };
     Fault::refused(FaultClass::Unsupported, reason)

@@ -159,8 +159,8 @@ impl fmt::Display for Warning {
             ),
             Warning::Guarded(node, remaining) => write!(
                 f,
-                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or admit the \
-                 node if no lock from before its restart can still be held",
+                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or end \
+                 the wait with `quorlock admit` if no lock from before its restart can still be held",
                 remaining.as_secs_f64()
             ),
             Warning::FewRights(node, no_tokens, no_queue) => {

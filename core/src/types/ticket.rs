@@ -180,7 +180,8 @@ impl Ticket {
     pub fn decode(text: &str) -> Result<Self> {
         let invalid = |message: &'static str| Error::invalid("ticket", message);
         let newer = || {
-            invalid("was made by a newer version of Quorlock").with_ticket_state(TicketState::Newer)
+            invalid("was made by a newer version of Quorlock. Upgrade Quorlock in this process")
+                .with_ticket_state(TicketState::Newer)
         };
         if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
             return Err(invalid("has leading or trailing whitespace; trim it first"));

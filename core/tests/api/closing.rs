@@ -157,7 +157,7 @@ async fn a_closed_client_does_not_use_a_ticket_up() {
         }
         let error = loop {
             let error = other.adopt(&ticket).await.expect_err("given up");
-            if !error.message().contains("another adopter") {
+            if !error.message().contains("already adopted this ticket") {
                 break error;
             }
         };

@@ -195,7 +195,10 @@ async fn a_ticket_is_adopted_once_and_spent() {
     assert!(adopted.is_adopted() && adopted.fencing_token() > first);
     let error = other.adopt(&ticket).await.expect_err("in use");
     assert_eq!(error.kind(), ErrorKind::NotHeld);
-    assert!(error.message().contains("another adopter"), "{error}");
+    assert!(
+        error.message().contains("already adopted this ticket"),
+        "{error}"
+    );
     adopted.release().await.expect("ours");
     let error = other.adopt(&ticket).await.expect_err("spent");
     assert!(error.message().contains("work is done"), "{error}");

@@ -123,15 +123,20 @@ class _Acquisition:
     def note_invisible(self, guard: Any) -> None:
         """Records that the user's client does not find the key of `guard`."""
         if not guard.is_held:
-            self._fail_if_overdue(QuorlockError("the lock expired before it could be returned"))
+            self._fail_if_overdue(
+                QuorlockError(
+                    "the lock expired before acquire() could return. Use a longer lock timeout"
+                )
+            )
             return
         self.wait = 0.0
         self._invisible += 1
         if self._invisible == _INVISIBLE_MAX:
             raise unsupported(
                 "db",
-                "the client does not use the database or the keys that its connection settings "
-                "name, as after select() or with a subclass that adds a key prefix",
+                "your Redis client cannot see the lock that Quorlock wrote with the client's "
+                "connection settings. This happens after select(), or with a subclass that adds a "
+                "key prefix",
             )
 
     def _fail_if_overdue(self, error: QuorlockError) -> None:

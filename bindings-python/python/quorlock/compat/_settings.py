@@ -112,7 +112,10 @@ def _sentinel(pool: Any, given: Mapping[str, Any]) -> Settings:
             "force_master_ip", "Quorlock connects to the address that the sentinels report"
         )
     if manager.min_other_sentinels:
-        why = "Quorlock requires a majority of the listed sentinels to agree instead"
+        why = (
+            "Quorlock does not support this setting, and always requires a majority of the "
+            "listed sentinels to agree on the primary"
+        )
         raise unsupported("min_other_sentinels", why)
     prefix, tls = "sentinel_kwargs.", tls_of(given)
     addresses: list[tuple[Any, Any]] = []
@@ -128,7 +131,10 @@ def _sentinel(pool: Any, given: Mapping[str, Any]) -> Settings:
         addresses.append((its["host"], its["port"]))
         logins.add(_login(its, prefix))
     if len(logins) != 1:
-        raise unsupported("sentinels", "Quorlock needs at least one, and the same credentials for all")
+        raise unsupported(
+            "sentinels",
+            "Quorlock needs at least one sentinel, and the same credentials for all sentinels",
+        )
     user, password = logins.pop()
     path = f"/{quote(pool.service_name, safe='')}"
     hosts = _hosts(addresses)

@@ -113,5 +113,7 @@ def explain_missing_guard(advice: str) -> Generator[None, None, None]:
         if frame.f_code is not Holding.current.__code__:
             raise
         raise LookupError(
-            f"this call has no lock, because the job has no key or ticket. {advice}"
+            "this call has no lock, so there is no current guard: the job's function was called "
+            "without a lock from a publisher, and its decorator has no key (the name of a lock "
+            f"to acquire). {advice}"
         ) from error

@@ -153,7 +153,7 @@ def check_client(client: Any, kind: type) -> None:
     if isinstance(client, FunctionType):
         raise invalid("client", "is missing. Call the decorator with a client: @locked_job(client)")
     if isinstance(client, (str, Client, AsyncClient)) and not isinstance(client, kind):
-        raise invalid("client", f"must be {kind.__name__}, is {type(client).__name__}")
+        raise invalid("client", f"must be {kind.__name__}, but is {type(client).__name__}")
 
 
 class JobRejected(Exception):
@@ -402,8 +402,9 @@ def check_key(key: str, lock: Lock | AsyncLock) -> None:
     declared_lock = repr(lock.names[0]) if is_exclusive and len(lock.names) == 1 else repr(lock)
     raise invalid(
         "key",
-        f"is {key!r}, but the job's declared key is {declared_lock} for these arguments. "
-        "Use the same key, or two such jobs could run concurrently",
+        f"is {key!r}, but the key in the job's decorator is {declared_lock} for these "
+        "arguments. Use the same key, or two such jobs could run concurrently under "
+        "different locks",
     )
 
 

@@ -84,8 +84,8 @@ _KEPT_SECONDS = 88_400
 _REQUEUES_SECONDS = 60
 
 _TEST_ADVICE = (
-    "Publish the job with enqueue_locked(), with a Worker(burst=True) in tests, "
-    "or give locked_job() a key."
+    "Publish the job with enqueue_locked(), or give locked_job() a key. "
+    "In tests, run the published job with a Worker(burst=True)."
 )
 
 

@@ -229,8 +229,10 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if ticket is None:
             raise invalid(
                 "task",
-                "has no ticket in the result backend. The task was sent without a lock, its result has "
-                "expired, or the backend is not a key-value store. Pass the headers of its message",
+                "has no ticket in the result backend, so its lock cannot be released. The task was "
+                "sent without a lock, its result has expired, or the backend is not a key-value "
+                "store. Instead of the task ID, pass the result of lock_and_apply() or the headers "
+                "of the task's Celery message",
             )
         return abandon(self.quorlock_client, ticket)
 
@@ -304,7 +306,11 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if lock_key is None:
             return super().apply(*args, **options)
         if self.quorlock_key is not None:
-            raise invalid("lock_key", "is only for tasks without a key. This task locks its own key")
+            raise invalid(
+                "lock_key",
+                "is only for tasks without a key. This task already acquires the lock that "
+                "locked_task(key=...) names, so omit lock_key",
+            )
         with self.quorlock_client.mutex(lock_key).acquire() as guard:
             ticket = guard.detach().encode()
         options["headers"] = {**(options.get("headers") or {}), FIELD: ticket}
@@ -386,8 +392,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 )
         elif current_call(self) is None and (batch_request(self) or is_error_callback(self)):
             self.quorlock_policy.check_unlocked(
-                "this task has no lock: chunks(), map(), starmap() and link_error cannot carry a "
-                "ticket. Give locked_task() a key"
+                "this task has no lock: chunks(), map(), starmap() and link_error cannot pass a "
+                "lock to a task. Give locked_task() a key, so that the worker acquires the lock"
             )
 
     def _acquire_for_call(self, lock: Lock) -> Guard | None:

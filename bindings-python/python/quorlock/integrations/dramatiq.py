@@ -173,7 +173,9 @@ def give_back(client: Client, message: Message[Any] | MessageProxy | bytes) -> b
     decoded = Message.decode(message) if isinstance(message, bytes) else message
     ticket = decoded.options.get(FIELD)
     if ticket is None:
-        raise invalid("message", "has no ticket: it was sent without a lock")
+        raise invalid(
+            "message", "has no ticket: it was sent without a lock, so there is no lock to release"
+        )
     return abandon(client, ticket)
 
 

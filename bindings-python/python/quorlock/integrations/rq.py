@@ -117,8 +117,8 @@ _ABANDONED_SECONDS = 900
 _FIRST_DELAY_SECONDS = 1.5
 
 _TEST_ADVICE = (
-    "Publish the job with enqueue_locked(), on a Queue(is_async=False) in tests, "
-    "or give locked_job() a key."
+    "Publish the job with enqueue_locked(), or give locked_job() a key. "
+    "In tests, publish it on a Queue(is_async=False)."
 )
 
 
@@ -294,8 +294,8 @@ def locked_job(
             if lock is None:
                 if len(args) > 1 and isinstance(args[0], Job) and args[1] is args[0].connection:
                     declared.check_unlocked(
-                        "this callback has no lock: callbacks cannot carry a ticket. "
-                        "Give locked_job() a key"
+                        "this callback has no lock: a publisher cannot pass a lock to a callback. Give "
+                        "locked_job() a key, so that the worker acquires the lock"
                     )
                 with explain_missing_guard(_TEST_ADVICE):
                     return call()

@@ -55,7 +55,10 @@ fn a_redelivery_while_the_first_works_is_refused() {
     assert_eq!(first.line(), "in");
     let second = adopt(&ticket, &["run", "tickets:busy", "--", "echo", "no"]);
     assert_eq!((second.code, &second.out[..]), (Some(77), ""), "{second:?}");
-    assert!(second.err.contains("another adopter"), "{second:?}");
+    assert!(
+        second.err.contains("already adopted this ticket"),
+        "{second:?}"
+    );
     first.signal("TERM");
     assert_eq!(first.end().code, Some(143));
 }
@@ -137,7 +140,10 @@ fn the_work_of_a_command_that_was_interrupted_is_not_done() {
         first.signal(name);
         let ran = first.end();
         assert_eq!(ran.code, Some(0), "{ran:?}");
-        assert!(ran.err.contains("the ticket is not consumed"), "{ran:?}");
+        assert!(
+            ran.err.contains("the ticket is not marked as used"),
+            "{ran:?}"
+        );
         eventually(LONG, "it may be locked afresh", || {
             adopt(&ticket, &["run", "--", "echo", "no"]).code == Some(78)
         });

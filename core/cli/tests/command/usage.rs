@@ -110,7 +110,7 @@ const WRONG: &[(&[&str], &str)] = &[
     (&["run", "k", "--nodes", "", "--", "true"], "--nodes"),
     (
         &["run", "k", "--nodes", "localhost:6379", "--", "true"],
-        "--nodes, URL 1: must begin with redis://",
+        "--nodes, URL 1: must begin with redis://, rediss://, redis+sentinel://, redis+cluster:// or unix://\n",
     ),
     (
         &[

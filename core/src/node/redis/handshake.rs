@@ -497,7 +497,7 @@ fn parse_vote_status(
         Err(fault) => VoteStatus::MarkerUnreadable(fault),
         Ok(_) => VoteStatus::MarkerUnreadable(Fault::refused(
             FaultClass::Protocol,
-            "invalid reply to the restart marker check",
+            "invalid reply to the check of whether the server has lost its data",
         )),
     }
 }

@@ -56,7 +56,7 @@ fn a_lock_goes_over_to_another_process_on_every_kind_of_server() {
         assert_eq!(as_owner(&servers, DELETE_IF_MINE, &old), 0);
         assert!(adopted.is_held());
         // Delivered again while the work goes on, and after it is done.
-        refused(ours.adopt(&ticket), "another adopter");
+        refused(ours.adopt(&ticket), "already adopted this ticket");
         adopted.extend().expect("held");
         assert_eq!(adopted.release().expect("held"), Released::Released);
         refused(ours.adopt(&ticket), "work is done");
