@@ -20,6 +20,8 @@ SOURCE = ROOT / "target/docs/source"
 SITE = ROOT / "target/docs/site"
 REFERENCE = SOURCE / "docs/reference"
 PYTHON = ROOT / "bindings-python/python"
+# A copy of the Python package in which the paths of pages are links.
+LINKED_PYTHON = SOURCE / "python"
 
 # The pages for the names in `quorlock.__all__`: file, title, and a pattern for the defining modules.
 PYTHON_PAGES = [
@@ -60,7 +62,7 @@ def main() -> None:
     zensical = [sys.executable, "-m", "zensical", "build", "--strict"]
     # mkdocstrings finds the package through PYTHONPATH, and ruff through PATH.
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    environment = {**os.environ, "PYTHONPATH": str(PYTHON), "PATH": path}
+    environment = {**os.environ, "PYTHONPATH": str(LINKED_PYTHON), "PATH": path}
     if subprocess.run(zensical, cwd=SOURCE, env=environment, check=False).returncode:
         sys.exit("The site was not built. Fix the problems above in docs/ or zensical.toml.")
     (SOURCE / "site").rename(SITE)
@@ -72,8 +74,22 @@ def append(page: str, text: str) -> None:
         file.write(f"\n{text}\n")
 
 
+def link_pages(text: str) -> str:
+    """Replaces paths such as `docs/guides/celery.md` with links from `reference/LANGUAGE/`."""
+
+    def link(match: re.Match[str]) -> str:
+        title = (ROOT / "docs" / match[2]).read_text().partition("\n")[0].removeprefix("# ")
+        return f"[{title}](../../{match[2]})"
+
+    return re.sub(r"(?<![\w/`])(`?)docs/([\w/-]+\.md)\1", link, text)
+
+
 def add_python() -> None:
     """Writes the pages that mkdocstrings fills in, so that every exported name is on one of them."""
+    shutil.copytree(PYTHON, LINKED_PYTHON, ignore=shutil.ignore_patterns("__pycache__", "*.so"))
+    for source in LINKED_PYTHON.rglob("*.py"):
+        source.write_text(link_pages(source.read_text()))
+
     imports = ast.parse((PYTHON / "quorlock/__init__.py").read_text()).body
     exported = [
         (str(node.module).removeprefix("quorlock."), alias.name)
@@ -121,7 +137,7 @@ def add_typescript() -> None:
         text = re.sub(r"(?m)^#+ (Constructors|Get Signature|Call Signature)\n", "", text)
         # Labels such as "Parameters" have no anchor. As headings, they would become search results.
         text = re.sub(r"(?m)^#{4,} ([A-Za-z ]+)$", r"**\1**", text)
-        page.write_text(re.sub(r"(?m)^##### ", "#### ", text))
+        page.write_text(re.sub(r"(?m)^##### ", "#### ", link_pages(text)))
         links.append(f"- [`{page.stem.replace('.', '/')}`](typescript/{page.name})")
     append("typescript.md", "\n".join(links))
 

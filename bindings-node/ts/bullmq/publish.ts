@@ -25,7 +25,7 @@ import { recordOwner, markedOptions } from './ownership.js'
 export interface PublishOptions {
   /**
    * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-   * total of 24 h. Default: the lease's TTL, or 10 s for a delayed job.
+   * total of 24 h. Default: the lock's TTL (10 s unless you set another TTL), or 10 s for a delayed job.
    *
    * Set it higher than the longest wait in your queue. If the lock expires while the job is still queued, a duplicate
    * job can be published. The two jobs then both run, one after the other.
@@ -33,6 +33,12 @@ export interface PublishOptions {
   readonly ttlMs?: number | undefined
   /** The job options to pass to BullMQ's `queue.add`. */
   readonly job?: JobsOptions | undefined
+}
+
+/** Options of {@link addLocked}. */
+export interface AddLockedOptions extends PublishOptions {
+  /** The options to pass to `mutex.tryAcquire`, which acquires the lock before the job is published. */
+  readonly acquire?: AcquireOptions | undefined
 }
 
 const PUBLISH_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'job', 'acquire'])
@@ -69,7 +75,7 @@ export async function addLocked<T extends object>(
   mutex: Mutex,
   name: string,
   data: T,
-  options: PublishOptions & { readonly acquire?: AcquireOptions | undefined } = {},
+  options: AddLockedOptions = {},
 ): Promise<Job<Locked<T>> | null> {
   checkMethods('mutex', mutex, ['tryAcquire'], 'a lock such as client.mutex(name)')
   checkJob(queue, name, data)

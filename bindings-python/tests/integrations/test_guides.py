@@ -28,6 +28,12 @@ def next_result():
 with start_worker(app, perform_ping_check=False):
 """
 
+CELERY_DEBITS = """
+    states = (outcomes.get(timeout=30)[0] for _ in range(100))
+    finished = (state for state in states if state != "IGNORED")
+    assert [next(finished), next(finished)] == ["SUCCESS", "SUCCESS"]
+"""
+
 CELERY_FLASK = """
     with client.mutex("report:monday"):
         assert flask_app.test_client().post("/reports/monday").json["id"]
@@ -184,18 +190,29 @@ def examples(guide: str) -> list[str]:
 
 
 def write_modules(guide: str, runner: Runner, directory: Path) -> None:
-    """Writes each example to the file that is named in its first line."""
+    """Writes each example to the file that is named in its first line, if it names a file."""
     for code in examples(guide):
-        runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
+        if code.startswith("# "):
+            runner.write(code, directory / code.splitlines()[0].removeprefix("# "))
+
+
+def test_celery_runs_the_published_tasks(runner: Runner, tmp_path: Path) -> None:
+    write_modules("celery.md", runner, tmp_path)
+    runner.run("import publish\nfrom tasks import app\n" + CELERY_WORKER + CELERY_DEBITS, tmp_path)
+
+
+def test_celery_rejects_the_duplicate_task(runner: Runner, tmp_path: Path) -> None:
+    write_modules("celery.md", runner, tmp_path)
+    assert "None" in runner.run("import publish_once\nprint(publish_once.duplicate)", tmp_path)
 
 
 def test_celery_with_flask_has_the_context_and_the_lock(runner: Runner, tmp_path: Path) -> None:
-    flask, _ = examples("celery.md")
+    *_, flask, _ = examples("celery.md")
     runner.run(flask + CELERY_WORKER + CELERY_FLASK, tmp_path)
 
 
 def test_celery_with_django_sends_locked_tasks_on_commit(runner: Runner, tmp_path: Path) -> None:
-    _, django = examples("celery.md")
+    *_, django = examples("celery.md")
     runner.write(CELERY_DJANGO_SETTINGS, tmp_path / "shop" / "settings.py")
     runner.run(django + CELERY_WORKER + CELERY_DJANGO, tmp_path)
 

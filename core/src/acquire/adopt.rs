@@ -205,7 +205,9 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::Expired => not_held(
             TicketState::Expired,
-            "the ticket has expired or was released, or it was created on different nodes. Acquire the lock again",
+            "the ticket has expired or was released, or it was created on different nodes or with a different key \
+             prefix. Acquire the lock again only if the nodes and key prefix match the publisher's: otherwise the job \
+             can run twice concurrently",
         ),
         AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
             ErrorKind::Contended,

@@ -17,6 +17,9 @@ const MUTEX_FORMAT: &str = "qlt1";
 /// The format tag of all other tickets. This format has a field for the lock type.
 const TYPED_FORMAT: &str = "qlt2";
 
+const NOT_A_TICKET: &str =
+    "is not a Quorlock ticket. Pass the encoded ticket, such as the string from ticket.encode()";
+
 /// A credential that transfers a held lock to another process.
 ///
 /// [`Guard::detach`](crate::Guard::detach) creates a ticket, and [`Client::adopt`](crate::Client::adopt) takes over its
@@ -186,14 +189,12 @@ impl Ticket {
         if text.trim() != text && Ticket::decode(text.trim()).is_ok() {
             return Err(invalid("has leading or trailing whitespace; trim it first"));
         }
-        let (body, sum) = text
-            .rsplit_once(':')
-            .ok_or_else(|| invalid("is not a Quorlock ticket"))?;
+        let (body, sum) = text.rsplit_once(':').ok_or_else(|| invalid(NOT_A_TICKET))?;
         let fields: Vec<&str> = body.split(':').collect();
         match fields.first() {
             Some(&(MUTEX_FORMAT | TYPED_FORMAT)) => {}
             Some(tag) if is_format_tag(tag) => return Err(newer()),
-            _ => return Err(invalid("is not a Quorlock ticket")),
+            _ => return Err(invalid(NOT_A_TICKET)),
         }
         if sum != checksum(body) {
             return Err(invalid(

@@ -172,6 +172,26 @@ class JobSkipped(JobRejected):
     """Another holder has the job's lock, and the job should be dropped."""
 
 
+# The adapters' argument for each `field` that an error from locking or detaching can have.
+_PUBLISHER_ARGUMENTS = {"name": "key", "detach.ttl_ms": "ticket_ttl"}
+
+
+@contextlib.contextmanager
+def _publisher_argument_names() -> Generator[None]:
+    """Makes an `InvalidArgumentError` name the adapter's argument. Its `field` does not change."""
+    try:
+        yield
+    except InvalidArgumentError as error:
+        argument = _PUBLISHER_ARGUMENTS.get(error.field or "")
+        if argument is not None and error.argument is not None:
+            # Search from the end, because the resource at the start can contain the same word.
+            context, message, rest = str(error).rpartition(error.message)
+            context = argument.join(context.rsplit(error.argument, 1))
+            error.args = (context + message + rest,)
+            error.argument = argument
+        raise
+
+
 def publish(
     client: Client,
     key: str,
@@ -185,11 +205,12 @@ def publish(
     `delay` is the time in seconds before the job may start, and is added to the ticket's TTL.
     `expires` is the time in seconds after which the queue drops the job, and limits that TTL.
     """
-    guard = client.mutex(key).try_acquire()
-    if guard is None:
-        return None
-    with guard:
-        ticket = guard.detach(_ticket_ttl(guard, ttl, delay, expires))
+    with _publisher_argument_names():
+        guard = client.mutex(key).try_acquire()
+        if guard is None:
+            return None
+        with guard:
+            ticket = guard.detach(_ticket_ttl(guard, ttl, delay, expires))
     try:
         return send(ticket.encode())
     except BaseException:
@@ -208,11 +229,12 @@ async def publish_async(
     expires: float | None = None,
 ) -> T | None:
     """The asyncio version of `publish`."""
-    guard = await client.mutex(key).try_acquire()
-    if guard is None:
-        return None
-    async with guard:
-        ticket = await guard.detach(_ticket_ttl(guard, ttl, delay, expires))
+    with _publisher_argument_names():
+        guard = await client.mutex(key).try_acquire()
+        if guard is None:
+            return None
+        async with guard:
+            ticket = await guard.detach(_ticket_ttl(guard, ttl, delay, expires))
     try:
         return await send(ticket.encode())
     except BaseException:

@@ -247,9 +247,9 @@ def locked_job(
         unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds for requeued jobs. By default, the delay has jitter and
-            grows from 0.2 s to 5 s. Requeuing a job does not count towards its retry limit. With
-            `retry_jobs=False`, the job waits in the worker instead.
+        busy_delay: A fixed delay in seconds for requeued jobs. The default, `BACKOFF`, is a delay that
+            has jitter and grows with each requeue from 0.2 s to 5 s. Requeuing a job does not count
+            towards its retry limit. With `retry_jobs=False`, the job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
             for the retry's delay plus `busy_delay`. If the retry starts after that time, it acquires
             the lock again.

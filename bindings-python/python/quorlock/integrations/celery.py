@@ -530,8 +530,8 @@ def locked_task(
         unlocked: What a task does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds for requeued tasks. By default, the delay has jitter and
-            grows from 0.2 s to 5 s.
+        busy_delay: A fixed delay in seconds for requeued tasks. The default, `BACKOFF`, is a delay that
+            has jitter and grows with each requeue from 0.2 s to 5 s.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
     """

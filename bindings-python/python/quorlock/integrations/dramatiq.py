@@ -236,8 +236,8 @@ class QuorlockMiddleware(Middleware):
             busy: Deprecated alias of `when_held`.
             expired: What a message does if its ticket expired in the queue. `"relock"` acquires the
                 lock again, `"fail"` fails the message, and `"skip"` drops it.
-            busy_delay: A fixed delay in seconds for requeued messages. By default, the delay has
-                jitter and grows from 0.2 s to 5 s.
+            busy_delay: A fixed delay in seconds for requeued messages. The default, `BACKOFF`, is a
+                delay that has jitter and grows with each requeue from 0.2 s to 5 s.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
                 24 h. If the retry starts after that time, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,

@@ -264,8 +264,9 @@ def locked_job(
         unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, the delay has
-            jitter and grows from 1 s to 5 s.
+        busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. The default,
+            `BACKOFF_WHOLE_SECONDS`, is a delay that has jitter and grows with each requeue from 1 s to
+            5 s.
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. If the retry
             starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the

@@ -1,0 +1,67 @@
+"""The adapters' errors name the argument that the caller passed."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+from unittest.mock import Mock
+
+import pytest
+from celery import Celery
+from dramatiq import Message
+from dramatiq.brokers.stub import StubBroker
+from quorlock import AsyncClient, Client, InvalidArgumentError
+from quorlock.integrations import arq, celery, dramatiq, rq
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def with_celery(key: Any, ttl: Any) -> None:
+    def job() -> None: ...
+
+    with Client(["memory://"]) as client, Celery(broker="memory://", set_as_current=False) as app:
+        task = app.task(base=celery.locked_task(client), shared=False)(job)
+        task.lock_and_apply(key, ticket_ttl=ttl)
+
+
+def with_rq(key: Any, ttl: Any) -> None:
+    with Client(["memory://"]) as client:
+        rq.enqueue_locked(Mock(), client, key, "jobs.job", ticket_ttl=ttl)
+
+
+def with_arq(key: Any, ttl: Any) -> None:
+    async def enqueue() -> None:
+        async with AsyncClient(["memory://"]) as client:
+            await arq.enqueue_locked(Mock(), client, key, "job", ticket_ttl=ttl)
+
+    asyncio.run(enqueue())
+
+
+def with_dramatiq(key: Any, ttl: Any) -> None:
+    with Client(["memory://"]) as client:
+        broker = StubBroker()
+        broker.add_middleware(dramatiq.QuorlockMiddleware(client))
+        message: Message[None] = Message("default", "job", (), {}, {})
+        dramatiq.send_locked(client, key, message, ticket_ttl=ttl, broker=broker)
+
+
+@pytest.mark.parametrize("publish", [with_celery, with_rq, with_arq, with_dramatiq])
+@pytest.mark.parametrize(
+    ("key", "ttl", "text"),
+    [
+        ("a", 600_000, "ticket_ttl (600000 s) must be at most 86400 s"),
+        ("a", -1, "ticket_ttl: must not be negative"),
+        (42, 600, "key: must be a str, not int"),
+        ("", 600, 'try_acquire "": key: must not be empty'),
+    ],
+)
+def test_error_names_the_adapters_argument(
+    publish: Callable[[Any, Any], None], key: Any, ttl: Any, text: str
+) -> None:
+    with pytest.raises(InvalidArgumentError) as raised:
+        publish(key, ttl)
+    error = raised.value
+    assert str(error) == text
+    expected = ("ticket_ttl", "detach.ttl_ms") if key == "a" else ("key", "name")
+    assert (error.argument, error.field) == expected
