@@ -45,7 +45,7 @@ export declare function unpin(listener: Listener): void;
 export { giveBack, giveBackRemoved } from './removed-jobs.js';
 export type { JobLock, Locked } from './locked-data.js';
 export { lockedProcessor, type LockedProcessor, type LockedProcessorOptions, type LockedWork, type UnlockedProcessorOptions, } from './processor.js';
-export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js';
+export { addLocked, addWithGuard, type AddLockedOptions, type LockedQueue, type PublishOptions, } from './publish.js';
 
 // bullmq/locked-data.d.ts
 /**
@@ -69,7 +69,9 @@ export interface JobLock {
      * the work completed, in which case the next worker acquires the lock by name.
      */
     readonly ticket: string | null;
-    /** A random id that identifies this publication. Unlike the ticket, it never changes. */
+    /**
+     * A random id that is assigned when the job is published. It stays the same when a retry replaces the job's ticket.
+     */
     readonly publication?: string;
     /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
     readonly queue?: string | null;
@@ -77,9 +79,15 @@ export interface JobLock {
     readonly id?: string;
     /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
     readonly ttlMs?: number;
-    /** True if a failed attempt left the ticket, so the work is known to be incomplete. */
+    /**
+     * True if an attempt to run the job failed and stored this ticket for the retry. The job's work is then known to be
+     * incomplete.
+     */
     readonly failed?: boolean;
-    /** Set if the processor's `key` returned `resource` for this job. The lock then follows changes of the data. */
+    /**
+     * Set if the processor's `key` returned `resource` for this job. If the job's data changes later, the next attempt
+     * calls `key` again to get the lock name.
+     */
     readonly keyed?: boolean;
     /** The names of a multi-resource lock. */
     readonly resources?: readonly string[];
@@ -126,8 +134,9 @@ export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<
 /** Options of {@link lockedProcessor}. */
 export interface LockedProcessorOptions {
     /**
-     * Lease options, as for `client.adopt`. If the lock is busy, the job waits in its worker for up to `waitMs` before it
-     * is requeued. Waiting jobs get the lock in the order in which they started. `waitMs` defaults to 0.
+     * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
+     * busy, the job waits in its worker for up to `waitMs` before it is requeued. Waiting jobs get the lock in the order
+     * in which they started. `waitMs` defaults to 0.
      */
     readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined;
     /**
@@ -160,8 +169,9 @@ export interface LockedProcessorOptions {
      */
     readonly whenUnlocked?: 'lock' | 'fail' | undefined;
     /**
-     * Returns the lock name for a job, as its publisher would name it. A job that was published without a lock acquires
-     * this name. If a job changes its data so that the name changes, its next attempt acquires the new name.
+     * Returns the lock name for a job. Use the same name as the code that publishes the job. If a job was published
+     * without a lock, the worker acquires the lock with this name. If a job updates its data so that `key` returns
+     * another name, the job's next attempt acquires the lock with the new name.
      */
     readonly key?: ((job: Job) => string) | undefined;
 }
@@ -224,14 +234,19 @@ import { type Locked } from './locked-data.js';
 export interface PublishOptions {
     /**
      * How long the job keeps its lock while it waits for a worker, in milliseconds. The job's `delay` is added, up to a
-     * total of 24 h. Default: the lease's TTL, or 10 s for a delayed job.
+     * total of 24 h. Default: the lock's TTL (10 s unless you set another TTL), or 10 s for a delayed job.
      *
-     * Set it higher than the longest wait in your queue. After the lock expires, the same work can be published again,
-     * and both jobs then run one after the other.
+     * Set it higher than the longest wait in your queue. If the lock expires while the job is still queued, a duplicate
+     * job can be published. The two jobs then both run, one after the other.
      */
     readonly ttlMs?: number | undefined;
     /** The job options to pass to BullMQ's `queue.add`. */
     readonly job?: JobsOptions | undefined;
+}
+/** Options of {@link addLocked}. */
+export interface AddLockedOptions extends PublishOptions {
+    /** The options to pass to `mutex.tryAcquire`, which acquires the lock before the job is published. */
+    readonly acquire?: AcquireOptions | undefined;
 }
 /** The part of a BullMQ `Queue` that publishing uses. Its jobs have data of type `Locked<T>`. */
 export interface LockedQueue<T> {
@@ -257,13 +272,11 @@ export interface LockedQueue<T> {
  * A repeatable job cannot carry a lock, because one lock covers one run. Acquire the lock in its processor instead.
  *
  * @returns the job, or `null` if nothing was published. That happens if the lock is held, or if BullMQ already has a
- *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, and those
- *   count too.
+ *   job with the same `jobId` or `deduplication` id. By default, BullMQ keeps completed and failed jobs, so their ids
+ *   also prevent a new job from being added.
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
-export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: PublishOptions & {
-    readonly acquire?: AcquireOptions | undefined;
-}): Promise<Job<Locked<T>> | null>;
+export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: AddLockedOptions): Promise<Job<Locked<T>> | null>;
 /**
  * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
  * or is released if publishing fails.
@@ -310,8 +323,8 @@ export declare function releaseTicket(client: Client, ticket: Ticket | string): 
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
 export declare function trackPublished(queue: object, id: string, client: Client, ticket: Ticket): void;
 /**
- * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. Examples are
- * a dashboard, or BullMQ removing a flow.
+ * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. For example,
+ * a user can remove a job in a dashboard, and BullMQ removes jobs when it removes their flow.
  *
  * ```ts
  * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))
@@ -372,8 +385,8 @@ export declare class Client {
     /** Creates a client, exactly like `new Client(nodes, options)`. */
     static connect(nodes: readonly string[], options?: ClientOptions): Client;
     /**
-     * Returns the mutex called `name`. Does no I/O. The first acquisition rejects a name that is empty or longer than 1
-     * KiB.
+     * Returns the mutex called `name`. Does no I/O. A name that is empty or longer than 1 KiB causes an error when you
+     * first acquire the lock.
      *
      * @throws {InvalidArgumentError} if `name` is not a well-formed string, or contains a mistake such as
      *   `[object Object]`
@@ -400,8 +413,8 @@ export declare class Client {
     /**
      * Returns the job called `name`, which does not run again for `retentionMs` after it completes. Does no I/O.
      *
-     * Servers without persistence lose their records of completed jobs when they restart. Wait for `retentionMs` between
-     * restarts of such servers.
+     * Servers without persistence lose their records of completed jobs when they restart. After restarting one such
+     * server, wait for `retentionMs` before you restart the next.
      *
      * @param retentionMs how long the job counts as done, in milliseconds, from 1 s to 366 days
      * @throws {InvalidArgumentError} if an argument has the wrong type
@@ -426,7 +439,8 @@ export declare class Client {
      * await guard.release()
      * ```
      *
-     * @throws {NotHeldError} if the ticket is spent, adopted by another caller, or expired. See `ticketState`.
+     * @throws {NotHeldError} if the ticket's job is already done, another caller has adopted the ticket, or the ticket
+     *   has expired. See `ticketState`.
      * @throws {QuorumUnavailableError | LockContendedError | AbortError | ClientClosedError}
      */
     adopt(ticket: Ticket | string, options?: AdoptOptions): Promise<Guard>;
@@ -440,11 +454,11 @@ export declare class Client {
     /** Checks the connection and configuration of each node. Problems are reported in the result, not as errors. */
     health(): Promise<Health>;
     /**
-     * Ends the restart guard's waiting period for a node, for all clients. A node that restarts without its data does not
-     * count towards a majority until its earlier locks have expired.
+     * Lets a restarted node count towards a majority again immediately, for all clients. A node that restarts without its
+     * data does not count towards a majority until its earlier locks have expired.
      *
-     * Call it only if no lock from before the restart is still valid, or none matters. Otherwise a lock that the node has
-     * lost can get a second holder.
+     * Call this method only if every lock from before the restart has expired or been released, or if a second holder
+     * would do no harm. Otherwise a lock that the node has lost can get a second holder.
      *
      * @param node the node's name, as {@link Client.health} reports it
      * @throws {InvalidArgumentError} if `node` is not one of the client's nodes, or the restart guard is off
@@ -453,8 +467,8 @@ export declare class Client {
      */
     admit(node: string): Promise<void>;
     /**
-     * Adds or removes one node while locks are held and waited for. Resolves when a majority of the new list has
-     * confirmed every lock of this client.
+     * Adds or removes one node while locks are held and waited for. Resolves when a majority of the nodes in the new list
+     * has confirmed every lock that this client holds.
      *
      * **Finish each change in every process before any process starts the next one.** Otherwise a lock can have two
      * holders. An added node does not count towards a majority until the maximum TTL in use has elapsed, and the client
@@ -550,7 +564,7 @@ export interface ElectOptions {
     readonly ttlMs?: number | undefined;
     /** The maximum length of a leadership term, in milliseconds. Set it to rotate leaders. Default: no limit. */
     readonly holdMaxMs?: number | undefined;
-    /** An older alias of `holdMaxMs`. */
+    /** A deprecated alias of `holdMaxMs`. */
     readonly holdMsMax?: number | undefined;
 }
 /** Options of {@link Election.waitUntilLeader}. */
@@ -559,7 +573,7 @@ export interface WonOptions {
     readonly waitMs?: number | undefined;
     /** Stops waiting when aborted. The candidate stays in the election. */
     readonly signal?: AbortSignal | undefined;
-    /** An older alias of `waitMs`. */
+    /** A deprecated alias of `waitMs`. */
     readonly limitMs?: number | undefined;
 }
 /**
@@ -594,7 +608,7 @@ export declare class Election {
      */
     get fencingToken(): number | null;
     /**
-     * The error that recently prevented this candidate from being elected, such as unreachable nodes, or `null`. The
+     * The most recent error that prevented this candidate from being elected, such as unreachable nodes, or `null`. The
      * candidate keeps retrying. Does no I/O.
      */
     get trouble(): QuorlockError | null;
@@ -602,15 +616,15 @@ export declare class Election {
      * Waits until this candidate is the leader, and returns a guard for the term.
      *
      * The guard has the term's fencing token, and its signal is aborted when the term ends. Releasing it does not end the
-     * term, and it cannot be detached. If you call this method repeatedly, release each guard: one whose signal was read
-     * stays in memory until the term ends.
+     * term, and it cannot be detached. If you call this method repeatedly, release each guard. Otherwise, every guard
+     * whose `signal` property you have read stays in memory until the term ends.
      *
      * @throws {LockTimeoutError} if the candidate was not elected within `waitMs`
      * @throws {NotHeldError} if the candidate has resigned
      * @throws {AbortError | InvalidArgumentError | ClientClosedError}
      */
     waitUntilLeader(options?: WonOptions): Promise<Guard>;
-    /** Waits until this candidate is the leader. An older alias of {@link Election.waitUntilLeader}. */
+    /** Waits until this candidate is the leader. A deprecated alias of {@link Election.waitUntilLeader}. */
     won(options?: WonOptions): Promise<Guard>;
     /**
      * Returns the current leader as `host/pid/language/label`, or `null` if there is none.
@@ -620,7 +634,7 @@ export declare class Election {
     leader(): Promise<string | null>;
     /**
      * Leaves the election. If this candidate is the leader, it releases the lock immediately, and the term's guards are
-     * lost with the reason `resigned`. Otherwise the result is `already_expired`.
+     * lost with the reason `resigned`. If this candidate is not the leader, the result is `already_expired`.
      */
     resign(): Promise<Released>;
     /** Resigns at the end of an `await using` block. */
@@ -638,9 +652,12 @@ import type { LossReason, NodeOutcome } from './reports.js';
 export type ErrorCode = 'QUORLOCK_CONTENDED' | 'QUORLOCK_TIMEOUT' | 'QUORLOCK_QUORUM_UNAVAILABLE' | 'QUORLOCK_LEASE_LOST' | 'QUORLOCK_NOT_HELD' | 'ABORT_ERR' | 'QUORLOCK_INVALID_ARGUMENT' | 'QUORLOCK_INVALID_CONFIG' | 'QUORLOCK_CLOSED' | 'QUORLOCK_FORKED' | 'QUORLOCK_PROTOCOL' | 'QUORLOCK_INTERNAL';
 /** The fields of an error other than its message. */
 export interface ErrorDetails {
-    /** Default: the code of the error's class. */
+    /** The error code. Default: the code of the error's class, such as `QUORLOCK_TIMEOUT` for `LockTimeoutError`. */
     readonly code?: ErrorCode;
-    /** Default: the value that Quorlock reports for this code. */
+    /**
+     * Whether the failed call can succeed if it is retried. Default: `true` if `code` is `QUORLOCK_CONTENDED`,
+     * `QUORLOCK_TIMEOUT`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_PROTOCOL` or `ABORT_ERR`, and `false` otherwise.
+     */
     readonly isRetryable?: boolean;
     readonly field?: string | null;
     readonly argument?: string | null;
@@ -761,8 +778,8 @@ import { Ticket } from './ticket.js';
 /** Options of {@link Guard.detach}. */
 export interface DetachOptions {
     /**
-     * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. The lease's TTL is both the
-     * default and the effective minimum.
+     * How long the ticket can wait to be adopted, in milliseconds, from 10 ms to 24 h. Default: the lock's TTL. A shorter
+     * value is raised to the lock's TTL.
      */
     readonly ttlMs?: number | undefined;
 }
@@ -831,8 +848,8 @@ export declare class Guard {
      * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
      * `AsyncLocalStorage` context in which it was first read.
      *
-     * If the lease expires within 5 s, a listener keeps the process alive until the lease expires or is renewed. To wait
-     * longer, use {@link Guard.waitForLoss}.
+     * If the signal has a listener and the lock is due to expire within 5 s, Node.js does not exit until the lock expires
+     * or is renewed. To keep the process running until a later loss, use {@link Guard.waitForLoss}.
      */
     get signal(): AbortSignal;
     /**
@@ -845,8 +862,9 @@ export declare class Guard {
     /**
      * Returns another guard for the same lock, to pass to nested code that releases its guard itself. Does no I/O.
      *
-     * The lock is held until its last guard is released. Earlier releases return `still_held`, and only the last one
-     * decides whether the work counts as done. If the lock is lost, all of its guards are lost.
+     * The lock is held until its last guard is released. Releasing any other guard returns `still_held`. For a run-once
+     * job or an adopted ticket, the job is recorded as done only if the last guard is released and not abandoned. If the
+     * lock is lost, all of its guards are lost.
      *
      * @throws {LeaseLostError} if the lock was lost
      * @throws {NotHeldError} if this guard was released or the lock was detached
@@ -888,9 +906,9 @@ export declare class Guard {
     /**
      * Upgrades a read/write lock to write mode, with a new and larger fencing token.
      *
-     * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A read guard
-     * makes one attempt and never waits, because two waiting readers would deadlock. If the call fails or is aborted, the
-     * guard keeps its previous mode.
+     * An upgradeable guard waits for the readers to release the lock, and blocks new readers meanwhile. A guard in read
+     * mode makes one attempt and never waits, because two readers that both wait to upgrade would block each other
+     * forever. If the call fails or is aborted, the guard keeps its previous mode.
      *
      * ```ts
      * const guard = await client.rwlock('catalogue').upgradeable().acquire()
@@ -904,7 +922,8 @@ export declare class Guard {
      *
      * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
      * @throws {LockContendedError} if other readers hold the lock and the call does not wait
-     * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
+     *   created
      * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
      */
     upgrade(options?: UpgradeOptions): Promise<void>;
@@ -912,7 +931,8 @@ export declare class Guard {
      * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
      * token do not change.
      *
-     * @throws {InvalidArgumentError} if this is not a read/write lock, or it was re-entered
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
+     *   created
      * @throws {LeaseLostError | NotHeldError}
      */
     downgrade(): Promise<void>;
@@ -1042,7 +1062,8 @@ export declare abstract class Lock<Options extends AcquireOptions> {
      * is passed through. `work` receives the guard, and a signal that is aborted if the lock is lost.
      *
      * If `work` returns unfinished work, such as a generator, a new stream or a child process, the lock is held until
-     * that work finishes. Start reading such a result within 10 s. See docs/guides/return-values.md.
+     * that work finishes. Start reading a returned generator or stream within 10 s, or Quorlock releases the lock. See
+     * docs/guides/return-values.md.
      *
      * ```ts
      * const status = await client.mutex('sync').using(async (guard, signal) => {
@@ -1083,9 +1104,11 @@ import type { AcquireOptions } from './options.js';
  * A lock on several resources, which are acquired and released together. Create one with {@link Client.multi}.
  *
  * Each resource is the same lock as the mutex with its name, so the two exclude each other. All resources share one
- * guard and one fencing token. A waiting caller holds none of them, so the order of the names cannot cause a deadlock.
+ * guard and one fencing token. While a caller waits, it holds none of the resources, so the order of the names cannot
+ * cause a deadlock.
  *
- * It takes 1 to 64 distinct names. The first acquisition rejects any other list.
+ * The list must have 1 to 64 distinct names. An invalid list causes an error when you first acquire the lock, not when
+ * you create it.
  *
  * ```ts
  * await client.multi(['account:1', 'account:2']).using(async (guard) => {
@@ -1153,8 +1176,9 @@ import type { Guard } from '../guard.js';
  * }
  * ```
  *
- * An override of `process` should call `super.process()`. If it calls `this.work()` instead, that call acquires the
- * lock. If it completes a job that needs a lock without calling either, the process emits `QUORLOCK_LOCK_BYPASSED`.
+ * An override of `process` should call `super.process()`. If the override calls `this.work()` instead, that call
+ * acquires the lock. If the override calls neither method and completes a job that needs a lock, the job runs unlocked
+ * and the process emits the warning `QUORLOCK_LOCK_BYPASSED`.
  *
  * On shutdown, the client waits up to `shutdownMs` for running jobs before it closes.
  */
@@ -1367,7 +1391,7 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
     readonly key: LockKey<Args>;
     /** Uses a semaphore instead of a mutex, and allows this many concurrent calls across all processes. */
     readonly limit?: number | undefined;
-    /** An older alias of `limit`. */
+    /** A deprecated alias of `limit`. */
     readonly permits?: number | undefined;
     /** Uses a read/write lock in this mode instead of a mutex. Readers run concurrently, and a writer runs alone. */
     readonly mode?: Mode | undefined;
@@ -1379,11 +1403,11 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
      * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
      * something once per period, use {@link Client.once}.
      *
-     * With `'skip'`, a recursive call is skipped. A call that is awaited by a different method holding the same lock
-     * throws `InvalidArgumentError`, because it could never run.
+     * With `'skip'`, a recursive call is skipped. If another method holds the same lock and awaits this method, the call
+     * throws `InvalidArgumentError`, because it would be skipped every time.
      *
-     * A call with a stalled BullMQ job as an argument waits instead of being skipped, because the holder may be the job's
-     * crashed worker.
+     * If an argument is a BullMQ job that was redelivered after it stalled, the call waits for the lock instead of being
+     * skipped. The lock may still belong to the crashed worker, and skipping would drop the job.
      */
     readonly whenHeld?: 'wait' | 'skip' | undefined;
     /**
@@ -1572,7 +1596,8 @@ export declare class Once {
     run(work: Work<unknown>): Promise<boolean>;
     run(options: (AcquireOptions & InspectOptions) | undefined, work: Work<unknown>): Promise<boolean>;
     /**
-     * Returns whether the job is done. After `false`, another caller may start the job at any time.
+     * Returns whether the job is done. A result of `false` can be outdated immediately, because another caller may start
+     * the job at any time.
      *
      * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
      */
@@ -1819,11 +1844,14 @@ export interface Settings {
     readonly retryCount: number;
     /** Time between retries, in milliseconds. A waiter is notified as soon as the lock is free. Default: 200. */
     readonly retryDelay: number;
-    /** Accepted, with no effect: waiters are queued. */
+    /**
+     * Accepted for compatibility with redlock, and ignored. Quorlock queues waiting callers, so they need no random
+     * delay.
+     */
     readonly retryJitter: number;
-    /** Accepted, with no effect: the engine applies its own allowance for clock drift. */
+    /** Accepted for compatibility with redlock, and ignored. Quorlock applies its own allowance for clock drift. */
     readonly driftFactor: number;
-    /** Accepted, with no effect: `using` renews the lock after a third of its duration. */
+    /** Accepted for compatibility with redlock, and ignored. `using` renews the lock after a third of its duration. */
     readonly automaticExtensionThreshold: number;
 }
 
@@ -1852,7 +1880,7 @@ export type RedisClient = string | object;
 // redlock/errors.d.ts
 /** Reproduces the error and result types of redlock 4 and 5, which report each server's reply as a vote. */
 import type { RedisClient } from './clients.js';
-/** The vote of each client's server in one attempt. */
+/** Which servers granted or rejected the request in one attempt. */
 export interface ExecutionStats {
     readonly membershipSize: number;
     readonly quorumSize: number;
@@ -1863,7 +1891,7 @@ export interface ExecutionStats {
 export interface ExecutionResult {
     readonly attempts: readonly Promise<ExecutionStats>[];
 }
-/** The vote of a server on which the resource is locked by another holder. */
+/** The error that is recorded for one server if another holder has locked the resource on that server. */
 export declare class ResourceLockedError extends Error {
     readonly name = "ResourceLockedError";
 }
@@ -1906,7 +1934,8 @@ export type RedlockAbortSignal = AbortSignal & {
 /** The function that {@link Redlock.using} runs under the lock. */
 export type Routine<T> = (signal: RedlockAbortSignal) => T | PromiseLike<T>;
 /**
- * Implements redlock's interface on the same keys, so that both libraries exclude each other.
+ * Implements the interface of the `redlock` package. It uses the same Redis keys, so a lock that one library holds also
+ * blocks the other library.
  *
  * ```ts
  * import Redlock from 'quorlock/redlock'
@@ -1922,7 +1951,7 @@ export declare class Redlock extends EventEmitter {
     #private;
     /** The {@link Lock} class, which redlock 4 exposes as a static property. */
     static readonly Lock: typeof Lock;
-    /** The name of {@link ExecutionError} in redlock 4. */
+    /** An alias of {@link ExecutionError}, which redlock 4 calls `LockError`. */
     static readonly LockError: typeof ExecutionError;
     /** The Redis clients that were passed to the constructor. */
     readonly clients: Set<RedisClient>;
@@ -2009,7 +2038,7 @@ export declare class Lock {
     constructor(redlock?: Redlock, resources?: string | readonly string[], value?: string, ...rest: (number | string | ExecutionResult['attempts'] | null | undefined)[]);
     /** The `Redlock` that this lock belongs to. */
     get redlock(): Redlock;
-    /** The name of {@link Lock.resources} in redlock 4. */
+    /** An alias of {@link Lock.resources}, which redlock 4 calls `resource`. */
     get resource(): string[];
     /**
      * Quorlock's guard of this lock, with the fencing token and a signal that is aborted if the lock is lost.
@@ -2381,8 +2410,9 @@ import type { Mode } from './reports.js';
  * A lock that many readers or one writer can hold at a time, across all processes that use the same nodes. Create one
  * with {@link Client.rwlock}.
  *
- * Neither readers nor writers starve. A waiting writer blocks new readers, and those readers go before the next writer.
- * A mutex with the same name is a separate lock, and does not exclude this one.
+ * Neither readers nor writers starve. While a writer waits, new readers wait too. After that writer releases the lock,
+ * the waiting readers go before the next writer. A mutex with the same name is a separate lock, and does not exclude
+ * this one.
  *
  * ```ts
  * const catalogue = client.rwlock('catalogue')
@@ -2421,11 +2451,12 @@ import type { Inspection } from './reports.js';
  * A lock with `limit` permits, shared by all processes. Create one with {@link Client.semaphore}.
  *
  * Each permit is a numbered slot that is locked on a majority of the nodes, so there are never more holders than slots.
- * Waiters are served in order, except that smaller requests may overtake a request for more permits than are free, up
- * to 16 times.
+ * Waiters are served in order, with one exception. If the first waiter needs more permits than are free, later callers
+ * that need fewer permits may go first, up to 16 times.
  *
- * If clients use different limits, the largest one bounds the total, and each client's limit bounds that client. The
- * limit must be from 1 to 1,000. The first acquisition rejects any other value.
+ * If clients use different limits, each client holds at most its own limit, and all clients together hold at most the
+ * largest limit. The limit must be from 1 to 1,000. An invalid limit causes an error when you first acquire the
+ * semaphore, not when you create it.
  *
  * ```ts
  * await client.semaphore('printers', 3).using({ permits: 2 }, async (guard) => {
@@ -2439,7 +2470,7 @@ export declare class Semaphore extends Lock<PermitOptions> {
     readonly name: string;
     /** The total number of permits. */
     readonly limit: number;
-    /** An older alias of `limit`. */
+    /** A deprecated alias of `limit`. */
     readonly permits: number;
     /**
      * Returns the holder of each slot, and the state on each node. It changes nothing. An unreachable node is reported in
@@ -2481,13 +2512,17 @@ export declare class Ticket {
     get resource(): string;
     /** How long after its creation the ticket can be adopted, in milliseconds. */
     get ttlMs(): number;
-    /** The fencing token of the detached lease, or `null` if it had none. The adopter gets a larger token. */
+    /**
+     * The fencing token that the lock had when this ticket was created, or `null` if the lock had no token. The process
+     * that takes over the lock with this ticket gets a new, larger token.
+     */
     get fencingToken(): number | null;
     /** Returns the ticket as printable ASCII without spaces or quotes. The string is a secret. */
     encode(): string;
     /**
-     * Returns only the resource and the id, which are safe to log. The result cannot be adopted: use
-     * {@link Ticket.encode} for job data. The first call in a process emits the warning `QUORLOCK_TICKET_NOT_ENCODED`.
+     * Returns only the resource and the id, which are safe to log. A worker cannot take over the lock with this result,
+     * so store the string from {@link Ticket.encode} in job data instead. The first call in a process emits the warning
+     * `QUORLOCK_TICKET_NOT_ENCODED`.
      */
     toJSON(): {
         readonly resource: string;

@@ -17,9 +17,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def with_celery(key: Any, ttl: Any) -> None:
-    def job() -> None: ...
+def job() -> None: ...
 
+
+def with_celery(key: Any, ttl: Any) -> None:
     with Client(["memory://"]) as client, Celery(broker="memory://", set_as_current=False) as app:
         task = app.task(base=celery.locked_task(client), shared=False)(job)
         task.lock_and_apply(key, ticket_ttl=ttl)
@@ -27,7 +28,7 @@ def with_celery(key: Any, ttl: Any) -> None:
 
 def with_rq(key: Any, ttl: Any) -> None:
     with Client(["memory://"]) as client:
-        rq.enqueue_locked(Mock(), client, key, "jobs.job", ticket_ttl=ttl)
+        rq.enqueue_locked(Mock(), client, key, rq.locked_job(client)(job), ticket_ttl=ttl)
 
 
 def with_arq(key: Any, ttl: Any) -> None:
