@@ -667,10 +667,15 @@ impl Acquisition {
     }
 
     /// Returns `Timeout`, or `Contended` if the wait is zero. Prefers naming a holder in this process over `reason`.
+    /// Returns `QuorumUnavailable` instead if a majority is down, because that is why the queue does not move.
     fn contention_error(&self, outcomes: Vec<NodeOutcome>, reason: &'static str) -> Error {
         let own = self.upgraded_lease.as_ref().map(|lease| lease.id);
-        let reason =
-            describe_local_holder(&self.engine.context, &self.request.keys, own).unwrap_or(reason);
+        let local_holder = describe_local_holder(&self.engine.context, &self.request.keys, own);
+        if local_holder.is_none() && self.nodes.is_majority_down() {
+            let outcomes = self.nodes.connection_outcomes();
+            return self.report_failure(Self::no_quorum_error(&outcomes), outcomes);
+        }
+        let reason = local_holder.unwrap_or(reason);
         if self.options.wait.is_zero() {
             return self.report_failure(Error::new(ErrorKind::Contended, reason), outcomes);
         }

@@ -142,6 +142,14 @@ impl NodeSet {
         self.all.iter().filter(|node| node.votes()).count() >= self.quorum()
     }
 
+    /// Returns true if so many connections have failed that the other nodes cannot form a majority.
+    pub fn is_majority_down(&self) -> bool {
+        let is_down = |node: &&Arc<dyn Node>| {
+            matches!(*node.connection_state().borrow(), ConnectionState::Down(_))
+        };
+        self.size() - self.all.iter().filter(is_down).count() < self.quorum()
+    }
+
     /// Returns true if the nodes that can vote do not form a majority without the node at `index`.
     pub fn is_needed(&self, index: usize) -> bool {
         let others = (0..self.size()).filter(|&node| node != index && self.all[node].votes());

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorlock::{Client, blocking};
+use quorlock::{Client, ErrorKind, blocking};
 use quorlock_server_tests::{Worker, requests};
 use quorlock_test_support::{
     Server, ServerKind, Servers, eventually, eventually_async, holds_within, in_time,
@@ -27,6 +27,28 @@ fn queued(client: &blocking::Client, waiters: u64) {
         view.nodes.iter().filter_map(|node| node.waiters).max()
     };
     eventually(LONG, "they stand in the queue", || most() == Some(waiters));
+}
+
+#[test]
+fn a_waiter_behind_another_reports_a_lost_quorum_instead_of_contention() {
+    let servers = Servers::start(3, ServerKind::Valkey);
+    let (first, second) = (client(&servers.urls()), blocking(&servers.urls()));
+    let observer = blocking(&servers.urls());
+    let _held = observer.mutex("a").acquire(()).expect("free");
+    let _waiting = first.mutex("a").start_acquire(within(60_000));
+    queued(&observer, 1);
+    let queue_node = home_of("a", &servers, &[]);
+    for node in (0..3).filter(|node| *node != queue_node) {
+        servers[node].kill();
+    }
+    eventually(LONG, "the failures are detected", || {
+        second.health().is_ok_and(|health| !health.has_quorum())
+    });
+    let error = second
+        .mutex("a")
+        .acquire(within(300))
+        .expect_err("no quorum");
+    assert_eq!(error.kind(), ErrorKind::QuorumUnavailable, "{error}");
 }
 
 /// Eight processes wait for the same lock. Gives the tokens that they had, in the order in which they came.
