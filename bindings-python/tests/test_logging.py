@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
+import subprocess
+import sys
 import threading
 import time
 from typing import TYPE_CHECKING
@@ -155,3 +158,26 @@ def test_a_server_that_goes_and_comes_is_told_without_a_call(
     logged = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     # An earlier test may have left something to say.
     assert [line for line in logged if server.url in line] == [lost, back]
+
+
+def test_an_outage_is_logged_while_a_call_waits() -> None:
+    # A fresh process has no callback thread, so only the waiting call can log.
+    program = """
+import logging, os, sys
+from quorlock import Client
+
+class Exit(logging.Handler):
+    def emit(self, record):
+        if "is unavailable" in record.getMessage():
+            os._exit(7)
+
+logging.getLogger("quorlock").addHandler(Exit())
+Client([sys.argv[1]]).mutex("a").acquire(wait=3600)
+"""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"redis://127.0.0.1:{closed.getsockname()[1]}"
+        assert (
+            subprocess.run([sys.executable, "-c", program, url], timeout=60, check=False).returncode
+            == 7
+        )

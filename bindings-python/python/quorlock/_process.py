@@ -1,7 +1,8 @@
 """Per-process state: callback delivery for blocking clients, and handling of fork and interpreter exit.
 
-Blocking clients have no event loop, so losses and events are queued in the process's inbox. The next
-blocking call dispatches them. Once a callback is registered, a dedicated thread does so instead.
+Blocking clients have no event loop, so losses and events are queued in the process's inbox. A
+blocking call dispatches them while it waits and when it returns. Once a callback is registered, a
+dedicated thread does so instead.
 """
 
 from __future__ import annotations

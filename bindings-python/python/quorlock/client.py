@@ -455,7 +455,8 @@ class Client(_Closable):
             if until is not None:
                 return wait_cooperatively(call, until)
             while (value := call.wait()) is ...:
-                pass
+                # Log warnings, such as an unreachable node, while the call still waits.
+                self._inbox.dispatch()
         except BaseException:
             call.cancel()
             raise
