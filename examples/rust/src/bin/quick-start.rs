@@ -6,7 +6,7 @@ use quorlock::AcquireOptions;
 use quorlock::blocking::Client;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let nodes = std::env::var("QUORLOCK_NODES")?;
+    let nodes = std::env::var("QUORLOCK_NODES").map_err(|_| "QUORLOCK_NODES is not set")?;
     let client = Client::connect(nodes.split(','))?;
 
     println!("Waiting for the lock...");

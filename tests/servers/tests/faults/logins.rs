@@ -304,7 +304,7 @@ fn what_is_wrong_with_a_file_is_said_before_anything_is_sent() {
         (
             patient().tls_key_file(&file),
             "tls_cert_file",
-            "tls_key_file needs",
+            "required if tls_key_file is set",
         ),
         (
             patient().tls_ca_file(&file).tls_ca_pem("x"),
