@@ -31,53 +31,59 @@ pub struct ClientOptions {
     /// Maximum number of renewals per acquired lock. To turn renewal off, set `renew` to `0`.
     /// Default: 100000. Range: 1 to 4294967295.
     pub renewals_max: u64,
-    /// Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By
-    /// default, a call waits half of the TTL, and at most 5 s, for a node that it needs for a
-    /// majority. The unit is milliseconds. Range: 1 ms to `ttl_ms`.
+    /// Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes
+    /// hang. If it is not set and a call cannot reach a majority without a slow node, the call
+    /// waits for that node for half of the TTL, but no more than 5 s. The unit is milliseconds.
+    /// Range: 1 ms to `ttl_ms`.
     pub node_timeout_ms: u64,
     /// Time limit for each phase of opening a connection, such as the TCP connect and the TLS
     /// handshake. The unit is milliseconds. Default: 1 s. Range: 1 ms to 60 s.
     pub connect_timeout_ms: u64,
-    /// How long the nodes remember that the job of a ticket has completed. Set it to at least the
-    /// time in which your queue can redeliver a job. Servers without persistence forget completed
-    /// tickets when they restart, so leave this much time between two restarts. The unit is
-    /// milliseconds. Default: 1 h. Range: 1 s to 7 days.
+    /// How long the nodes remember that a queued job has completed, if the job received its lock
+    /// through a ticket. During this time, a second delivery of the job is detected as a duplicate.
+    /// Set it to at least the longest time that your queue can take to redeliver a job. A server
+    /// without persistence loses these records when it restarts, so wait this long after restarting
+    /// one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range:
+    /// 1 s to 7 days.
     pub ticket_retention_ms: u64,
     /// Maximum number of calls of this client that can wait for locks at the same time. Default:
     /// 10000. Range: 1 to 10000.
     pub waiters_max: u64,
-    /// Whether locks are renewed in the background until they are released. A renewal is due after
-    /// a third of the TTL. Default: `1`.
+    /// Whether locks are renewed in the background until they are released. The client renews a
+    /// lock each time a third of its TTL has passed. Default: `1`.
     pub renew: i32,
     /// Whether each acquired lock gets a fencing token, a number that increases with every holder.
-    /// With `QUORLOCK_FENCING_AUTO`, it gets one if the nodes that grant the lock and allow the
-    /// fencing commands form a majority. With `QUORLOCK_FENCING_REQUIRED`, acquiring fails without
-    /// a token. `QUORLOCK_FENCING_OFF` reduces the load on the servers. Default:
-    /// `QUORLOCK_FENCING_AUTO`.
+    /// With `QUORLOCK_FENCING_AUTO`, a lock gets a token if a majority of nodes both grant the lock
+    /// and allow the Redis commands that fencing needs. With `QUORLOCK_FENCING_REQUIRED`, the
+    /// acquire call fails if it cannot get a token. With `QUORLOCK_FENCING_OFF`, locks have no
+    /// token, which reduces the load on the servers. Default: `QUORLOCK_FENCING_AUTO`.
     pub fencing: i32,
     /// Whether server certificates are verified. With `0`, anyone on the network path can read and
     /// change the traffic, and the client emits an `unverified` event for each TLS node. Default:
     /// `1`.
     pub tls_verify: i32,
-    /// Whether a node that restarted without its data is excluded from voting until all locks that
-    /// it may have forgotten have expired. `QUORLOCK_RESTART_GUARD_AUTO` enables this for three or
-    /// more nodes. Default: `QUORLOCK_RESTART_GUARD_AUTO`.
+    /// Whether to protect locks against a node that restarts without its data. Such a node then
+    /// does not count towards a majority until every lock that it may have lost has expired.
+    /// `QUORLOCK_RESTART_GUARD_AUTO` enables this protection if the client has three or more nodes.
+    /// Default: `QUORLOCK_RESTART_GUARD_AUTO`.
     pub restart_guard: i32,
     /// Prefix of every key that the client writes. It must not contain `{` or `}`. Default: empty.
     /// Range: at most 256 bytes.
     pub key_prefix: *const c_char,
     /// Deprecated alias of `label`. Setting both is an error.
     pub owner: *const c_char,
-    /// Additional CA certificates to trust for `rediss://`, in PEM format. The bundled roots, the
-    /// system's store, `SSL_CERT_FILE` and `SSL_CERT_DIR` remain trusted.
+    /// Additional CA certificates to trust for `rediss://`, in PEM format. The client still trusts
+    /// its built-in root certificates, the operating system's certificates, and those in
+    /// `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub tls_ca_pem: *const c_char,
     /// Called for every event of this client. Can be NULL.
     pub on_event: EventCallback,
     /// Passed to `on_event`.
     pub event_data: *mut c_void,
     /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock
-    /// data. With `0`, the restart guard first waits for the maximum TTL in use. That is safe even
-    /// if all nodes lost their data at the same time. Default: `1`.
+    /// data. With `0`, the client treats empty nodes as restarted, and acquires no lock until the
+    /// longest TTL in use has passed. This wait keeps locks exclusive even if all nodes lost their
+    /// data at the same time. Default: `1`.
     pub assume_fresh: i32,
     /// Deprecated alias of `local_handover`. Setting both is an error.
     pub cohort: i32,
@@ -114,23 +120,25 @@ pub struct ClientOptions {
     /// Passed to `credentials`.
     pub credentials_data: *mut c_void,
     /// Maximum total time to hold a lock, including renewals. The lock is lost after this time, so
-    /// a deadlocked process cannot keep it forever. If `ttl_ms` is longer than the default, the
-    /// default is `ttl_ms`. A call with a `ttl_ms` longer than this limit holds its lock for that
-    /// `ttl_ms`. The unit is milliseconds. Default: 1 h. Range: at least `ttl_ms`.
+    /// a deadlocked process cannot keep it forever. If you do not set this option and the client's
+    /// `ttl_ms` is longer than 1 h, the limit equals that `ttl_ms`. If one acquire call passes a
+    /// `ttl_ms` longer than the limit, the limit for that lock is raised to the call's `ttl_ms`.
+    /// The unit is milliseconds. Default: 1 h. Range: at least `ttl_ms`.
     pub hold_max_ms: u64,
     /// Maximum time for which the event loop can be blocked before its locks are lost. Without this
     /// limit, a deadlocked process keeps its locks until `hold_max_ms`. Node.js and Python's
-    /// `AsyncClient` use 60 s by default. Python's blocking `Client` does not have this option. C
-    /// and Rust watch an event loop only if it is set. The unit is milliseconds. Range: at least
-    /// 100 ms.
+    /// `AsyncClient` use 60 s by default. Python's blocking `Client` does not have this option. In
+    /// C and Rust, the event loop is monitored only if you set this option. The unit is
+    /// milliseconds. Range: at least 100 ms.
     pub silence_max_ms: u64,
     /// Free-form description of this client. Inspecting a lock shows it with the holder's host,
-    /// process ID and language. That whole text is truncated to 96 characters, and non-ASCII
-    /// characters appear as `?`. Default: empty.
+    /// process ID and language. The combined string (host, process ID, language and description) is
+    /// truncated to 96 characters, and non-ASCII characters appear as `?`. Default: empty.
     pub label: *const c_char,
     /// Whether a released mutex passes directly to the next waiting call of this client, without a
-    /// round trip to the servers. The client does this for 10 ms at a time, and at most 16 times
-    /// while other clients are waiting. Each holder still gets a new fencing token. Default: `1`.
+    /// round trip to the servers. So that other clients get a turn, the client passes a mutex on in
+    /// periods of 10 ms, and at most 16 times in a row while other clients are waiting. Each holder
+    /// still gets a new fencing token. Default: `1`.
     pub local_handover: i32,
     /// Reserved. Keep the value that the `_INIT` macro sets.
     pub reserved: i32,
@@ -250,7 +258,7 @@ pub struct AcquireOptionsGiven {
     /// unit is milliseconds. Range: 10 ms to 24 h.
     pub ttl_ms: u64,
     /// Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's
-    /// option. A try-acquire never waits, whatever this option says. The unit is milliseconds.
+    /// option. The try-acquire methods ignore this option and never wait. The unit is milliseconds.
     /// Range: 0 s to 7 days.
     pub wait_ms: u64,
     /// Deprecated alias of `hold_max_ms`. Setting both is an error.
@@ -258,9 +266,10 @@ pub struct AcquireOptionsGiven {
     /// Whether the lock is renewed in the background until it is released. Overrides the client's
     /// option.
     pub renew: i32,
-    /// Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire.
-    /// Completing the job still consumes the ticket, so a redelivered job does not run twice. Only
-    /// for adopting a ticket. Default: `0`.
+    /// Whether a worker acquires a job's lock again if the job's ticket has expired before the
+    /// worker adopts it. The call then waits like a normal acquire call. The job is still recorded
+    /// as done when it completes, so a redelivered job does not run twice. This option applies only
+    /// to calls that adopt a ticket. Default: `0`.
     pub relock: i32,
     /// Lets another thread cancel the call. Can be NULL. It must stay valid until the call returns.
     pub canceller: *const CancellerHandle,

@@ -36,7 +36,8 @@ pub struct CStats {
     pub detached: u64,
     /// The number of locks that were adopted from tickets.
     pub adopted: u64,
-    /// The number of node errors in failed calls. One call can add one for each node.
+    /// The number of errors from individual nodes during calls that failed. For example, a call that fails
+    /// on three nodes adds 3.
     pub node_faults: u64,
     /// The total number of attempts that the acquired and adopted locks needed.
     pub rounds: u64,
@@ -96,12 +97,15 @@ pub struct CEvent {
     pub size: usize,
     /// What happened. These kinds are about a node, and all others are about a lock:
     ///
-    /// - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
-    /// - `admitted`: a guarded node can vote again.
+    /// - `guarded`: the node restarted without its data, or is new, and temporarily does not count towards
+    ///   a majority.
+    /// - `admitted`: a restarted or new node counts towards a majority again.
     /// - `unverified`: the node's TLS certificate is not verified.
-    /// - `unshared`: a `memory://` node is used by one of several processes, which do not share it.
+    /// - `unshared`: a `memory://` node is used in a program with several processes. Each process has a
+    ///   separate copy, so its locks do not exclude the other processes.
     /// - `left_behind`: the client closed before the node had confirmed every release.
-    /// - `warned`: the first connection to the node found a problem that weakens its locks.
+    /// - `warned`: the first connection to the node found a configuration problem that makes locks less
+    ///   safe.
     /// - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or recovered.
     ///
     /// Possible values: `acquired`, `contended`, `failed`, `renewed`, `lost`, `released`, `detached`,
@@ -175,7 +179,7 @@ pub struct CHealthInfo {
     ///
     /// This member is the number of entries. Read each with `quorlock_health_warning`.
     pub warning_count: usize,
-    /// True if a majority of nodes can vote, so that locks can be acquired.
+    /// True if a majority of nodes is able to grant locks, so that locks can be acquired.
     pub has_quorum: bool,
 }
 
@@ -198,8 +202,8 @@ impl ReportStruct for CHealthInfo {
     }
 }
 
-/// The state of one node in a health check. A server detail is NULL or -1 if the node did not respond
-/// or its ACL hides that detail.
+/// The state of one node in a health check. A field that describes the server, such as its version, is
+/// NULL or -1 if the node did not respond or its ACL hides that information.
 ///
 /// Initialize it with `QUORLOCK_NODE_HEALTH_INIT`.
 #[repr(C)]
@@ -209,8 +213,8 @@ pub struct CNodeHealth {
     pub size: usize,
     /// The node's address, without credentials.
     pub node: *const c_char,
-    /// The error that keeps the node from voting, for example because it is unreachable, responds too
-    /// slowly or rejects writes. NULL if no error occurred.
+    /// The error that keeps the node from granting locks, for example because it is unreachable, responds
+    /// too slowly or rejects writes. NULL if no error occurred.
     ///
     /// The value is the error's class, such as `timeout`.
     pub fault: *const c_char,
@@ -226,8 +230,8 @@ pub struct CNodeHealth {
     pub role: *const c_char,
     /// The server's `maxmemory-policy`. NULL if unknown.
     pub eviction: *const c_char,
-    /// The node's response time, in microseconds. For a slow node, this is the best of up to three
-    /// attempts.
+    /// The node's response time, in microseconds. If the node is slow, the check measures up to three times
+    /// and reports the shortest time.
     pub round_trip_us: u64,
     /// The number of connected replicas. -1 if unknown.
     pub replicas: i64,
@@ -235,7 +239,8 @@ pub struct CNodeHealth {
     ///
     /// 1 means yes, and 0 means no.
     pub append_only: i32,
-    /// The original name of `not_voting_ms`, with the same value, in milliseconds.
+    /// An alias of `not_voting_ms`: the time until a node that restarted without its data counts towards a
+    /// majority again, in milliseconds.
     pub guarded_ms: i64,
     /// The time until a node that restarted without its data can vote again, in milliseconds. -1 for any
     /// other node.
@@ -387,7 +392,8 @@ pub struct CNodeView {
     pub waiters: i64,
     /// The value of the lock's fencing counter on this node. 0 if unknown.
     pub fencing_counter: u64,
-    /// The original name of `not_voting_ms`, with the same value, in milliseconds.
+    /// An alias of `not_voting_ms`: the time until a node that restarted without its data counts towards a
+    /// majority again, in milliseconds.
     pub guarded_ms: i64,
     /// The number of waiters for the read/write lock. -1 if unknown, for example because the ACL denies
     /// reading the queue.

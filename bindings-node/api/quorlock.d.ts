@@ -1618,14 +1618,15 @@ export interface EngineClientOptions {
      */
     readonly waitMs?: number | undefined;
     /**
-     * Whether locks are renewed in the background until they are released. A renewal is due after a third of the TTL.
-     * Default: `true`.
+     * Whether locks are renewed in the background until they are released. The client renews a lock each time a third of
+     * its TTL has passed. Default: `true`.
      */
     readonly renew?: boolean | undefined;
     /**
      * Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked process
-     * cannot keep it forever. If `ttlMs` is longer than the default, the default is `ttlMs`. A call with a `ttlMs` longer
-     * than this limit holds its lock for that `ttlMs`. The unit is milliseconds. Default: 1 h. Range: at least `ttlMs`.
+     * cannot keep it forever. If you do not set this option and the client's `ttlMs` is longer than 1 h, the limit equals
+     * that `ttlMs`. If one acquire call passes a `ttlMs` longer than the limit, the limit for that lock is raised to the
+     * call's `ttlMs`. The unit is milliseconds. Default: 1 h. Range: at least `ttlMs`.
      */
     readonly holdMaxMs?: number | undefined;
     /**
@@ -1634,9 +1635,9 @@ export interface EngineClientOptions {
      */
     readonly renewalsMax?: number | undefined;
     /**
-     * Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By default, a call waits half
-     * of the TTL, and at most 5 s, for a node that it needs for a majority. The unit is milliseconds. Range: 1 ms to
-     * `ttlMs`.
+     * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is not set
+     * and a call cannot reach a majority without a slow node, the call waits for that node for half of the TTL, but no
+     * more than 5 s. The unit is milliseconds. Range: 1 ms to `ttlMs`.
      */
     readonly nodeTimeoutMs?: number | undefined;
     /**
@@ -1650,15 +1651,18 @@ export interface EngineClientOptions {
      */
     readonly keyPrefix?: string | undefined;
     /**
-     * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, it gets
-     * one if the nodes that grant the lock and allow the fencing commands form a majority. With `'required'`, acquiring
-     * fails without a token. `'off'` reduces the load on the servers. Default: `'auto'`.
+     * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, a lock
+     * gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing needs. With
+     * `'required'`, the acquire call fails if it cannot get a token. With `'off'`, locks have no token, which reduces the
+     * load on the servers. Default: `'auto'`.
      */
     readonly fencing?: 'auto' | 'required' | 'off' | undefined;
     /**
-     * How long the nodes remember that the job of a ticket has completed. Set it to at least the time in which your queue
-     * can redeliver a job. Servers without persistence forget completed tickets when they restart, so leave this much
-     * time between two restarts. The unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
+     * How long the nodes remember that a queued job has completed, if the job received its lock through a ticket. During
+     * this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest time that your
+     * queue can take to redeliver a job. A server without persistence loses these records when it restarts, so wait this
+     * long after restarting one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range: 1
+     * s to 7 days.
      */
     readonly ticketRetentionMs?: number | undefined;
     /**
@@ -1667,12 +1671,13 @@ export interface EngineClientOptions {
     readonly waitersMax?: number | undefined;
     /**
      * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
-     * That whole text is truncated to 96 characters, and non-ASCII characters appear as `?`. Default: empty.
+     * The combined string (host, process ID, language and description) is truncated to 96 characters, and non-ASCII
+     * characters appear as `?`. Default: empty.
      */
     readonly label?: string | undefined;
     /**
-     * Additional CA certificates to trust for `rediss://`, in PEM format. The bundled roots, the system's store,
-     * `SSL_CERT_FILE` and `SSL_CERT_DIR` remain trusted.
+     * Additional CA certificates to trust for `rediss://`, in PEM format. The client still trusts its built-in root
+     * certificates, the operating system's certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
      */
     readonly tlsCaPem?: string | undefined;
     /**
@@ -1713,27 +1718,28 @@ export interface EngineClientOptions {
      */
     readonly tlsVerify?: boolean | undefined;
     /**
-     * Whether a node that restarted without its data is excluded from voting until all locks that it may have forgotten
-     * have expired. `'auto'` enables this for three or more nodes. Default: `'auto'`.
+     * Whether to protect locks against a node that restarts without its data. Such a node then does not count towards a
+     * majority until every lock that it may have lost has expired. `'auto'` enables this protection if the client has
+     * three or more nodes. Default: `'auto'`.
      */
     readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
     /**
      * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-     * restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data at the same
-     * time. Default: `true`.
+     * client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed. This wait
+     * keeps locks exclusive even if all nodes lost their data at the same time. Default: `true`.
      */
     readonly assumeFresh?: boolean | undefined;
     /**
      * Whether a released mutex passes directly to the next waiting call of this client, without a round trip to the
-     * servers. The client does this for 10 ms at a time, and at most 16 times while other clients are waiting. Each
-     * holder still gets a new fencing token. Default: `true`.
+     * servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most 16 times
+     * in a row while other clients are waiting. Each holder still gets a new fencing token. Default: `true`.
      */
     readonly localHandover?: boolean | undefined;
     /**
      * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
      * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. Python's
-     * blocking `Client` does not have this option. C and Rust watch an event loop only if it is set. The unit is
-     * milliseconds. Range: at least 100 ms.
+     * blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you set this
+     * option. The unit is milliseconds. Range: at least 100 ms.
      */
     readonly hostSilenceMaxMs?: number | undefined;
     /**
@@ -1761,8 +1767,8 @@ export interface EngineAcquireOptions {
      */
     readonly ttlMs?: number | undefined;
     /**
-     * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A try-acquire never
-     * waits, whatever this option says. The unit is milliseconds. Range: 0 s to 7 days.
+     * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. The try-acquire
+     * methods ignore this option and never wait. The unit is milliseconds. Range: 0 s to 7 days.
      */
     readonly waitMs?: number | undefined;
     /**
@@ -1790,14 +1796,15 @@ export interface EnginePermitOptions {
 /** The engine's options for adopting a ticket. */
 export interface EngineAdoptOptions {
     /**
-     * Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire. Completing the job still
-     * consumes the ticket, so a redelivered job does not run twice. Only for adopting a ticket. Default: `false`.
+     * Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it. The call
+     * then waits like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job
+     * does not run twice. This option applies only to calls that adopt a ticket. Default: `false`.
      */
     readonly relock?: boolean | undefined;
     /**
-     * Maximum time that the job's queue can take to redeliver it, such as the visibility timeout of SQS. The nodes
-     * remember the completed ticket for this long in addition to `ticketRetentionMs`. Only for adopting a ticket. The
-     * unit is milliseconds. Default: 0 s. Range: 0 s to 366 days.
+     * Maximum time that your job queue can take to deliver a job again, such as the visibility timeout of SQS. The nodes
+     * remember that the job has completed for this time plus `ticketRetentionMs`. This option applies only to calls that
+     * adopt a ticket. The unit is milliseconds. Default: 0 s. Range: 0 s to 366 days.
      */
     readonly redeliveryMs?: number | undefined;
 }
@@ -2207,7 +2214,10 @@ export interface NodeView {
      * because the ACL denies reading the queue.
      */
     readonly waiters: number | null;
-    /** The original name of `notVotingMs`, with the same value, in milliseconds. */
+    /**
+     * An alias of `notVotingMs`: the time until a node that restarted without its data counts
+     * towards a majority again, in milliseconds.
+     */
     readonly guardedMs: number | null;
     /**
      * The holders of the read/write lock with the same name. A writer or upgradeable holder comes
@@ -2244,26 +2254,26 @@ export interface Health {
     readonly quorum: number;
     /** The problems that were found, most serious first. */
     readonly warnings: readonly HealthWarning[];
-    /** True if a majority of nodes can vote, so that locks can be acquired. */
+    /** True if a majority of nodes is able to grant locks, so that locks can be acquired. */
     readonly hasQuorum: boolean;
     /** Whether this client runs on the native addon or on its WebAssembly fallback. */
     readonly engine: 'native' | 'webassembly';
 }
 /**
- * The state of one node in a health check. A server detail is `null` if the node did not
- * respond or its ACL hides that detail.
+ * The state of one node in a health check. A field that describes the server, such as its
+ * version, is `null` if the node did not respond or its ACL hides that information.
  */
 export interface NodeHealth {
     /** The node's address, without credentials. */
     readonly node: string;
     /**
-     * The error that keeps the node from voting, for example because it is unreachable, responds
-     * too slowly or rejects writes. `null` if no error occurred.
+     * The error that keeps the node from granting locks, for example because it is unreachable,
+     * responds too slowly or rejects writes. `null` if no error occurred.
      */
     readonly fault: Fault | null;
     /**
-     * The node's response time, in milliseconds. For a slow node, this is the best of up to three
-     * attempts.
+     * The node's response time, in milliseconds. If the node is slow, the check measures up to
+     * three times and reports the shortest time.
      */
     readonly roundTripMs: number;
     /** The server software: `redis`, `valkey` or `memory`. `null` if unknown. */
@@ -2280,7 +2290,10 @@ export interface NodeHealth {
     readonly eviction: string | null;
     /** The number of connected replicas. `null` if unknown. */
     readonly replicas: number | null;
-    /** The original name of `notVotingMs`, with the same value, in milliseconds. */
+    /**
+     * An alias of `notVotingMs`: the time until a node that restarted without its data counts
+     * towards a majority again, in milliseconds.
+     */
     readonly guardedMs: number | null;
     /**
      * The time until a node that restarted without its data can vote again, in milliseconds.
@@ -2319,7 +2332,10 @@ export interface Stats {
     readonly detached: number;
     /** The number of locks that were adopted from tickets. */
     readonly adopted: number;
-    /** The number of node errors in failed calls. One call can add one for each node. */
+    /**
+     * The number of errors from individual nodes during calls that failed. For example, a call
+     * that fails on three nodes adds 3.
+     */
     readonly nodeFaults: number;
     /** The total number of attempts that the acquired and adopted locks needed. */
     readonly rounds: number;
@@ -2338,7 +2354,7 @@ export interface Stats {
     readonly nodesSlow: number;
     /** The number of times that an unavailable or slow node recovered. */
     readonly nodesBack: number;
-    /** The original name of `renewalMarginMinMs`, with the same value. */
+    /** An alias of `renewalMarginMinMs`, with the same value. */
     readonly renewalMarginMsMin: number | null;
 }
 /** Something that happened to one of a client's locks or nodes. */
@@ -2346,13 +2362,15 @@ export interface LockEvent {
     /**
      * What happened. These kinds are about a node, and all others are about a lock:
      *
-     * - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
-     * - `admitted`: a guarded node can vote again.
+     * - `guarded`: the node restarted without its data, or is new, and temporarily does not count
+     *   towards a majority.
+     * - `admitted`: a restarted or new node counts towards a majority again.
      * - `unverified`: the node's TLS certificate is not verified.
-     * - `unshared`: a `memory://` node is used by one of several processes, which do not share
-     *   it.
+     * - `unshared`: a `memory://` node is used in a program with several processes. Each process
+     *   has a separate copy, so its locks do not exclude the other processes.
      * - `left_behind`: the client closed before the node had confirmed every release.
-     * - `warned`: the first connection to the node found a problem that weakens its locks.
+     * - `warned`: the first connection to the node found a configuration problem that makes locks
+     *   less safe.
      * - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or
      *   recovered.
      */

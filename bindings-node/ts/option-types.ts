@@ -43,14 +43,15 @@ export interface EngineClientOptions {
    */
   readonly waitMs?: number | undefined
   /**
-   * Whether locks are renewed in the background until they are released. A renewal is due after a third of the TTL.
-   * Default: `true`.
+   * Whether locks are renewed in the background until they are released. The client renews a lock each time a third of
+   * its TTL has passed. Default: `true`.
    */
   readonly renew?: boolean | undefined
   /**
    * Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a deadlocked process
-   * cannot keep it forever. If `ttlMs` is longer than the default, the default is `ttlMs`. A call with a `ttlMs` longer
-   * than this limit holds its lock for that `ttlMs`. The unit is milliseconds. Default: 1 h. Range: at least `ttlMs`.
+   * cannot keep it forever. If you do not set this option and the client's `ttlMs` is longer than 1 h, the limit equals
+   * that `ttlMs`. If one acquire call passes a `ttlMs` longer than the limit, the limit for that lock is raised to the
+   * call's `ttlMs`. The unit is milliseconds. Default: 1 h. Range: at least `ttlMs`.
    */
   readonly holdMaxMs?: number | undefined
   /**
@@ -59,9 +60,9 @@ export interface EngineClientOptions {
    */
   readonly renewalsMax?: number | undefined
   /**
-   * Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By default, a call waits half
-   * of the TTL, and at most 5 s, for a node that it needs for a majority. The unit is milliseconds. Range: 1 ms to
-   * `ttlMs`.
+   * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is not set
+   * and a call cannot reach a majority without a slow node, the call waits for that node for half of the TTL, but no
+   * more than 5 s. The unit is milliseconds. Range: 1 ms to `ttlMs`.
    */
   readonly nodeTimeoutMs?: number | undefined
   /**
@@ -75,15 +76,18 @@ export interface EngineClientOptions {
    */
   readonly keyPrefix?: string | undefined
   /**
-   * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, it gets
-   * one if the nodes that grant the lock and allow the fencing commands form a majority. With `'required'`, acquiring
-   * fails without a token. `'off'` reduces the load on the servers. Default: `'auto'`.
+   * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, a lock
+   * gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing needs. With
+   * `'required'`, the acquire call fails if it cannot get a token. With `'off'`, locks have no token, which reduces the
+   * load on the servers. Default: `'auto'`.
    */
   readonly fencing?: 'auto' | 'required' | 'off' | undefined
   /**
-   * How long the nodes remember that the job of a ticket has completed. Set it to at least the time in which your queue
-   * can redeliver a job. Servers without persistence forget completed tickets when they restart, so leave this much
-   * time between two restarts. The unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
+   * How long the nodes remember that a queued job has completed, if the job received its lock through a ticket. During
+   * this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest time that your
+   * queue can take to redeliver a job. A server without persistence loses these records when it restarts, so wait this
+   * long after restarting one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range: 1
+   * s to 7 days.
    */
   readonly ticketRetentionMs?: number | undefined
   /**
@@ -92,12 +96,13 @@ export interface EngineClientOptions {
   readonly waitersMax?: number | undefined
   /**
    * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
-   * That whole text is truncated to 96 characters, and non-ASCII characters appear as `?`. Default: empty.
+   * The combined string (host, process ID, language and description) is truncated to 96 characters, and non-ASCII
+   * characters appear as `?`. Default: empty.
    */
   readonly label?: string | undefined
   /**
-   * Additional CA certificates to trust for `rediss://`, in PEM format. The bundled roots, the system's store,
-   * `SSL_CERT_FILE` and `SSL_CERT_DIR` remain trusted.
+   * Additional CA certificates to trust for `rediss://`, in PEM format. The client still trusts its built-in root
+   * certificates, the operating system's certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
    */
   readonly tlsCaPem?: string | undefined
   /**
@@ -138,27 +143,28 @@ export interface EngineClientOptions {
    */
   readonly tlsVerify?: boolean | undefined
   /**
-   * Whether a node that restarted without its data is excluded from voting until all locks that it may have forgotten
-   * have expired. `'auto'` enables this for three or more nodes. Default: `'auto'`.
+   * Whether to protect locks against a node that restarts without its data. Such a node then does not count towards a
+   * majority until every lock that it may have lost has expired. `'auto'` enables this protection if the client has
+   * three or more nodes. Default: `'auto'`.
    */
   readonly restartGuard?: 'auto' | 'on' | 'off' | undefined
   /**
    * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-   * restart guard first waits for the maximum TTL in use. That is safe even if all nodes lost their data at the same
-   * time. Default: `true`.
+   * client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed. This wait
+   * keeps locks exclusive even if all nodes lost their data at the same time. Default: `true`.
    */
   readonly assumeFresh?: boolean | undefined
   /**
    * Whether a released mutex passes directly to the next waiting call of this client, without a round trip to the
-   * servers. The client does this for 10 ms at a time, and at most 16 times while other clients are waiting. Each
-   * holder still gets a new fencing token. Default: `true`.
+   * servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most 16 times
+   * in a row while other clients are waiting. Each holder still gets a new fencing token. Default: `true`.
    */
   readonly localHandover?: boolean | undefined
   /**
    * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
    * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. Python's
-   * blocking `Client` does not have this option. C and Rust watch an event loop only if it is set. The unit is
-   * milliseconds. Range: at least 100 ms.
+   * blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you set this
+   * option. The unit is milliseconds. Range: at least 100 ms.
    */
   readonly hostSilenceMaxMs?: number | undefined
   /**
@@ -216,8 +222,8 @@ export interface EngineAcquireOptions {
    */
   readonly ttlMs?: number | undefined
   /**
-   * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A try-acquire never
-   * waits, whatever this option says. The unit is milliseconds. Range: 0 s to 7 days.
+   * Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. The try-acquire
+   * methods ignore this option and never wait. The unit is milliseconds. Range: 0 s to 7 days.
    */
   readonly waitMs?: number | undefined
   /**
@@ -260,14 +266,15 @@ export const PERMIT_SPECS: readonly OptionSpec[] = [
 /** The engine's options for adopting a ticket. */
 export interface EngineAdoptOptions {
   /**
-   * Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire. Completing the job still
-   * consumes the ticket, so a redelivered job does not run twice. Only for adopting a ticket. Default: `false`.
+   * Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it. The call
+   * then waits like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job
+   * does not run twice. This option applies only to calls that adopt a ticket. Default: `false`.
    */
   readonly relock?: boolean | undefined
   /**
-   * Maximum time that the job's queue can take to redeliver it, such as the visibility timeout of SQS. The nodes
-   * remember the completed ticket for this long in addition to `ticketRetentionMs`. Only for adopting a ticket. The
-   * unit is milliseconds. Default: 0 s. Range: 0 s to 366 days.
+   * Maximum time that your job queue can take to deliver a job again, such as the visibility timeout of SQS. The nodes
+   * remember that the job has completed for this time plus `ticketRetentionMs`. This option applies only to calls that
+   * adopt a ticket. The unit is milliseconds. Default: 0 s. Range: 0 s to 366 days.
    */
   readonly redeliveryMs?: number | undefined
 }

@@ -178,7 +178,10 @@ export interface NodeView {
    * because the ACL denies reading the queue.
    */
   readonly waiters: number | null
-  /** The original name of `notVotingMs`, with the same value, in milliseconds. */
+  /**
+   * An alias of `notVotingMs`: the time until a node that restarted without its data counts
+   * towards a majority again, in milliseconds.
+   */
   readonly guardedMs: number | null
   /**
    * The holders of the read/write lock with the same name. A writer or upgradeable holder comes
@@ -217,27 +220,27 @@ export interface Health {
   readonly quorum: number
   /** The problems that were found, most serious first. */
   readonly warnings: readonly HealthWarning[]
-  /** True if a majority of nodes can vote, so that locks can be acquired. */
+  /** True if a majority of nodes is able to grant locks, so that locks can be acquired. */
   readonly hasQuorum: boolean
   /** Whether this client runs on the native addon or on its WebAssembly fallback. */
   readonly engine: 'native' | 'webassembly'
 }
 
 /**
- * The state of one node in a health check. A server detail is `null` if the node did not
- * respond or its ACL hides that detail.
+ * The state of one node in a health check. A field that describes the server, such as its
+ * version, is `null` if the node did not respond or its ACL hides that information.
  */
 export interface NodeHealth {
   /** The node's address, without credentials. */
   readonly node: string
   /**
-   * The error that keeps the node from voting, for example because it is unreachable, responds
-   * too slowly or rejects writes. `null` if no error occurred.
+   * The error that keeps the node from granting locks, for example because it is unreachable,
+   * responds too slowly or rejects writes. `null` if no error occurred.
    */
   readonly fault: Fault | null
   /**
-   * The node's response time, in milliseconds. For a slow node, this is the best of up to three
-   * attempts.
+   * The node's response time, in milliseconds. If the node is slow, the check measures up to
+   * three times and reports the shortest time.
    */
   readonly roundTripMs: number
   /** The server software: `redis`, `valkey` or `memory`. `null` if unknown. */
@@ -254,7 +257,10 @@ export interface NodeHealth {
   readonly eviction: string | null
   /** The number of connected replicas. `null` if unknown. */
   readonly replicas: number | null
-  /** The original name of `notVotingMs`, with the same value, in milliseconds. */
+  /**
+   * An alias of `notVotingMs`: the time until a node that restarted without its data counts
+   * towards a majority again, in milliseconds.
+   */
   readonly guardedMs: number | null
   /**
    * The time until a node that restarted without its data can vote again, in milliseconds.
@@ -315,7 +321,10 @@ export interface Stats {
   readonly detached: number
   /** The number of locks that were adopted from tickets. */
   readonly adopted: number
-  /** The number of node errors in failed calls. One call can add one for each node. */
+  /**
+   * The number of errors from individual nodes during calls that failed. For example, a call
+   * that fails on three nodes adds 3.
+   */
   readonly nodeFaults: number
   /** The total number of attempts that the acquired and adopted locks needed. */
   readonly rounds: number
@@ -334,7 +343,7 @@ export interface Stats {
   readonly nodesSlow: number
   /** The number of times that an unavailable or slow node recovered. */
   readonly nodesBack: number
-  /** The original name of `renewalMarginMinMs`, with the same value. */
+  /** An alias of `renewalMarginMinMs`, with the same value. */
   readonly renewalMarginMsMin: number | null
 }
 
@@ -343,13 +352,15 @@ export interface LockEvent {
   /**
    * What happened. These kinds are about a node, and all others are about a lock:
    *
-   * - `guarded`: the node restarted without its data, or is new, and temporarily cannot vote.
-   * - `admitted`: a guarded node can vote again.
+   * - `guarded`: the node restarted without its data, or is new, and temporarily does not count
+   *   towards a majority.
+   * - `admitted`: a restarted or new node counts towards a majority again.
    * - `unverified`: the node's TLS certificate is not verified.
-   * - `unshared`: a `memory://` node is used by one of several processes, which do not share
-   *   it.
+   * - `unshared`: a `memory://` node is used in a program with several processes. Each process
+   *   has a separate copy, so its locks do not exclude the other processes.
    * - `left_behind`: the client closed before the node had confirmed every release.
-   * - `warned`: the first connection to the node found a problem that weakens its locks.
+   * - `warned`: the first connection to the node found a configuration problem that makes locks
+   *   less safe.
    * - `node_lost`, `node_slow`, `node_back`: the node became unavailable, became slow, or
    *   recovered.
    */

@@ -48,20 +48,21 @@ class ClientOptions(TypedDict, total=False):
     """Maximum time to wait for a lock that is already held. Zero means a single attempt. Default: 30 s.
     Range: 0 s to 7 days."""
     renew: bool | None
-    """Whether locks are renewed in the background until they are released. A renewal is due after a
-    third of the TTL. Default: ``True``."""
+    """Whether locks are renewed in the background until they are released. The client renews a lock
+    each time a third of its TTL has passed. Default: ``True``."""
     hold_max: Span | None
     """Maximum total time to hold a lock, including renewals. The lock is lost after this time, so a
-    deadlocked process cannot keep it forever. If ``ttl`` is longer than the default, the default is
-    ``ttl``. A call with a ``ttl`` longer than this limit holds its lock for that ``ttl``. Default: 1 h.
-    Range: at least ``ttl``."""
+    deadlocked process cannot keep it forever. If you do not set this option and the client's ``ttl`` is
+    longer than 1 h, the limit equals that ``ttl``. If one acquire call passes a ``ttl`` longer than the
+    limit, the limit for that lock is raised to the call's ``ttl``. Default: 1 h. Range: at least
+    ``ttl``."""
     renewals_max: int | None
     """Maximum number of renewals per acquired lock. To turn renewal off, set ``renew`` to ``False``.
     Default: 100000. Range: 1 to 4294967295."""
     node_timeout: Span | None
-    """Strict time limit for the reply of one node. Set it to fail sooner when nodes hang. By default, a
-    call waits half of the TTL, and at most 5 s, for a node that it needs for a majority. Range: 1 ms to
-    ``ttl``."""
+    """Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang.
+    If it is not set and a call cannot reach a majority without a slow node, the call waits for that
+    node for half of the TTL, but no more than 5 s. Range: 1 ms to ``ttl``."""
     connect_timeout: Span | None
     """Time limit for each phase of opening a connection, such as the TCP connect and the TLS handshake.
     Default: 1 s. Range: 1 ms to 60 s."""
@@ -70,23 +71,26 @@ class ClientOptions(TypedDict, total=False):
     Range: at most 256 bytes."""
     fencing: Literal["auto", "required", "off"] | None
     """Whether each acquired lock gets a fencing token, a number that increases with every holder. With
-    ``"auto"``, it gets one if the nodes that grant the lock and allow the fencing commands form a
-    majority. With ``"required"``, acquiring fails without a token. ``"off"`` reduces the load on the
-    servers. Default: ``"auto"``."""
+    ``"auto"``, a lock gets a token if a majority of nodes both grant the lock and allow the Redis
+    commands that fencing needs. With ``"required"``, the acquire call fails if it cannot get a token.
+    With ``"off"``, locks have no token, which reduces the load on the servers. Default: ``"auto"``."""
     ticket_retention: Span | None
-    """How long the nodes remember that the job of a ticket has completed. Set it to at least the time
-    in which your queue can redeliver a job. Servers without persistence forget completed tickets when
-    they restart, so leave this much time between two restarts. Default: 1 h. Range: 1 s to 7 days."""
+    """How long the nodes remember that a queued job has completed, if the job received its lock through
+    a ticket. During this time, a second delivery of the job is detected as a duplicate. Set it to at
+    least the longest time that your queue can take to redeliver a job. A server without persistence
+    loses these records when it restarts, so wait this long after restarting one such server before you
+    restart the next. Default: 1 h. Range: 1 s to 7 days."""
     waiters_max: int | None
     """Maximum number of calls of this client that can wait for locks at the same time. Default: 10000.
     Range: 1 to 10000."""
     label: str | None
     """Free-form description of this client. Inspecting a lock shows it with the holder's host, process
-    ID and language. That whole text is truncated to 96 characters, and non-ASCII characters appear as
-    ``?``. Default: empty."""
+    ID and language. The combined string (host, process ID, language and description) is truncated to 96
+    characters, and non-ASCII characters appear as ``?``. Default: empty."""
     tls_ca_pem: str | None
-    """Additional CA certificates to trust for ``rediss://``, in PEM format. The bundled roots, the
-    system's store, ``SSL_CERT_FILE`` and ``SSL_CERT_DIR`` remain trusted."""
+    """Additional CA certificates to trust for ``rediss://``, in PEM format. The client still trusts its
+    built-in root certificates, the operating system's certificates, and those in ``SSL_CERT_FILE`` and
+    ``SSL_CERT_DIR``."""
     tls_cert_pem: str | None
     """Client certificate in PEM format, followed by any intermediate certificates. Redis and Valkey ask
     TLS clients for a certificate by default (``tls-auth-clients``). Requires ``tls_key_pem``."""
@@ -112,17 +116,19 @@ class ClientOptions(TypedDict, total=False):
     change the traffic, and the client emits an ``unverified`` event for each TLS node. Default:
     ``True``."""
     restart_guard: Literal["auto", "on", "off"] | None
-    """Whether a node that restarted without its data is excluded from voting until all locks that it
-    may have forgotten have expired. ``"auto"`` enables this for three or more nodes. Default:
-    ``"auto"``."""
+    """Whether to protect locks against a node that restarts without its data. Such a node then does not
+    count towards a majority until every lock that it may have lost has expired. ``"auto"`` enables this
+    protection if the client has three or more nodes. Default: ``"auto"``."""
     assume_fresh: bool | None
     """Whether to use the nodes immediately if all of them are reachable and none has Quorlock data.
-    With ``False``, the restart guard first waits for the maximum TTL in use. That is safe even if all
-    nodes lost their data at the same time. Default: ``True``."""
+    With ``False``, the client treats empty nodes as restarted, and acquires no lock until the longest
+    TTL in use has passed. This wait keeps locks exclusive even if all nodes lost their data at the same
+    time. Default: ``True``."""
     local_handover: bool | None
     """Whether a released mutex passes directly to the next waiting call of this client, without a round
-    trip to the servers. The client does this for 10 ms at a time, and at most 16 times while other
-    clients are waiting. Each holder still gets a new fencing token. Default: ``True``."""
+    trip to the servers. So that other clients get a turn, the client passes a mutex on in periods of 10
+    ms, and at most 16 times in a row while other clients are waiting. Each holder still gets a new
+    fencing token. Default: ``True``."""
     timeout: Span | None
     """Deprecated alias of ``wait``. Setting both is an error."""
     owner: str | None
@@ -138,8 +144,8 @@ class LockOptions(TypedDict, total=False):
     """Time after which the lock expires unless it is renewed. Overrides the client's option. Range: 10
     ms to 24 h."""
     wait: Span | None
-    """Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option. A
-    try-acquire never waits, whatever this option says. Range: 0 s to 7 days."""
+    """Maximum time to wait for the lock. Zero means a single attempt. Overrides the client's option.
+    The try-acquire methods ignore this option and never wait. Range: 0 s to 7 days."""
     renew: bool | None
     """Whether the lock is renewed in the background until it is released. Overrides the client's
     option."""
@@ -150,12 +156,13 @@ class LockOptions(TypedDict, total=False):
     """Number of semaphore permits to acquire, up to the semaphore's limit. The call gets all of them or
     none. Other kinds of lock reject this option. Default: 1. Range: at least 1."""
     relock: bool | None
-    """Whether adopting an expired ticket acquires its lock again, waiting like a normal acquire.
-    Completing the job still consumes the ticket, so a redelivered job does not run twice. Only for
-    adopting a ticket. Default: ``False``."""
+    """Whether a worker acquires a job's lock again if the job's ticket has expired before the worker
+    adopts it. The call then waits like a normal acquire call. The job is still recorded as done when it
+    completes, so a redelivered job does not run twice. This option applies only to calls that adopt a
+    ticket. Default: ``False``."""
     redelivery: Span | None
-    """Maximum time that the job's queue can take to redeliver it, such as the visibility timeout of
-    SQS. The nodes remember the completed ticket for this long in addition to ``ticket_retention``. Only
-    for adopting a ticket. Default: 0 s. Range: 0 s to 366 days."""
+    """Maximum time that your job queue can take to deliver a job again, such as the visibility timeout
+    of SQS. The nodes remember that the job has completed for this time plus ``ticket_retention``. This
+    option applies only to calls that adopt a ticket. Default: 0 s. Range: 0 s to 366 days."""
     timeout: Span | None
     """Deprecated alias of ``wait``. Setting both is an error."""

@@ -124,7 +124,9 @@ class NodeView:
     ACL denies reading the queue.
     """
     guarded: float | None
-    """The original name of ``not_voting``, with the same value, in seconds."""
+    """An alias of ``not_voting``: the time until a node that restarted without its data counts
+    towards a majority again, in seconds.
+    """
     fault: Fault | None
     """The error that prevented reading this node. ``None`` if no error occurred."""
 
@@ -211,18 +213,19 @@ class Inspection:
 class NodeHealth:
     """The state of one node in a health check.
 
-    A server detail is ``None`` if the node did not respond or its ACL hides that detail.
+    A field that describes the server, such as its version, is ``None`` if the node did not
+    respond or its ACL hides that information.
     """
 
     node: str
     """The node's address, without credentials."""
     fault: Fault | None
-    """The error that keeps the node from voting, for example because it is unreachable, responds too
-    slowly or rejects writes. ``None`` if no error occurred.
+    """The error that keeps the node from granting locks, for example because it is unreachable,
+    responds too slowly or rejects writes. ``None`` if no error occurred.
     """
     round_trip: float
-    """The node's response time, in seconds. For a slow node, this is the best of up to three
-    attempts.
+    """The node's response time, in seconds. If the node is slow, the check measures up to three
+    times and reports the shortest time.
     """
     server: str | None
     """The server software: ``redis``, ``valkey`` or ``memory``. ``None`` if unknown."""
@@ -239,7 +242,9 @@ class NodeHealth:
     replicas: int | None
     """The number of connected replicas. ``None`` if unknown."""
     guarded: float | None
-    """The original name of ``not_voting``, with the same value, in seconds."""
+    """An alias of ``not_voting``: the time until a node that restarted without its data counts
+    towards a majority again, in seconds.
+    """
 
     @property
     def not_voting(self) -> float | None:
@@ -299,7 +304,7 @@ class Health:
     """The result of a health check: the state of each node, and the problems that were found."""
 
     has_quorum: bool
-    """True if a majority of nodes can vote, so that locks can be acquired."""
+    """True if a majority of nodes is able to grant locks, so that locks can be acquired."""
     quorum: int
     """The number of nodes that form a majority."""
     nodes: tuple[NodeHealth, ...]
@@ -342,7 +347,9 @@ class Stats:
     adopted: int
     """The number of locks that were adopted from tickets."""
     node_faults: int
-    """The number of node errors in failed calls. One call can add one for each node."""
+    """The number of errors from individual nodes during calls that failed. For example, a call that
+    fails on three nodes adds 3.
+    """
     rounds: int
     """The total number of attempts that the acquired and adopted locks needed."""
     waited: float
@@ -407,13 +414,15 @@ class Event:
     ]
     """What happened. These kinds are about a node, and all others are about a lock:
 
-    - ``guarded``: the node restarted without its data, or is new, and temporarily cannot vote.
-    - ``admitted``: a guarded node can vote again.
+    - ``guarded``: the node restarted without its data, or is new, and temporarily does not count
+      towards a majority.
+    - ``admitted``: a restarted or new node counts towards a majority again.
     - ``unverified``: the node's TLS certificate is not verified.
-    - ``unshared``: a ``memory://`` node is used by one of several processes, which do not share
-      it.
+    - ``unshared``: a ``memory://`` node is used in a program with several processes. Each process
+      has a separate copy, so its locks do not exclude the other processes.
     - ``left_behind``: the client closed before the node had confirmed every release.
-    - ``warned``: the first connection to the node found a problem that weakens its locks.
+    - ``warned``: the first connection to the node found a configuration problem that makes locks
+      less safe.
     - ``node_lost``, ``node_slow``, ``node_back``: the node became unavailable, became slow, or
       recovered.
     """
