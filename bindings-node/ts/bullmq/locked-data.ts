@@ -85,7 +85,7 @@ export function lockFromData(
   if (permits !== undefined) {
     throw invalid(
       'job.data.quorlock',
-      'describes a semaphore, which cannot be acquired again without its ticket. Publish the job again.',
+      'shows that the job was published with semaphore permits, which a worker cannot acquire again without the original ticket. Publish the job again.',
     )
   }
   if (mode !== undefined) return client.rwlock(resource)[mode]()

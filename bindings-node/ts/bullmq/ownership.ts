@@ -69,7 +69,8 @@ export function isFirstDelivery(job: Job): boolean {
 /** Returns the error for a job that needs a lock but has none. */
 export function missingLockError(job: Job): InvalidArgumentError {
   const field = 'job.data.quorlock'
-  let reason = 'is missing. Publish the job with addLocked(), or set whenUnlocked'
+  let reason =
+    'is missing. Publish the job with addLocked(), or set whenUnlocked on the processor to accept jobs that were published without a lock'
   if (isCopied(job)) {
     reason =
       'was copied from another job, which owns the lock. Remove it with ' +

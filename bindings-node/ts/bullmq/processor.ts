@@ -414,7 +414,7 @@ async function adopt<T>(
     warn(
       client,
       'QUORLOCK_LOCK_UNKNOWN',
-      `${problem}, and acquires it again: ${UNKNOWN_LOCK_ADVICE}`,
+      `${problem}, so the worker acquires the lock again: ${UNKNOWN_LOCK_ADVICE}`,
     )
     return client.adopt(ticket, { ...adoptOptions, relock })
   }

@@ -22,7 +22,8 @@ export function nodeRedisConnection(
   const options = optionsOf(client.options)
   const socket = optionsOf(options.socket)
   rejectSettings(field, '', options, {
-    prefix: 'node-redis 4 and later ignore it. Remove it, or use keyPrefix in all processes',
+    prefix:
+      'node-redis 4 and later ignore this setting. Remove it, or use keyPrefix in all processes',
   })
   rejectSettings(field, 'socket.', socket, UNSUPPORTED_SOCKET)
   const trust = tlsSettingsOf(field, 'socket', socket.tls === true && socket)
@@ -31,7 +32,11 @@ export function nodeRedisConnection(
   const db = selected ?? options.database
   // Versions without key prefixes lack `_keyPrefix` and ignore the option.
   if (isSet(options.keyPrefix) && 'sendCommand' in client && !('_keyPrefix' in client)) {
-    throw unsupported(field, 'keyPrefix', 'this version of node-redis ignores it. Remove it')
+    throw unsupported(
+      field,
+      'keyPrefix',
+      'this version of node-redis ignores this setting. Remove it',
+    )
   }
   return {
     url: serverUrl(field, { host, port, path, db, trust, ...login }),
@@ -85,7 +90,8 @@ function credentialsOf(field: string, options: Options): CredentialsProvider | u
   const provider = options.credentialsProvider as AsyncProvider | undefined
   if (!provider) return undefined
   if (provider.type !== 'async-credentials-provider') {
-    const why = 'it is a streaming provider. Pass a URL, and set quorlock.credentials'
+    const why =
+      'Quorlock can use an async credentials provider, but not a streaming one. Pass a URL instead of this client, and set quorlock.credentials'
     throw unsupported(field, 'credentialsProvider', why)
   }
   // node-redis wraps a user name and a password in a provider. `checkCredentials` detects any other provider.
@@ -112,7 +118,8 @@ export async function checkCredentials(field: string, client: Options): Promise<
     (provided.username ?? '') !== (username ?? '') ||
     (provided.password ?? '') !== (password ?? '')
   ) {
-    const why = 'it conflicts with username and password. Remove those two'
+    const why =
+      'the provider returns credentials that differ from the username and password settings. Remove those two settings'
     throw unsupported(field, 'credentialsProvider', why)
   }
   checked.add(provider)

@@ -301,8 +301,8 @@ pub fn map_node_change(
         ([], []) => return Ok(indexes),
     };
     let message = format!(
-        "{what}. Changing more than one node at a time could give a lock two holders. First {first}, and continue \
-         when every process has made that change"
+        "compared with the current node list, the new list {what}. Changing more than one node at a time could give \
+         a lock two holders. First {first}, and continue when every process has made that change"
     );
     Err(Error::config("nodes", message))
 }

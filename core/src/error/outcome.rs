@@ -82,16 +82,21 @@ impl fmt::Display for NodeOutcome {
         write!(f, "{} ", self.node)?;
         match &self.status {
             NodeStatus::Granted => write!(f, "granted")?,
-            NodeStatus::HeldByAnother { foreign: false, .. } => write!(f, "held by another owner")?,
+            NodeStatus::HeldByAnother { foreign: false, .. } => {
+                write!(f, "reports the lock as held by another owner")?
+            }
             NodeStatus::HeldByAnother { foreign: true, .. } => {
                 write!(f, "key exists but was not written by Quorlock")?
             }
-            NodeStatus::HeldByNewer { .. } => write!(f, "held by a newer version of Quorlock")?,
-            NodeStatus::Queued => write!(f, "other waiters are ahead in the queue")?,
+            NodeStatus::HeldByNewer { .. } => write!(
+                f,
+                "reports the lock as held by a client with a newer version of Quorlock"
+            )?,
+            NodeStatus::Queued => write!(f, "reports that other waiters are ahead in the queue")?,
             NodeStatus::Missing => write!(f, "key not found")?,
-            NodeStatus::Spent => write!(f, "ticket already consumed")?,
+            NodeStatus::Spent => write!(f, "reports that the ticket was already used")?,
             NodeStatus::Faulted(fault) => write!(f, "{fault}")?,
-            NodeStatus::Unheard => write!(f, "reply not awaited")?,
+            NodeStatus::Unheard => write!(f, "had not replied yet when the result was decided")?,
             NodeStatus::NotAsked => write!(f, "not contacted")?,
         }
         // A node that fails without any I/O would otherwise show "timed out (0.0 ms)".

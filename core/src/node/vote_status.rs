@@ -174,7 +174,7 @@ impl VoteStatus {
             _ => Fault::refused(
                 FaultClass::Guarded,
                 "the node is new or may have lost its locks, so it does not vote \
-                 until the other nodes have been checked",
+                 until this client has asked the other nodes how long those locks could last",
             ),
         })
     }

@@ -182,6 +182,11 @@ impl Ticket {
     /// upgraded process can still adopt it.
     pub fn decode(text: &str) -> Result<Self> {
         let invalid = |message: &'static str| Error::invalid("ticket", message);
+        let corrupted = |problem: &'static str| {
+            let message =
+                format!("is corrupted: it {problem}. Pass the original ticket, unchanged");
+            Error::invalid("ticket", message)
+        };
         let newer = || {
             invalid("was made by a newer version of Quorlock. Upgrade Quorlock in this process")
                 .with_ticket_state(TicketState::Newer)
@@ -202,10 +207,10 @@ impl Ticket {
             ));
         }
         let [tag, id, ttl_ms, fence, token, ref target @ ..] = fields[..] else {
-            return Err(invalid("has the wrong number of fields"));
+            return Err(corrupted("has the wrong number of fields"));
         };
         if id.len() != 24 || !id.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(invalid("has no valid id"));
+            return Err(corrupted("has no valid id"));
         }
         let decode_field = |field: &str| {
             percent_decode_str(field)
@@ -215,14 +220,15 @@ impl Ticket {
         let number = |field: &str| {
             field
                 .parse::<u64>()
-                .map_err(|_| invalid("has a field that is not a number"))
+                .map_err(|_| corrupted("has a field that is not a number"))
         };
         let token = decode_field(token)
             .ok()
             .and_then(|token| OwnerToken::parse(&token));
         let fence = number(fence)?;
-        let decode_name =
-            |field: &str| decode_field(field).map_err(|_| invalid("has a name that is not UTF-8"));
+        let decode_name = |field: &str| {
+            decode_field(field).map_err(|_| corrupted("has a name that is not UTF-8"))
+        };
         let (name, kind) = match (tag, target) {
             (MUTEX_FORMAT, [name]) => (decode_name(name)?, TicketKind::Mutex),
             (TYPED_FORMAT, ["multi", names, ""]) => {
@@ -234,35 +240,35 @@ impl Ticket {
             }
             (TYPED_FORMAT, ["rwlock", name, mode]) => {
                 let mode = Mode::ALL.into_iter().find(|one| one.name() == *mode);
-                let mode = mode.ok_or_else(|| invalid("has no valid mode"))?;
+                let mode = mode.ok_or_else(|| corrupted("has no valid lock mode"))?;
                 (decode_name(name)?, TicketKind::RwLock(mode))
             }
             (TYPED_FORMAT, ["semaphore", name, numbers]) => {
                 let numbers = numbers.split(',').map(|number| number.parse::<u32>());
                 let numbers = numbers.collect::<Result<Vec<_>, _>>();
-                let numbers = numbers.map_err(|_| invalid("has a field that is not a number"))?;
-                let kind =
-                    parse_semaphore(&numbers).ok_or_else(|| invalid("has no valid slots"))?;
+                let numbers = numbers.map_err(|_| corrupted("has a field that is not a number"))?;
+                let kind = parse_semaphore(&numbers)
+                    .ok_or_else(|| corrupted("has no valid semaphore permits"))?;
                 (decode_name(name)?, kind)
             }
             (TYPED_FORMAT, [kind, ..]) if !["multi", "semaphore", "rwlock"].contains(kind) => {
                 return Err(newer());
             }
-            _ => return Err(invalid("has the wrong number of fields")),
+            _ => return Err(corrupted("has the wrong number of fields")),
         };
         Ok(Ticket {
             id: TicketId(id.to_owned()),
             name,
             kind,
-            token: token.ok_or_else(|| invalid("has no valid owner"))?,
+            token: token.ok_or_else(|| corrupted("has no valid owner"))?,
             ttl: Ttl::from_millis(number(ttl_ms)?)
-                .map_err(|_| invalid("has an out-of-range TTL"))?,
+                .map_err(|_| corrupted("has an out-of-range TTL"))?,
             fence: if fence == 0 {
                 None
             } else {
                 Some(
                     FencingToken::new(fence)
-                        .ok_or_else(|| invalid("has an out-of-range fencing token"))?,
+                        .ok_or_else(|| corrupted("has an out-of-range fencing token"))?,
                 )
             },
         })

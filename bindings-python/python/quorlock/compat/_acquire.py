@@ -145,7 +145,7 @@ class _Acquisition:
             self._failing_since = now
         elif now - self._failing_since >= RECONNECT_WITHIN:
             library = importlib.import_module(str(library_of(self._client)).partition(".")[0])
-            message = f"the client can reach the server, but Quorlock cannot acquire the lock: {error}"
+            message = f"your client can reach the server, but Quorlock cannot acquire the lock: {error}"
             raise library.ConnectionError(message) from error
 
 

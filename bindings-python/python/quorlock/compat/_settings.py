@@ -126,7 +126,10 @@ def _sentinel(pool: Any, given: Mapping[str, Any]) -> Settings:
         if its.get("path"):
             raise unsupported(f"{prefix}unix_socket_path", "Quorlock connects to sentinels over TCP")
         if _provider(its) is not None:
-            raise unsupported(f"{prefix}credential_provider", "sentinels need a fixed password")
+            raise unsupported(
+                f"{prefix}credential_provider",
+                "Quorlock can log in to sentinels only with a fixed password",
+            )
         _check_same_tls(tls, tls_of(its, prefix), prefix)
         addresses.append((its["host"], its["port"]))
         logins.add(_login(its, prefix))

@@ -56,7 +56,10 @@ def tls_of(given: Mapping[str, Any], prefix: str = "") -> Tls | None:
         return None
     minimum = int(given.get("ssl_min_version") or 0)
     if minimum > ssl.TLSVersion.TLSv1_2 or minimum == ssl.TLSVersion.MAXIMUM_SUPPORTED:
-        raise unsupported(f"{prefix}ssl_min_version", "Quorlock always allows TLS 1.2")
+        raise unsupported(
+            f"{prefix}ssl_min_version",
+            "Quorlock always allows TLS 1.2, so it cannot enforce a higher minimum",
+        )
     # Python 3.13 sets this flag by default. The engine has no such mode, so there is nothing to remove.
     if any(flag != ssl.VERIFY_X509_STRICT for flag in given.get("ssl_exclude_verify_flags") or ()):
         why = "Quorlock cannot apply OpenSSL's verification flags"

@@ -427,7 +427,7 @@ def _requeue(job: Job, busy_delay: float) -> Retry:
     if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
         logger.info(text, job.id, delay)
     else:
-        text += ". No worker runs with --with-scheduler, so the job will not return until one does"
+        text += ". No worker runs with --with-scheduler, so the job stays delayed until you start one"
         logger.warning(text, job.id, delay)
     # Since version 2.8, RQ counts a returned `Retry`. Save the count, so that it can be restored.
     tries = job.number_of_retries or 0

@@ -315,7 +315,7 @@ pub(super) fn endpoint(reply: &RespValue) -> Result<Endpoint, Fault> {
         },
         RespValue::Nil => Err(fault(
             FaultClass::Topology,
-            "no primary with this name is monitored. Check the name at the end of the URL",
+            "no primary with this name is monitored by the sentinel. Check the name at the end of the URL",
         )),
         RespValue::Error(_, text) if text.starts_with("unknown command") => Err(fault(
             FaultClass::Topology,

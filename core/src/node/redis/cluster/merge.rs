@@ -154,7 +154,8 @@ fn worst_of(all: ServerInfo, one: ServerInfo) -> ServerInfo {
 }
 
 fn slots_unknown() -> Fault {
-    let why = "the slots of the cluster are not known yet";
+    let why =
+        "the client has not yet loaded the cluster's slot map, so it cannot route the command";
     Fault::refused(FaultClass::Unreachable, why)
 }
 
