@@ -558,7 +558,7 @@ import type { Released } from './reports.js';
 /** Options of {@link Client.elect}. */
 export interface ElectOptions {
     /**
-     * How long the leader's lease lasts without renewal, in milliseconds. It is always renewed. Default: the client's
+     * How long the leader's lease lasts without renewal, in milliseconds. Quorlock always renews it in the background. Default: the client's
      * `ttlMs`.
      */
     readonly ttlMs?: number | undefined;
