@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import functools
 import itertools
+import threading
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 from unittest import mock
 
 import pytest
 from celery import Celery, Task, chord, group, shared_task
+from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
 from celery.exceptions import Ignore
 from holders import held_elsewhere
@@ -124,7 +126,19 @@ def worker(locks: Client) -> Iterator[Celery]:
     task(fail, name="fail")
     for function in (echo, call, run):
         task(function, name=function.__name__)
-    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="FATAL"):
+
+    # Celery checks for SUCCESS and then stores a state, in two steps. Without this mutex, the RETRY of
+    # one attempt can overwrite the SUCCESS of the next attempt, which runs in another thread.
+    storing, store = threading.Lock(), CacheBackend._store_result
+
+    def store_atomically(*args: Any, **kwargs: Any) -> Any:
+        with storing:
+            return store(*args, **kwargs)
+
+    with (
+        mock.patch.object(CacheBackend, "_store_result", store_atomically),
+        start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="FATAL"),
+    ):
         yield app
 
 
