@@ -17,8 +17,8 @@ use crate::protocol::{Command, Marker, MarkerOp, MarkerState, MarkerUpdate, Rene
 use crate::types::{Entropy, Ttl, random_hex};
 
 /// The error message for a server process that reappears after another process had replaced it at the same address.
-pub(crate) const ALTERNATING_SERVERS: &str = "several writable servers alternate behind this address, as active \
-                                              replicas do, so locks are not safe there. Use the address of one server";
+pub(crate) const ALTERNATING_SERVERS: &str = "this address leads to several writable servers, such as active \
+                                              replicas, so locks are not safe there. Use the address of one server";
 
 /// Whether a node may vote, according to the restart marker that its current connection last read.
 #[derive(Debug, Clone, PartialEq, Eq)]

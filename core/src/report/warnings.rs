@@ -33,7 +33,7 @@ pub enum Warning {
     Evicts(String, String),
     /// The node restarted without its data, or is new. The second value is the time until it can vote.
     Guarded(String, Duration),
-    /// The node's ACL denies scripts, or commands that they call.
+    /// The node's ACL does not allow scripts, or does not allow a command that the scripts call.
     ///
     /// The first flag is true if locks have no fencing token. The second flag is true if locks have no queue. Without
     /// a queue, waiters are not served in order and read/write locks are unavailable.
@@ -171,8 +171,8 @@ impl fmt::Display for Warning {
                 };
                 write!(
                     f,
-                    "{node} denies this user scripts, or commands that they call, so its locks have {missing}. Grant \
-                     the user the ACL permissions listed on the page docs/operations/acl.md"
+                    "{node} does not allow this user to run scripts or some commands in them, so its locks have \
+                     {missing}. Grant the user the ACL permissions listed on the page docs/operations/acl.md"
                 )
             }
             Warning::NoChannels(node, channels) => write!(
@@ -182,8 +182,8 @@ impl fmt::Display for Warning {
             ),
             Warning::Unguarded(node) => write!(
                 f,
-                "{node} denies this user the script that detects data loss, so it votes even after it has lost its \
-                 locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
+                "{node} does not allow this user to run the script that detects data loss, so the node votes even \
+                 after losing its locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
             ),
             Warning::RunUnknown(node) => write!(
                 f,
