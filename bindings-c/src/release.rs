@@ -21,9 +21,9 @@ pub enum ReleaseResult {
     /// The lock was released. Either a majority of nodes deleted the key, or the lock passed directly to
     /// the next waiter of the same client (`local_handover`).
     Released = 1,
-    /// The lock had already expired on a majority of nodes. You also get this result if you release
-    /// the lock of a run-once job or an adopted ticket after closing the client. In that case, the
-    /// job is not marked as done.
+    /// The lock had already expired on a majority of nodes. A run-once job or an adopted ticket
+    /// also gets this result if you close the client before the release. In that case, the job is
+    /// not marked as done.
     AlreadyExpired = 2,
     /// Too few nodes responded to confirm the release. The library keeps retrying until they respond or the
     /// TTL has passed. `quorlock_guard_release_outcome` lists these nodes.

@@ -176,8 +176,8 @@ pub unsafe extern "C" fn quorlock_guard_mode(
 /// After an error the guard keeps its previous mode, unless the lock was lost. Errors:
 /// - `QUORLOCK_TIMEOUT`: other readers still held the lock after `wait_ms`.
 /// - `QUORLOCK_CONTENDED`: other readers hold the lock, and the call does not wait.
-/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or the lock has additional
-///   guards that `quorlock_guard_reenter` created.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or guards from
+///   `quorlock_guard_reenter` also hold it.
 /// - `QUORLOCK_CANCELLED`, `QUORLOCK_QUORUM_UNAVAILABLE`, `QUORLOCK_CLOSED`.
 /// - The errors of `quorlock_guard_check`.
 ///
@@ -201,8 +201,8 @@ pub unsafe extern "C" fn quorlock_guard_upgrade(
 /// and fencing token do not change. Blocks only until a renewal that is in progress has finished.
 ///
 /// Errors:
-/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or the lock has additional
-///   guards that `quorlock_guard_reenter` created.
+/// - `QUORLOCK_INVALID_ARGUMENT`: the lock is not a read/write lock, or guards from
+///   `quorlock_guard_reenter` also hold it.
 /// - The errors of `quorlock_guard_check`.
 ///
 /// Threads: you can call this function from any thread.

@@ -32,8 +32,8 @@ pub enum Status {
     QUORLOCK_INVALID_CONFIG = -11,
     /// The client was closed.
     QUORLOCK_CLOSED = -12,
-    /// The handle was inherited from the parent process through `fork`. Functions on a guard also
-    /// return this status if the program has closed file descriptors that the library opened.
+    /// The handle was inherited from the parent process through `fork`. Guard functions also return
+    /// this status without a fork, if your program has closed the library's file descriptors.
     QUORLOCK_FORKED = -13,
     /// A server sent an invalid reply. Retryable.
     QUORLOCK_PROTOCOL = -20,

@@ -44,7 +44,7 @@ pub struct TicketInfo {
     pub id: *const c_char,
     /// The name of the lock.
     pub resource: *const c_char,
-    /// The time in milliseconds, from the ticket's creation, within which it must be adopted.
+    /// How long the ticket can wait to be adopted, in milliseconds, counted from its creation.
     pub ttl_ms: u64,
     /// The fencing token that the lock had when the ticket was created, or 0 if the lock had no
     /// token.

@@ -35,7 +35,7 @@ export interface Abortable {
   readonly resource?: string
 }
 
-/** The guard that made a call. Its `loss` is added to the call's error. */
+/** The guard on which a method was called. If the call fails, the error includes why the guard's lock was lost. */
 export interface Holder {
   readonly loss: LossReason | null
 }
@@ -101,7 +101,7 @@ export function listen(listener: Listener): number {
   return id
 }
 
-/** Guards that must not be garbage-collected until their lock ends, because their signal is in use. */
+/** Guards whose `signal` is in use. This map prevents their garbage collection while they hold their lock. */
 export const pinned = new Map<Listener, NativeGuard>()
 
 export function pin(listener: Listener, guard: NativeGuard): void {

@@ -57,8 +57,8 @@ const CREDENTIALS: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Calls `provider` and passes its result to the engine. Returns `null` on success, and the reason otherwise. After a
- * failure, the engine retries the connection and includes the reason in the errors of calls.
+ * Calls `provider` and passes its result to the engine. Returns `null` on success, or the reason for the failure. After
+ * a failure, the engine retries the connection. Calls that fail meanwhile include the reason in their errors.
  */
 export async function provideCredentials(
   provider: CredentialsProvider,

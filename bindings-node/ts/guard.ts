@@ -187,11 +187,12 @@ export class Guard {
 
   /**
    * A signal that is aborted when the lock is lost, with a {@link LeaseLostError} as its reason. Releasing or detaching
-   * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
-   * `AsyncLocalStorage` context in which it was first read.
+   * the lock does not abort it. Pass the signal to `fetch` and other cancellable calls. Its listeners run in the
+   * `AsyncLocalStorage` context in which you first read this property.
    *
-   * If the signal has a listener and the lock is due to expire within 5 s, Node.js does not exit until the lock expires
-   * or is renewed. To keep the process running until a later loss, use {@link Guard.waitForLoss}.
+   * A listener on the signal keeps the process running only if the lock is due to expire within 5 s. Node.js then does
+   * not exit until the lock expires or is renewed. To keep the process running until a later loss, use
+   * {@link Guard.waitForLoss}.
    */
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
@@ -242,8 +243,8 @@ export class Guard {
   /**
    * Keeps the lock until `promise` settles, even if the locked function returns or this guard is released first.
    *
-   * `using` still resolves when its function returns, and the guard stays valid until the promise settles. `once.run`
-   * and job processors wait for the promise. If it rejects, the job does not count as done.
+   * `using` does not wait for `promise`, and resolves when its function returns. The guard stays valid until `promise`
+   * settles. `once.run` and job processors do wait for `promise`. If `promise` rejects, the job does not count as done.
    *
    * ```ts
    * await mutex.using((guard) => {
@@ -324,8 +325,7 @@ export class Guard {
    *
    * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
    * @throws {LockContendedError} if other readers hold the lock and the call does not wait
-   * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
-   *   created
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or if guards from `reenter` also hold the lock
    * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
    */
   async upgrade(options?: UpgradeOptions): Promise<void> {
@@ -344,8 +344,7 @@ export class Guard {
    * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
    * token do not change.
    *
-   * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
-   *   created
+   * @throws {InvalidArgumentError} if this is not a read/write lock, or if guards from `reenter` also hold the lock
    * @throws {LeaseLostError | NotHeldError}
    */
   downgrade(): Promise<void> {

@@ -35,7 +35,10 @@ export function splitInspectOption<O extends object>(
 /** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
 
-/** Splits the arguments `([options], work)`. Rejects options after `work`, which would otherwise be ignored. */
+/**
+ * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
+ * `(work, options)`, because those options would be silently ignored.
+ */
 export function workOf<O extends AcquireOptions, T>(
   field: string,
   first: O | Work<T> | undefined,
@@ -157,9 +160,12 @@ export abstract class Lock<Options extends AcquireOptions> {
 
 /** Options of {@link hold}. */
 interface HoldOptions extends InspectOptions {
-  /** Names the function in warnings about its result. */
+  /** The name that warnings about the result of `work` use for that function. Default: `using.work`. */
   readonly field?: string
-  /** Runs the function, and the body of a generator that it returns, in the function's async context. */
+  /**
+   * Runs `part` in the async context that `work` needs. It wraps the call of `work`. If `work` returns a generator, it
+   * also wraps the generator's body.
+   */
   readonly within?: <R>(part: () => R) => R
 }
 
@@ -167,8 +173,8 @@ interface HoldOptions extends InspectOptions {
  * Runs `work` and then releases `guard`. Rejects with LeaseLostError if the lock was lost before `work` returned. An
  * adopted ticket is consumed only if the work succeeded.
  *
- * If the result contains unfinished work, or `guard.keepUntil` was called, the release happens in the background when
- * that work has finished.
+ * `work` can leave unfinished work behind, in its result or through `guard.keepUntil`. The lock is then released in the
+ * background after the unfinished work has completed.
  */
 export async function hold<T>(
   guard: Guard,

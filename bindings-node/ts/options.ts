@@ -24,8 +24,9 @@ import type { LockEvent } from './reports.js'
 /** Options of a `Client`. The constructor throws if one is invalid or unknown. */
 export interface ClientOptions extends EngineClientOptions {
   /**
-   * Supplies credentials for each connection, shortly before they expire, and after a server has rejected them. If the
-   * function throws, the client emits a process warning and calls it again soon.
+   * A function that supplies credentials. The client calls it for each connection. The client calls it again shortly
+   * before the credentials expire, and after a server has rejected them. If the function throws, the client emits a
+   * process warning and retries soon.
    */
   readonly credentials?: CredentialsProvider | undefined
   /**

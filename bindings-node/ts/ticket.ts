@@ -58,7 +58,7 @@ export class Ticket {
     return this.#report.resource
   }
 
-  /** How long after its creation the ticket can be adopted, in milliseconds. */
+  /** How long the ticket can wait to be adopted, in milliseconds, counted from its creation. */
   get ttlMs(): number {
     return this.#report.ttlMs
   }

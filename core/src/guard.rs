@@ -433,8 +433,8 @@ impl Guard {
     ///
     /// # Errors
     /// * `Timeout` if other readers still hold the lock after the wait, or `Contended` if there was no wait.
-    /// * `InvalidArgument` for the field `guard` if this is not a read/write lock or the lock has additional guards
-    ///   that `reenter` created.
+    /// * `InvalidArgument` if this is not a read/write lock, or if guards from `reenter` also hold the lock. The
+    ///   error's field is `guard`.
     /// * `QuorumUnavailable`, `Closed` and the errors of [`Guard::check`].
     pub async fn upgrade(&self, options: impl Into<AcquireOptions>) -> Result<()> {
         self.start_upgrade(options.into()).await
@@ -456,8 +456,8 @@ impl Guard {
     /// expiry time and fencing token do not change.
     ///
     /// # Errors
-    /// `InvalidArgument` for the field `guard` if this is not a read/write lock or the lock has additional guards that
-    /// `reenter` created, and the errors of [`Guard::check`].
+    /// `InvalidArgument` if this is not a read/write lock, or if guards from `reenter` also hold the lock. The error's
+    /// field is `guard`. Also returns the errors of [`Guard::check`].
     pub async fn downgrade(&self) -> Result<()> {
         self.start_downgrade().await
     }
@@ -529,8 +529,8 @@ impl Guard {
         self.begin_detach(ttl, false)
     }
 
-    /// Starts [`Guard::detach_for`] with a ticket that is valid for exactly `ttl`, even if the lock's own TTL is
-    /// longer. Use it for a job that must start soon or not at all.
+    /// Starts [`Guard::detach_for`]. The resulting ticket is valid for exactly `ttl`, even if the lock's own TTL is
+    /// longer. Use this method for a job that must start soon or not at all.
     pub fn start_detach_exactly(&self, ttl: Duration) -> Pending<Ticket> {
         self.begin_detach(Some(ttl), true)
     }
@@ -557,7 +557,8 @@ impl Guard {
     }
 }
 
-/// Returns the owner token that the nodes store. It stays the same across re-entry and local handover.
+/// Returns the owner token that the nodes store. The token does not change when you call `reenter`, or when the lock
+/// passes directly to another caller of the same client.
 #[cfg(feature = "testing")]
 pub fn owner_of(guard: &Guard) -> crate::types::OwnerToken {
     guard.lease().held.token.clone()

@@ -145,9 +145,9 @@ fn collect(call: Call) -> Completion {
 /// Frees a queue and closes its descriptor. Does nothing if `queue` is NULL.
 ///
 /// Calls that accept a canceller are cancelled. Other calls, such as a release, finish in the
-/// background. Uncollected completions are discarded and their locks are released. If a discarded
-/// completion contains a ticket, the ticket's lock is released too. If the client is closed before
-/// that release, the lock stays held until the ticket expires.
+/// background. Completions that you have not read are discarded, and their locks are released. If a
+/// discarded completion contains a ticket, the ticket's lock is released too. However, if the
+/// client is closed first, the ticket's lock stays held until the ticket expires.
 ///
 /// When this returns, `on_ready` is not running and is not called again, unless this is called
 /// inside a callback. In a forked child it does not affect the parent's calls. Threads: you can

@@ -11,7 +11,7 @@ import type { Lock } from '../lock.js'
 import type { AcquireOptions } from '../options.js'
 import type { Mode } from '../reports.js'
 
-/** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
+/** How long a delayed or retried job keeps its lock after its delay ends. Used if the publisher set no `ttlMs`. */
 export const DEFAULT_QUEUE_WAIT_MS = 10_000
 
 /** The lock that a job carries in `job.data.quorlock`. */
@@ -20,18 +20,24 @@ export interface JobLock {
   readonly resource: string
   /**
    * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
-   * the work completed, in which case the next worker acquires the lock by name.
+   * the work completed. The next worker then acquires the lock by name.
    */
   readonly ticket: string | null
   /**
    * A random id that is assigned when the job is published. It stays the same when a retry replaces the job's ticket.
    */
   readonly publication?: string
-  /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
+  /**
+   * The queue of the job that owns the lock. `null` if a worker detected that this job's `quorlock` field was copied
+   * from another job.
+   */
   readonly queue?: string | null
   /** The id of the job that owns the lock. It is stored after a worker receives the job. */
   readonly id?: string
-  /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
+  /**
+   * The `ttlMs` option that the publisher passed, in milliseconds. After any delay has ended, the job keeps its lock
+   * for this long while it waits for a worker.
+   */
   readonly ttlMs?: number
   /**
    * True if an attempt to run the job failed and stored this ticket for the retry. The job's work is then known to be
@@ -39,8 +45,8 @@ export interface JobLock {
    */
   readonly failed?: boolean
   /**
-   * Set if the processor's `key` returned `resource` for this job. If the job's data changes later, the next attempt
-   * calls `key` again to get the lock name.
+   * True if the processor's `key` function returned the same lock name as the `resource` field. If the job's data
+   * changes later, the next attempt calls `key` again to get the lock name.
    */
   readonly keyed?: boolean
   /** The names of a multi-resource lock. */
@@ -62,7 +68,10 @@ export function isLocked(data: unknown): data is Locked<object> {
   return typeof data === 'object' && data !== null && 'quorlock' in data
 }
 
-/** Returns a copy of `data` with `ticket`. Set `failed` if a failed attempt leaves the ticket for the retry. */
+/**
+ * Returns a copy of `data` that contains `ticket`. Pass `true` as `failed` when you store the ticket for a retry after
+ * a failed attempt.
+ */
 export function withTicket<T>(data: Locked<T>, ticket: string | null, failed = false): Locked<T> {
   const { failed: _, ...lock } = data.quorlock
   return { ...data, quorlock: { ...lock, ticket, ...(failed ? { failed } : {}) } }
@@ -76,7 +85,8 @@ export function kindOf({ resources, mode, slots }: Guard): LockKind {
 }
 
 /**
- * Returns the lock that a job describes, to acquire without a ticket. Throws for a semaphore: its limit is not stored.
+ * Returns the lock that a job's data describes, so that a worker can acquire it without a ticket. Throws for a
+ * semaphore, because the job does not store the semaphore's limit.
  */
 export function lockFromData(
   client: Client,

@@ -74,8 +74,8 @@ export type LockedWork<T, R, G extends Guard | null = Guard> = (
 export interface LockedProcessorOptions {
   /**
    * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
-   * busy, the job waits in its worker for up to `waitMs` before it is requeued. Waiting jobs get the lock in the order
-   * in which they started. `waitMs` defaults to 0.
+   * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
+   * jobs get the lock in the order in which the jobs started. `waitMs` defaults to 0.
    */
   readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
   /**
@@ -92,9 +92,8 @@ export interface LockedProcessorOptions {
    */
   readonly busyMs?: number | undefined
   /**
-   * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes
-   * when
-   * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
+   * Whether the job waits for unfinished work that `work` returns, such as a child process. If `false`, the job waits
+   * only for `work` itself and for the promises passed to `guard.keepUntil`. Default: `true`.
    */
   readonly inspectResult?: boolean | undefined
   /**

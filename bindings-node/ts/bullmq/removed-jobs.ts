@@ -18,8 +18,8 @@ import { isCopied } from './ownership.js'
  * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
  * queue. If the job runs anyway, it acquires its lock again.
  *
- * You do not need it after `job.remove()`, `queue.remove()` or `queue.clean()` in the process that published the job.
- * For jobs that other processes remove, see {@link giveBackRemoved}.
+ * In the process that published the job, `job.remove()`, `queue.remove()` and `queue.clean()` release the lock
+ * automatically. For jobs that other processes remove, see {@link giveBackRemoved}.
  *
  * ```ts
  * for (const job of await queue.getJobs(['wait', 'delayed', 'prioritized'])) await giveBack(client, job)
@@ -123,8 +123,8 @@ export function trackPublished(queue: object, id: string, client: Client, ticket
 }
 
 /**
- * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. For example,
- * a user can remove a job in a dashboard, and BullMQ removes jobs when it removes their flow.
+ * Watches the jobs that this process publishes to `queue`, and releases a job's lock when any process removes the job.
+ * For example, a user can remove a job in a dashboard. BullMQ also removes jobs when it removes their flow.
  *
  * ```ts
  * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))

@@ -40,10 +40,13 @@ export class Holder {
     this.#chain = [...others, this]
   }
 
-  /** Runs `part` with this holder's guard as `currentGuard()`. */
+  /** Runs the function `part`. Inside it, `currentGuard()` returns this holder's guard. */
   readonly within = <R>(part: () => R): R => enclosingHolders.run(this.#chain, part)
 
-  /** Wraps `work` in a function whose unique name appears in the async stack trace of everything that it awaits. */
+  /**
+   * Wraps `work` in a function with a unique name. That name appears in the async stack trace of every call that `work`
+   * awaits.
+   */
   withFrameName<T>(work: () => T | PromiseLike<T>): () => Promise<T> {
     return Object.defineProperty(async () => await work(), 'name', { value: this.frameName })
   }
@@ -90,9 +93,9 @@ function kindOf(guard: Guard): Kind {
 }
 
 /**
- * Returns true if one of `holders` is awaiting the caller, directly or indirectly. It searches V8's async stack trace,
- * which exists only after the caller has awaited something. Returns false for code compiled without native async
- * functions.
+ * Returns true if one of `holders` is directly or indirectly awaiting the code that calls this function. The check uses
+ * V8's async stack trace, which exists only after that code has awaited something. Returns false for code compiled
+ * without native async functions.
  */
 export function isAwaitedBy(holders: readonly Holder[]): boolean {
   const frameNames = new Set<unknown>(holders.map(({ frameName }) => frameName))

@@ -36,8 +36,8 @@ export class QuorlockHealthIndicator {
   /**
    * Checks the nodes and returns the result under `key`.
    *
-   * @throws if there is no quorum. Every version of Terminus reports the error as `down`, and its `causes` property
-   *   holds the result.
+   * @throws if there is no quorum. Every version of Terminus then reports the status `down`. The error's `causes`
+   *   property contains the result.
    */
   async isHealthy(key = 'quorlock'): Promise<QuorlockHealthResult> {
     const { hasQuorum, quorum, nodes, warnings } = await this.client.health()

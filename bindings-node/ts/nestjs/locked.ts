@@ -2,8 +2,8 @@
  * Implements the `@Locked()` method decorator.
  *
  * The decorator asks Nest to inject the client as a hidden property of the object, and wraps the method. Each call
- * builds the lock name from its arguments, acquires the lock, and registers with the shutdown tracker so that the
- * client stays open until the call ends.
+ * builds the lock name from its arguments and acquires the lock. The call also registers with the shutdown tracker,
+ * which keeps the client open until the call ends.
  */
 
 import 'reflect-metadata'
@@ -60,8 +60,8 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
    * something once per period, use {@link Client.once}.
    *
-   * With `'skip'`, a recursive call is skipped. If another method holds the same lock and awaits this method, the call
-   * throws `InvalidArgumentError`, because it would be skipped every time.
+   * With `'skip'`, a recursive call is skipped. A call from a different method that holds the same lock would be
+   * skipped every time. If that method awaits the call, the call throws `InvalidArgumentError` instead.
    *
    * If an argument is a BullMQ job that was redelivered after it stalled, the call waits for the lock instead of being
    * skipped. The lock may still belong to the crashed worker, and skipping would drop the job.

@@ -1,4 +1,4 @@
-/** The callbacks and disposers of redlock 4. */
+/** Supports the Node-style callbacks and Bluebird disposers that version 4 of the `redlock` package offers. */
 
 /** Called once, with the error or with `null` and the result. */
 export type Callback<T = void> = (error: unknown, result?: T) => void
@@ -11,12 +11,18 @@ export interface Disposer<T> {
   tryDispose(): unknown
 }
 
-/** Returns `callback` if it is a function. `work().then(lock.unlock.bind(lock))` passes a result instead. */
+/**
+ * Returns `callback` if it is a function, and otherwise `undefined`. For example, `work().then(lock.unlock.bind(lock))`
+ * passes the result of `work` in place of a callback.
+ */
 export function callbackOf<F>(callback: F | undefined): F | undefined {
   return typeof callback === 'function' ? callback : undefined
 }
 
-/** Returns `promise`, and calls `callback` when it settles. The result is included if `isPassedOn` is true. */
+/**
+ * Returns `promise`, and calls `callback` when it settles. `callback` receives the promise's result only if
+ * `isPassedOn` is true.
+ */
 export function withCallback<T>(
   promise: Promise<T>,
   callback: ((error: unknown, result?: never) => void) | undefined,

@@ -35,9 +35,11 @@ const DRIFT_MS = 2
 export class Lock {
   /** The names of the locked resources. */
   readonly resources: string[]
-  /** The attempts that the acquisition took. With the interface of redlock 4, this is a number. */
+  /** The attempts that were made to acquire the lock. With the redlock 4 API, this is the number of attempts. */
   readonly attempts: ExecutionResult['attempts']
-  /** The number of unused retries. It is set only if the lock was acquired through the interface of redlock 4. */
+  /**
+   * How many retries were left when the lock was acquired. Set only if the lock was acquired with the redlock 4 API.
+   */
   readonly attemptsRemaining: number | undefined
   /** When the lock expires, comparable to `Date.now()`. 0 after a release. */
   expiration: number

@@ -127,8 +127,8 @@ class AsyncClient(_Closable):
 
         Args:
             name: The semaphore's name.
-            permits: The same as `limit`. Pass it by position, as in `semaphore("printers", 3)`. The
-                keyword `permits=` is deprecated.
+            permits: The limit, if you pass it by position, as in `semaphore("printers", 3)`. The
+                keyword `permits=` is deprecated. Use `limit=` instead.
             limit: The maximum number of permits that can be held concurrently.
 
         Raises:
@@ -249,9 +249,9 @@ class AsyncClient(_Closable):
     async def admit(self, node: str) -> None:
         """Lets a node that restarted without its data count towards a majority again immediately.
 
-        Normally, the restart guard ignores such a node until all locks that the node lost have expired.
-        If you call this method while one of those locks is still held, that lock can get a second
-        holder.
+        Normally, such a node does not count until every lock that it lost in the restart has expired.
+        This protection is called the restart guard. If you call this method while a lock that the node
+        lost is still held, that lock can get a second holder.
 
         Args:
             node: One of this client's nodes, as `health` reports it.

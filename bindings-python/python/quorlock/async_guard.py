@@ -92,8 +92,8 @@ class AsyncGuard(Holding):
             QuorumUnavailableError: Too few nodes responded.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
-                from `reenter`.
+            InvalidArgumentError: The lock is not a read/write lock, or guards from `reenter` also hold
+                it.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.upgrade(wait=wait, timeout=timeout))
@@ -104,8 +104,8 @@ class AsyncGuard(Holding):
         Raises:
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
-                from `reenter`.
+            InvalidArgumentError: The lock is not a read/write lock, or guards from `reenter` also hold
+                it.
             ForkedProcessError: This is a forked child.
         """
         await self._client._ready().run(self._native.downgrade())
@@ -170,7 +170,7 @@ class AsyncGuard(Holding):
         the ticket is adopted. If the call is cancelled, the lock may stay held until it expires.
 
         Args:
-            ttl: How long the ticket is valid, in seconds. Set it higher than the longest time that the
+            ttl: How long the ticket is valid, in seconds. Set it higher than the maximum time that the
                 job can wait in its queue. Default: the lock's TTL. A shorter value is raised to the
                 lock's TTL.
 

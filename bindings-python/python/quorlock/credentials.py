@@ -66,7 +66,7 @@ _tasks: set[asyncio.Task[None]] = set()
 
 
 class CredentialsFetcher:
-    """Calls one client's `credentials` function for the engine.
+    """Calls a client's `credentials` function when the engine needs to authenticate a connection.
 
     If the function fails, the engine retries the connection. The reason is logged, and appears in the
     errors of calls that need the node.
@@ -151,7 +151,10 @@ def _describe(error: Exception) -> str:
 
 
 def provider_of(provider: Any, *, awaits: bool) -> Any:
-    """Validates and returns the `credentials` argument. `awaits` is true for `AsyncClient`."""
+    """Validates and returns the `credentials` argument.
+
+    A coroutine function is accepted only if `awaits` is true, as it is for `AsyncClient`.
+    """
     if provider is not None and not callable(provider):
         raise invalid("credentials", f"must be callable, but is a {type(provider).__name__}")
     if not awaits and inspect.iscoroutinefunction(provider):

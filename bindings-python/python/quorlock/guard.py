@@ -91,8 +91,8 @@ class Guard(Holding):
             QuorumUnavailableError: Too few nodes responded.
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
-                from `reenter`.
+            InvalidArgumentError: The lock is not a read/write lock, or guards from `reenter` also hold
+                it.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.upgrade, wait=wait, timeout=timeout)
@@ -103,8 +103,8 @@ class Guard(Holding):
         Raises:
             LeaseLostError: The lock was lost.
             NotHeldError: The guard was released or detached.
-            InvalidArgumentError: The lock is not a read/write lock, or the lock has additional guards
-                from `reenter`.
+            InvalidArgumentError: The lock is not a read/write lock, or guards from `reenter` also hold
+                it.
             ForkedProcessError: This is a forked child.
         """
         self._run(self._native.downgrade)
@@ -172,7 +172,7 @@ class Guard(Holding):
         the ticket is adopted. If the call is interrupted, the lock may stay held until it expires.
 
         Args:
-            ttl: How long the ticket is valid, in seconds. Set it higher than the longest time that the
+            ttl: How long the ticket is valid, in seconds. Set it higher than the maximum time that the
                 job can wait in its queue. Default: the lock's TTL. A shorter value is raised to the
                 lock's TTL.
 

@@ -42,7 +42,10 @@ class Locking(NamedTuple):
     inspect_result: bool = True
 
     def checked(self, caller: FrameType) -> Locking:
-        """Validates the arguments. Returns them with `wait=0` as the default for skip and fail."""
+        """Validates and returns the arguments.
+
+        If `when_held` is `"skip"` or `"fail"`, `wait` defaults to 0.
+        """
         if self.when_held not in ("wait", "skip", "fail"):
             raise invalid("when_held", "must be wait, skip or fail")
         flag_of("inspect_result", self.inspect_result)

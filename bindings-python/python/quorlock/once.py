@@ -22,9 +22,9 @@ class Once:
     The job runs under the mutex of its name, and releasing the guard marks it as done. A majority of
     the nodes then remembers the job for `retention`, counted from the release.
 
-    Use the guard in a `with` block. The block raises `LeaseLostError` or `QuorumUnavailableError` if
-    too few nodes recorded the completion, and the job may then run again. The job is not marked as done
-    if the block raises, the lock is lost, you call `Guard.abandon`, or the process dies.
+    Use the guard in a `with` block. If too few nodes recorded the completion, the block raises
+    `LeaseLostError` or `QuorumUnavailableError`. The job may then run again. The job is not marked as
+    done if the block raises, the lock is lost, you call `Guard.abandon`, or the process dies.
 
     Do not call `Guard.release` in a `finally` clause. It always marks the job as done, even if the
     work failed or the lock was lost.

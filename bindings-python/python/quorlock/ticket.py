@@ -56,7 +56,7 @@ class Ticket:
 
     @property
     def ttl(self) -> float:
-        """The time in seconds, from its creation, within which the ticket must be adopted."""
+        """How long the ticket can wait to be adopted, in seconds, counted from its creation."""
         return self._native.ttl
 
     @property

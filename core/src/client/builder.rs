@@ -105,9 +105,10 @@ impl ClientBuilder {
 
     /// Sets an async function that provides credentials, such as a cloud service's tokens or secrets from a vault.
     ///
-    /// The client calls `provider` for each new connection, shortly before the credentials expire
-    /// ([`Credentials::valid_for`]), and after a server has rejected them. If it returns `None` or takes longer than
-    /// 10 s, the node is unavailable and the client retries soon. Log the reason for a `None` in the provider.
+    /// The client calls `provider` for each new connection. It calls `provider` again shortly before the credentials
+    /// expire ([`Credentials::valid_for`]), and after a server has rejected them. If `provider` returns `None` or takes
+    /// longer than 10 s, the node is unavailable and the client retries soon. Log the reason for a `None` in the
+    /// provider.
     ///
     /// The future runs on the engine's thread and must not block. For code that blocks, use
     /// [`ClientBuilder::credentials_blocking`]. Connections to sentinels use the credentials in the URL.
@@ -200,8 +201,9 @@ impl ClientBuilder {
 
     /// Declares that other processes do the same work as this one, as in a worker pool. Default: `false`.
     ///
-    /// The client then emits [`EventKind::Unshared`](crate::EventKind::Unshared) for a `memory://` node, whose locks
-    /// do not exclude other processes. A forked process is detected automatically.
+    /// With `true`, the client warns about a `memory://` node by emitting
+    /// [`EventKind::Unshared`](crate::EventKind::Unshared). The locks of such a node do not exclude other processes. A
+    /// forked process is detected automatically.
     pub fn pool_worker(mut self, is_worker: bool) -> Self {
         self.host.pool_worker = is_worker;
         self

@@ -335,9 +335,9 @@ impl Client {
     /// Lets a node that restarted without its data count towards a majority again immediately. This affects every
     /// client.
     ///
-    /// Normally, the restart guard ignores such a node until all locks that the node lost have expired. **Call this
-    /// method only if no lock from before the restart can still be held.** Otherwise two clients can hold the same
-    /// lock.
+    /// Normally, such a node does not count until every lock that it lost in the restart has expired. This protection
+    /// is called the restart guard. **Call this method only if no lock from before the restart can still be held.**
+    /// Otherwise two clients can hold the same lock.
     ///
     /// # Errors
     /// * `InvalidArgument` if `node` is not an address that [`Client::health`] lists, or the restart guard is off.

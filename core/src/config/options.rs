@@ -51,9 +51,8 @@ options! {
             default: [100_000], min: [1], max: [4_294_967_295],
         }
 
-        /// Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is
-        /// not set and a call cannot reach a majority without a slow node, the call waits for that node for half of the
-        /// TTL, but no more than 5 s.
+        /// Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. By
+        /// default, a call that needs a slow node to reach a majority waits for half of the TTL, up to 5 s.
         node_timeout(Duration) -> Option<Duration> {
             field: "node_timeout_ms", min: [1 ms], max: [ttl],
             computed_default: "min(5000, ttl_ms / 2)",
@@ -70,17 +69,18 @@ options! {
         }
 
         /// Whether each acquired lock gets a fencing token, a number that increases with every holder. With `auto`, a
-        /// lock gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing
-        /// needs. With `required`, the acquire call fails if it cannot get a token. With `off`, locks have no token,
-        /// which reduces the load on the servers.
+        /// lock gets a token if the nodes that grant it and support fencing form a majority. A node supports fencing if
+        /// it allows the Redis commands that fencing needs. With `required`, the acquire call fails if it cannot get a
+        /// token. With `off`, locks have no token, which reduces the load on the servers.
         fencing(Fencing) -> Fencing {
             default: [auto],
         }
 
-        /// How long the nodes remember that a queued job has completed, if the job received its lock through a ticket.
-        /// During this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest
-        /// time that your queue can take to redeliver a job. A server without persistence loses these records when it
-        /// restarts, so wait this long after restarting one such server before you restart the next.
+        /// How long the nodes remember that a queued job has completed. During this time, a second delivery of the job
+        /// is detected as a duplicate. This option applies to jobs that receive their lock through a ticket. Set it to
+        /// at least the maximum time that your queue can take to redeliver a job. A server without persistence forgets
+        /// completed jobs when it restarts. After restarting one such server, wait for this retention time before you
+        /// restart the next.
         ticket_retention(Duration) -> Duration {
             field: "ticket_retention_ms", default: [1 h], min: [1 s], max: [7 days],
         }
@@ -90,9 +90,9 @@ options! {
             default: [10_000], min: [1], max: [10_000],
         }
 
-        /// Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and
-        /// language. The combined string (host, process ID, language and description) is truncated to 96 characters,
-        /// and non-ASCII characters appear as `?`.
+        /// Free-form description of this client. When you inspect a lock, the holder's description appears with its
+        /// host, process ID and language. The combined string (host, process ID, language and description) is truncated
+        /// to 96 characters, and non-ASCII characters appear as `?`.
         label(impl Into<String>) -> String {
             field: "owner", default: [empty],
             aliases: [Rust => "owner", Python => "owner", Node => "owner", C => "owner"],
@@ -134,32 +134,34 @@ options! {
             default: [true],
         }
 
-        /// Whether to protect locks against a node that restarts without its data. Such a node then does not count
-        /// towards a majority until every lock that it may have lost has expired. `auto` enables this protection if the
-        /// client has three or more nodes.
+        /// Whether to protect locks against a node that restarts without its data. With this protection, the restarted
+        /// node does not count towards a majority until every lock that it may have lost has expired. `auto` enables
+        /// this protection if the client has three or more nodes.
         restart_guard(RestartGuard) -> RestartGuard {
             default: [auto],
         }
 
         /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`,
-        /// the client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed.
+        /// the client treats empty nodes as restarted, and acquires no lock until the maximum TTL in use has passed.
         /// This wait keeps locks exclusive even if all nodes lost their data at the same time.
         assume_fresh(bool) -> bool {
             default: [true],
         }
 
         /// Whether a released mutex passes directly to the next waiting call of this client, without a round trip to
-        /// the servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most
-        /// 16 times in a row while other clients are waiting. Each holder still gets a new fencing token.
+        /// the servers. These handovers are limited, so that other clients get a turn. They stop 10 ms after the client
+        /// acquired the mutex from the servers. If no other client is waiting, they can continue for up to 50 ms in
+        /// total. While other clients are waiting, there are at most 16 handovers in a row. Each holder still gets a
+        /// new fencing token.
         local_handover(bool) -> bool {
             field: "cohort", default: [true],
             aliases: [Rust => "cohort", Python => "cohort", Node => "cohort", C => "cohort"],
         }
 
-        /// Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a
-        /// deadlocked process keeps its locks until `hold_max`. Node.js and Python's `AsyncClient` use 60 s by default.
-        /// Python's blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you
-        /// set this option.
+        /// Maximum time for which your event loop can be blocked. If the loop is blocked for longer, its locks are
+        /// lost. Without this limit, a deadlocked process keeps its locks until `hold_max`. Node.js and Python's
+        /// `AsyncClient` use 60 s by default. Python's blocking `Client` does not have this option. In C and Rust, the
+        /// event loop is monitored only if you set this option.
         silence_max(Duration) -> Option<Duration> {
             field: "silence_ms_max", min: [100 ms],
             renamed: [Python => "host_silence_max", Node => "hostSilenceMaxMs"],
@@ -201,9 +203,9 @@ options! {
             calls: Calls::Semaphore,
         }
 
-        /// Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it.
-        /// The call then waits like a normal acquire call. The job is still recorded as done when it completes, so a
-        /// redelivered job does not run twice. This option applies only to calls that adopt a ticket.
+        /// Whether adopting an expired ticket acquires the job's lock again. To acquire the lock again, the adopt call
+        /// waits like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job
+        /// does not run twice. This option applies only to calls that adopt a ticket.
         relock(bool) {
             default: [false],
             calls: Calls::Adopt,

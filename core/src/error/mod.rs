@@ -91,8 +91,8 @@ impl Error {
         Error::invalid(field, message).typed_as(alias)
     }
 
-    /// Sets the name under which the error shows its argument, for an argument that has several names. Only Quorlock's
-    /// language bindings need this method.
+    /// Sets the argument name that the error shows. Use it if an argument has aliases, to show the name that the caller
+    /// typed. Only Quorlock's language bindings need this method.
     #[doc(hidden)]
     pub fn typed_as(mut self, name: impl Into<Cow<'static, str>>) -> Self {
         self.0.typed = Some(name.into());
@@ -135,7 +135,8 @@ impl Error {
         self.0.kind.code()
     }
 
-    /// Returns the message, without the operation, the argument and the outcomes. Its wording is not stable.
+    /// Returns only the description of the failure. It does not include the operation, the argument's name or the
+    /// outcome of each node. The wording can change between versions.
     pub fn message(&self) -> &str {
         &self.0.message
     }
@@ -159,8 +160,8 @@ impl Error {
 
     /// Returns why a ticket was rejected.
     ///
-    /// This is set if adopting fails with `NotHeld`, and if decoding fails with `InvalidArgument` because a newer
-    /// version created the ticket.
+    /// Two errors have a ticket state. One is `NotHeld` from adopting a ticket. The other is `InvalidArgument` from
+    /// decoding a ticket that a newer version of Quorlock created.
     pub fn ticket_state(&self) -> Option<TicketState> {
         self.0.ticket
     }

@@ -140,7 +140,7 @@ report! {
         ///
         /// - `lost`: the node errors that prevented the renewal, if there were any.
         /// - `warned`: the node, its problem, and the fix.
-        /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+        /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count towards a majority.
         /// - Other kinds: empty.
         pub cause: String as Kind::Message,
         /// A duration that depends on `kind`:
@@ -148,7 +148,7 @@ report! {
         /// - `acquired`, `adopted`, `failed`: how long the call took.
         /// - `renewed`: the time that the lease had left before the renewal.
         /// - `released`: how long the lock was held.
-        /// - `guarded`: the time until the node can vote.
+        /// - `guarded`: the time until the node counts towards a majority.
         /// - `node_slow`: the node's response time.
         /// - `node_back`: how long the node was unavailable or slow.
         /// - Other kinds: zero.

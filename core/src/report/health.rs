@@ -63,7 +63,7 @@ report! {
     pub struct NodeHealth {
         /// The node's address, without credentials.
         pub node: String,
-        /// The error that keeps the node from granting locks, for example because it is unreachable, responds too
+        /// The error that prevents the node from granting locks. For example, the node is unreachable, responds too
         /// slowly or rejects writes. `None` if no error occurred.
         pub fault: Option<Fault>,
         /// The node's response time. If the node is slow, the check measures up to three times and reports the shortest
@@ -88,7 +88,8 @@ report! {
         pub guarded: Option<Duration>,
     }
     computed {
-        /// The time until a node that restarted without its data can vote again. `None` for any other node.
+        /// The time until a node that restarted without its data counts towards a majority again. `None` for any other
+        /// node.
         not_voting: Option<Duration>,
     }
 }
@@ -99,7 +100,8 @@ impl NodeHealth {
         self.fault.is_none() && self.guarded.is_none()
     }
 
-    /// Returns the time until a node that restarted without its data can vote again, or `None` for any other node.
+    /// Returns the time until a node that restarted without its data counts towards a majority again. Returns `None`
+    /// for any other node.
     pub fn not_voting(&self) -> Option<Duration> {
         self.guarded
     }

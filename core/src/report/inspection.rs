@@ -97,8 +97,8 @@ report! {
         pub fault: Option<Fault>,
     }
     computed {
-        /// The time until a node that restarted without its data can vote again. Until then, its keys do not count
-        /// towards a majority. `None` for any other node.
+        /// The time until a node that restarted without its data counts towards a majority again. Until then, its keys
+        /// do not count. `None` for any other node.
         not_voting: Option<Duration>,
     }
 }
@@ -192,7 +192,8 @@ impl Inspection {
 }
 
 impl NodeView {
-    /// Returns the time until a node that restarted without its data can vote again, or `None` for any other node.
+    /// Returns the time until a node that restarted without its data counts towards a majority again. Returns `None`
+    /// for any other node.
     pub fn not_voting(&self) -> Option<Duration> {
         self.guarded
     }

@@ -440,7 +440,7 @@ class _Run:
         return self._worker is None or self._worker.retry_jobs
 
     def will_retry(self, error: BaseException) -> bool:
-        """Returns whether arq will retry the job, after a retry request or a worker shutdown."""
+        """Returns whether arq will retry the job. `error` is a retry request or a cancellation."""
         if not self.retries or self._try >= self._tries_max:
             return False
         if not isinstance(error, asyncio.CancelledError) or self._worker is None or self._task is None:

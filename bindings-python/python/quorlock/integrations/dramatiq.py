@@ -199,9 +199,10 @@ def flush_locked(client: Client, broker: Broker, queue_name: str) -> int:
 
 
 class NotLockedError(MiddlewareError):
-    """A message requires a lock that it does not have.
+    """A message must run under a lock, but has no ticket or could not get its lock.
 
-    When sending, the message is not enqueued. In a worker, the message fails and is retried as usual.
+    If the sender raises this error, the message is not enqueued. If a worker raises it, the message
+    fails and is retried as usual.
     """
 
 

@@ -278,7 +278,10 @@ def locked_job(
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
-        """Stores a ticket for the job's next attempt, even if the job has overwritten its `meta`."""
+        """Stores a ticket for the job's next attempt.
+
+        This works even if the job's own code has overwritten `job.meta`.
+        """
         newer = detach_for_retry(guard, retry_seconds)
         job.meta.update({TRIED: True, FIELD: newer or ticket})
         if newer is not None:

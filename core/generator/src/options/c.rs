@@ -67,8 +67,8 @@ const OTHER_FIELDS: [(&str, FieldType, &str); 8] = [
     (
         "on_pulse",
         FieldType("PulseCallback", "None", "NULL"),
-        "Called to ask the event loop to call `quorlock_client_beat`, if `silence_max_ms` is set. Can be NULL if the \
-         loop calls that function regularly.",
+        "If `silence_max_ms` is set, the library calls this callback to check your event loop. The loop must respond \
+         by calling `quorlock_client_beat`. Can be NULL if the loop calls `quorlock_client_beat` regularly.",
     ),
     ("pulse_data", USER_DATA, "Passed to `on_pulse`."),
     (

@@ -269,7 +269,7 @@ impl Struct {
                 };
                 let function = format!("quorlock_{handle}_{}", singular(field));
                 docs.with_paragraph(format!(
-                    "This member is the number of entries. Read each with `{function}`."
+                    "This field is only the number of entries. Read each entry with `{function}`."
                 ))
             }
             _ => docs,
