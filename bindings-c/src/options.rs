@@ -220,8 +220,8 @@ pub(crate) fn reject_zeroed(
         return Ok(());
     }
     let message = format!(
-        "0 does not mean \"default\", and a designated initializer or memset sets omitted fields \
-         to 0. Start from QUORLOCK_{}_INIT or call quorlock_{name}_init(), then assign the fields",
+        "0 does not mean \"default\". A designated initializer or memset sets omitted fields to 0. Instead, start \
+         from QUORLOCK_{}_INIT or call quorlock_{name}_init(), then assign the fields",
         name.to_uppercase()
     );
     Err(Error::invalid("options", message))

@@ -59,8 +59,12 @@ impl UnconfirmedNodes {
     /// Returns the outcome of one node, or an error if `index` is out of range.
     pub(crate) fn get(&self, index: usize) -> Result<COutcome, Box<CallError>> {
         let outcome = self.0.get().and_then(|nodes| nodes.get(index));
-        let out_of_range =
-            || CallError::invalid_argument("index", "there are no more unconfirmed nodes");
+        let out_of_range = || {
+            CallError::invalid_argument(
+                "index",
+                "must be less than the number of unconfirmed nodes",
+            )
+        };
         Ok(COutcome::of(outcome.ok_or_else(out_of_range)?))
     }
 }

@@ -49,8 +49,8 @@ fn check_size<T: Versioned>(argument: &'static str, size: usize) -> Result<(), B
         return Ok(());
     };
     let message = format!(
-        "the struct's size is {size} bytes, but this library expects {expected}. Use the sizeof of \
-         the struct, which its _INIT macro also sets. {advice}"
+        "the struct's size is {size} bytes, but this library expects {expected}. Set the size with sizeof, or with \
+         the struct's _INIT macro. {advice}"
     );
     Err(Error::invalid(argument, message).into())
 }

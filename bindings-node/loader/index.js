@@ -53,8 +53,8 @@ function native() {
   } catch (cause) {
     const reason =
       cause.code === 'MODULE_NOT_FOUND'
-        ? `is not installed. Optional dependencies may have been omitted, or node_modules or the lock file ` +
-          `may come from another platform. Run npm install ${name}@${version}, or add it with pnpm, Yarn or Bun`
+        ? `is not installed. Optional dependencies may have been omitted, or node_modules or the package lockfile ` +
+          `may come from another platform. Run npm install ${name}@${version}, or add the package with pnpm, Yarn or Bun`
         : `cannot be loaded: ${cause.message}`
     throw new Error(`quorlock needs the package ${name}, which ${reason}`, { cause })
   }

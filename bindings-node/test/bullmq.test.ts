@@ -305,7 +305,7 @@ test('a lost lock aborts the work, is in the log of the job, and fails it', asyn
     { acquire: { ttlMs: 1_000, renew: false } },
   )
   const failed = await line.until(job.id, 'failed')
-  assert.match(failed.failedReason, /the lease expired, because renewal is off/)
+  assert.match(failed.failedReason, /the lease expired\. Either renewal is off/)
   const { logs } = await line.queue.getJobLogs(job.id ?? '')
   assert.deepEqual(logs, ['quorlock: the lock was lost: expired'])
 })

@@ -111,7 +111,7 @@ test('what a locked method starts and does not wait for has its turn after it', 
 
 test('a locked method that waits for itself is refused at once', async (t) => {
   const orders = await testing(t, Orders)
-  const refused = { code: 'QUORLOCK_INVALID_ARGUMENT', field: 'locked.key', message: /itself/ }
+  const refused = { code: 'QUORLOCK_INVALID_ARGUMENT', field: 'locked.key', message: /deadlock/ }
   for (const how of ['await', 'all', 'late', 'deep'] as const) {
     const since = Date.now()
     await assert.rejects(orders.awaits(how, how), refused, how)
@@ -188,7 +188,7 @@ class Nights {
 
 test('a method that would be skipped each time, because its caller has the lock, is refused', async (t) => {
   const nights = await testing(t, Nights)
-  const refused = { code: 'QUORLOCK_INVALID_ARGUMENT', field: 'locked.key', message: /itself/ }
+  const refused = { code: 'QUORLOCK_INVALID_ARGUMENT', field: 'locked.key', message: /deadlock/ }
   for (const how of ['clean', 'all', 'deep'] as const) {
     await assert.rejects(nights.awaits(how), refused, how)
   }

@@ -224,8 +224,8 @@ function supervise(guard: Guard, progress: Progress, unreadMs?: number, isOption
   const onUnread = (): void => {
     if (progress.isStarted) return
     const message =
-      `released the lock on ${inspect(guard.resource)} because the locked function returned a stream or an ` +
-      `iterator, and the caller did not start reading it within ${unreadMs} ms. Read the result sooner, or read ` +
+      `released the lock on ${inspect(guard.resource)}. The locked function returned a stream or an ` +
+      `iterator, but the caller did not start reading it within ${unreadMs} ms. Read the result sooner, or read ` +
       'it inside the function'
     const error = new NotHeldError(message, { code: 'QUORLOCK_NOT_HELD' })
     if (isOptional) {

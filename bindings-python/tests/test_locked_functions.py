@@ -167,7 +167,7 @@ def test_a_forgotten_key_is_told_at_the_call_at_the_latest(client: Client) -> No
     @indirectly
     def charge(invoice: int) -> None: ...
 
-    with pytest.raises(InvalidArgumentError, match="Put `locked` with its key"):
+    with pytest.raises(InvalidArgumentError, match="Call `locked` with a key"):
         charge(42)
 
 

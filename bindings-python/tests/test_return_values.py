@@ -278,7 +278,7 @@ def test_ordinary_values_are_untouched(client: Client, caplog: pytest.LogCapture
     for value in (*values, cyclic, sys.stdout, caplog.handler, functools.partial(print)):
         assert returned(client, value) is value
         assert is_free(client)
-    assert "of type Query that does not hold the lock" in caplog.text
+    assert "of type Query. If the object runs later, it does not hold the lock" in caplog.text
 
 
 def test_inspection_can_be_turned_off(client: Client, async_client: AsyncClient) -> None:

@@ -33,8 +33,9 @@ export function markKeyed<T>(client: Client, job: Job<Locked<T>>, key: Key | und
     job.data = { ...job.data, quorlock: { ...lock, keyed: true } }
   } else if (name !== undefined) {
     const message =
-      `the job was published with the lock ${JSON.stringify(lock.resource)} and runs under that lock, but key() ` +
-      `returned ${JSON.stringify(name)}. To change the lock of a waiting job, remove the job and publish a new one.`
+      `the job was published with the lock ${JSON.stringify(lock.resource)}, but key() returned ` +
+      `${JSON.stringify(name)}. The job runs under the lock that it was published with. ` +
+      `To change the lock of a waiting job, remove the job and publish a new one.`
     logToJob(job, message)
     warn(client, 'QUORLOCK_KEY_MISMATCH', message)
   }

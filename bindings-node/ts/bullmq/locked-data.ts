@@ -95,7 +95,7 @@ export function lockFromData(
   if (permits !== undefined) {
     throw invalid(
       'job.data.quorlock',
-      'shows that the job was published with semaphore permits, which a worker cannot acquire again without the original ticket. Publish the job again.',
+      'shows that the job was published with semaphore permits. A worker cannot acquire the permits again without the original ticket. Publish the job again.',
     )
   }
   if (mode !== undefined) return client.rwlock(resource)[mode]()

@@ -73,8 +73,8 @@ export function missingLockError(job: Job): InvalidArgumentError {
     'is missing. Publish the job with addLocked(), or set whenUnlocked on the processor to accept jobs that were published without a lock'
   if (isCopied(job)) {
     reason =
-      'was copied from another job, which owns the lock. Remove it with ' +
-      '"const { quorlock, ...data } = job.data", then publish with addLocked() or set whenUnlocked'
+      'was copied from another job, which owns the lock. Remove the field with ' +
+      '"const { quorlock, ...data } = job.data". Then publish with addLocked() or set whenUnlocked'
   } else if (isLockDropped(job)) {
     reason =
       'is missing, although the job was published with a lock. If you call job.updateData(), ' +

@@ -146,7 +146,7 @@ const EXPIRED_ADVICE =
 /** The explanation for a ticket that the nodes report as expired before its TTL has elapsed. */
 const UNKNOWN_LOCK_ADVICE =
   "the job's lock has not expired, but the nodes have no record of it. Check that the worker uses the same nodes and " +
-  'keyPrefix as the publisher. If it does, the lock was released, or the nodes lost their data.'
+  'keyPrefix as the publisher. If the settings match, either the lock was released or the nodes lost their data.'
 
 /** The tolerated difference between the clocks of the publisher and the worker. */
 const CLOCK_SKEW_MS = 1_000

@@ -153,7 +153,7 @@ function checkOptions(options: PublishOptions): void {
   if (job !== undefined && 'repeat' in job && job.repeat !== undefined) {
     throw invalid(
       'publish.job.repeat',
-      'cannot be used, because all runs of a repeating job would share the one lock that is acquired now. Acquire the lock in the processor instead.',
+      'cannot be used. Publishing acquires the lock only once, so all runs of a repeating job would share that lock. Acquire the lock in the processor instead.',
     )
   }
 }

@@ -169,10 +169,10 @@ function warnAboutDuplicate(
   const differing = [...keys].filter((key) => !isDeepStrictEqual(one[key], other[key]))
   const clients = name === undefined ? 'unnamed clients' : `clients named '${name}'`
   new Logger('QuorlockModule').warn(
-    `there are two ${clients}, because forRoot() was called with different ${differing.join(', ')}. Nest may ` +
-      "inject either client into a module that does not import one itself, and the clients may not see each other's " +
-      'locks. Call forRoot() once, name the second client with forRoot({ name: "reports", … }), or set ' +
-      'isGlobal: false if only one module uses it.',
+    `there are two ${clients}, because forRoot() was called with different ${differing.join(', ')}. A module ` +
+      "that does not import a client itself may get either one. The two clients may not see each other's " +
+      'locks. Call forRoot() once, or name the second client with forRoot({ name: "reports", … }). ' +
+      'If only one module uses the second client, you can set isGlobal: false instead.',
   )
 }
 

@@ -269,8 +269,11 @@ function checkTemplate(template: unknown): void {
   const rest = input.string('locked.key', template).replace(PLACEHOLDER, '')
   const invalidPart = /\{[^}]*\}?|\}/.exec(rest)
   if (invalidPart === null) return
-  const message = `${invalidPart[0]} is not a valid placeholder. Use {0} for an argument, {0.order.id} for a property`
-  throw invalid('locked.key', `${message}, or a key function.`)
+  throw invalid(
+    'locked.key',
+    `contains "${invalidPart[0]}", which is not a valid placeholder. Write {0} for the method's first argument, ` +
+      'or {0.order.id} for a property of that argument. For any other name, pass a key function.',
+  )
 }
 
 /** Replaces the placeholders in `template` with values from `args`. */

@@ -36,7 +36,7 @@ export async function acquireNested(
     controller.abort()
     if (error instanceof LockTimeoutError || error instanceof LockContendedError) {
       error.message +=
-        '. The lock is held by the method or job that started this call, which may be waiting for it.'
+        '. The lock is held by the method or job that started this call. That caller may be waiting for this call to finish.'
     }
     throw error
   }
@@ -64,8 +64,8 @@ function throwIfDeadlocked(holders: readonly Holder[]): void {
   if (!isAwaitedBy(holders)) return
   throw invalid(
     'locked.key',
-    'is held by an enclosing call that awaits this one, so it would wait for itself. Move the shared code into a method ' +
-      'without @Locked(), where currentGuard() returns the held lock.',
+    'is held by an enclosing call that awaits this one, so waiting would deadlock. Move the shared code into a method ' +
+      'without @Locked(). In that method, currentGuard() returns the held lock.',
   )
 }
 

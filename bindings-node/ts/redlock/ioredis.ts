@@ -106,8 +106,11 @@ function sentinelOf(
   )
   const sentinel = tlsSettingsOf(field, 'sentinelTLS', options.sentinelTLS)
   if ((primary === undefined) !== (sentinel === undefined) || (options.tls && !primary)) {
-    const why = 'set all of tls, enableTLSForSentinelMode and sentinelTLS, or none of them'
-    throw unsupported(field, 'of TLS for only the primary or only the sentinels', why)
+    throw invalid(
+      field,
+      'TLS for only the primary or only the sentinels is not supported: ' +
+        'set all of tls, enableTLSForSentinelMode and sentinelTLS, or none of them',
+    )
   }
   const both = primary && sentinel ? [primary, sentinel] : []
   const trust = primary && { ...primary, ca: tlsOptionsOf(both).tlsCaPem ?? '' }

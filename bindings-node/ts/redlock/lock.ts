@@ -238,8 +238,8 @@ export class Lock {
     }
     throw invalid(
       'redlock',
-      'restoring a lock with new Lock() needs Redis clients instead of URLs, and cannot combine ' +
-        "quorlock.keyPrefix with the clients' own key prefix. " +
+      'restoring a lock with new Lock() needs Redis clients instead of URLs. It also does not work if ' +
+        'both quorlock.keyPrefix and a key prefix on the clients are set. ' +
         'Alternatively, pass the lock on as a ticket with guard.detach() and client.adopt()',
     )
   }

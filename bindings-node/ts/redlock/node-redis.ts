@@ -119,7 +119,7 @@ export async function checkCredentials(field: string, client: Options): Promise<
     (provided.password ?? '') !== (password ?? '')
   ) {
     const why =
-      'the provider returns credentials that differ from the username and password settings. Remove those two settings'
+      'the provider returns credentials that differ from the username and password settings. Remove username and password'
     throw unsupported(field, 'credentialsProvider', why)
   }
   checked.add(provider)

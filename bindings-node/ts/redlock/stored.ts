@@ -58,7 +58,7 @@ export async function updateStored(
       const count = Number(await withTimeout(REPLY_MS, evaluate(client, script, keys, values)))
       if (count === keys.length) return undefined
       return new ResourceLockedError(
-        `this lock still holds only ${count} of its ${keys.length} resources on this server`,
+        `only ${count} of this lock's ${keys.length} resources are still held on this server`,
       )
     } catch (error) {
       return error as Error

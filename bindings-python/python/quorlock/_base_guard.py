@@ -67,8 +67,8 @@ class Holding:
         if not isinstance(guard, cls):
             raise LookupError(
                 f"there is no current {cls.__name__} in this thread or task. Decorate the function "
-                "with @client.locked(lock) instead of @lock.using(), or use the guard that the "
-                "with statement returns"
+                "with @client.locked(lock) instead of @lock.using(). In a `with` block, use the "
+                "guard that the `with` statement returns"
             )
         return guard
 

@@ -94,7 +94,7 @@ def hold_for(result: Any, guard: Any, *, inspect_result: bool = True, function: 
     def leave(source: Any) -> Any:
         _warn_once(
             type(source).__name__,
-            "that is never read, because a job queue does not iterate over results. Read it in "
+            "The object is never read, because a job queue does not iterate over results. Read it in "
             "the function",
         )
         return source
@@ -192,7 +192,7 @@ class _Inspection:
     def _unsupported(self, part: Any, _: int) -> Any:
         _warn_once(
             type(part).__name__,
-            "that does not hold the lock when it runs later. Run it in the function",
+            "If the object runs later, it does not hold the lock. Run it in the function",
         )
         return part
 
@@ -246,7 +246,7 @@ def _warn_once(kind: str, problem: str) -> None:
     _warned.add((kind, problem))
     # Logged, because `warnings.warn` would fail the completed function under `-W error`.
     logger.warning(
-        "a locked function returned an object of type %s %s, or pass inspect_result=False",
+        "a locked function returned an object of type %s. %s, or pass inspect_result=False",
         kind,
         problem,
     )

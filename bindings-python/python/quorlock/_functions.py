@@ -38,8 +38,8 @@ def reject_task(function: Any, decorator: str) -> None:
         if any(callable(getattr(kind, name, None)) for name in _SENDING):
             raise invalid(
                 "function",
-                "is already a task, so workers would call the function without this lock: "
-                f"put `{decorator}` below the decorator that makes the task",
+                "is already a task, so workers would call the function without this lock. Put "
+                f"`{decorator}` below the decorator that creates the task",
             )
 
 

@@ -106,10 +106,9 @@ class Reading:
 
     def _unread(self) -> str:
         return (
-            f"released the lock on {self._guard.resource!r} because the locked function returned "
-            "an iterator or a coroutine, and the caller did not start reading or awaiting it "
-            f"within {UNREAD_SECONDS:g} s. Use the result sooner, or finish the work inside the "
-            "function"
+            f"released the lock on {self._guard.resource!r}. The locked function returned an iterator "
+            "or a coroutine, but the caller did not start reading or awaiting it within "
+            f"{UNREAD_SECONDS:g} s. Use the result sooner, or finish the work inside the function"
         )
 
 

@@ -16,6 +16,6 @@ except ImportError:
 else:
     if _interpreters.get_current() != _interpreters.get_main():
         raise ImportError(
-            "quorlock works in the main interpreter only; "
-            "set WSGIApplicationGroup %{GLOBAL} for mod_wsgi, single-interpreter for uWSGI"
+            "quorlock works in the main interpreter only. "
+            "For mod_wsgi, set WSGIApplicationGroup %{GLOBAL}. For uWSGI, set single-interpreter"
         )

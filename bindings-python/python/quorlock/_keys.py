@@ -38,8 +38,8 @@ _ITEMS = rf"""(?=['"(<\d-]|[\w.]+\()(?!{_WITHIN}: )(?={_WITHIN}, ){_WITHIN}}}"""
 _UNSTABLE = (
     (
         re.compile(r" at 0x[0-9a-fA-F]+[>;]"),
-        "is formatted with its address in memory, which differs between processes. "
-        "Use an attribute that identifies the object, such as its id",
+        "contains an object's address in memory, which differs between processes. Use an attribute "
+        "that identifies the object, such as its id",
     ),
     (re.compile(rf"{_BEFORE}(?:frozenset\(\{{|\{{{_ITEMS})"), _SET),
     (re.compile(rf"""{_BEFORE}(?<!\w)b['"]"""), _BYTES),
@@ -107,7 +107,7 @@ def call_key_function(key: Callable[..., Any], args: tuple[Any, ...], kwargs: di
         if _NONE_WITHIN.search(name):
             raise invalid(
                 "key",
-                f"is {name!r}, which contains None, so all calls that lack the value would share one "
+                f"is {name!r}, which contains None. All calls with a missing value would share one "
                 "lock. If that is intended, make the key function return a lock, such as "
                 "client.mutex(name)",
             )

@@ -87,8 +87,8 @@ def _find_block(
                 return block
     raise invalid(
         "lock",
-        "has several open `with` blocks, and the block that is ending cannot be identified. "
-        "Use `acquire` and the guard's `release`, or create a lock object for each block",
+        "has several open `with` blocks, and Quorlock cannot determine which one is exiting. Create "
+        "a separate lock object for each block, or call `acquire` and then the guard's `release`",
     )
 
 

@@ -79,8 +79,8 @@ class Locking(NamedTuple):
             found = "a class" if isinstance(function, type) else type(function).__name__
             raise invalid(
                 "function",
-                f"must be a function, but is {found}. Put `locked` with its key, as in {_EXAMPLE}, "
-                "directly above the function or method, and below @property",
+                f"must be a function, but is {found}. Call `locked` with a key, as in {_EXAMPLE}. Put "
+                "it directly above the function or method. For a property, put it below @property",
             )
         reject_task(function, "locked")
         if calls_as(function, inspect.isgeneratorfunction, inspect.isasyncgenfunction):

@@ -160,10 +160,10 @@ fn has_completed(outcome: &Result<Outcome, Failure>, arguments: &Run) -> bool {
     if !arguments.lock.quiet {
         let consequence = match arguments.once {
             Some(_) => "the next run repeats the job",
-            None => "the ticket is not marked as used, so its job may run again",
+            None => "the ticket is not marked as used and the job may run again",
         };
         output::log(&format!(
-            "the command exited with code 0 after {signal}, which does not count as completed: {consequence}"
+            "the command exited with code 0 after {signal}. The job does not count as completed, so {consequence}"
         ));
     }
     false

@@ -181,7 +181,7 @@ fn unknown(inspection: &Inspection) -> String {
     if voters < quorum {
         format!("unknown: {voters} of {all} nodes can vote, but the quorum is {quorum}")
     } else {
-        format!("unknown: {voters} of {all} nodes can vote, but no {quorum} of them agree")
+        format!("unknown: {voters} of {all} nodes can vote, but fewer than {quorum} agree")
     }
 }
 

@@ -205,14 +205,14 @@ fn rejection_error(reason: AdoptFailReason, outcomes: &[NodeOutcome]) -> Error {
         ),
         AdoptFailReason::Expired => not_held(
             TicketState::Expired,
-            "the ticket has expired or was released, or it was created on different nodes or with a different key \
-             prefix. Acquire the lock again only if the nodes and key prefix match the publisher's: otherwise the job \
-             can run twice concurrently",
+            "the ticket has expired or was released. It is also possible that this client and the ticket's publisher \
+             use different nodes or key prefixes. Acquire the lock again only if those settings match. Otherwise, \
+             the job can run twice concurrently",
         ),
         AdoptFailReason::NoQuorum(FailReason::Vote(VoteFailure::Contended)) => Error::new(
             ErrorKind::Contended,
-            "several clients tried to adopt this ticket concurrently, and none \
-             reached a majority of the nodes. Try again",
+            "several clients tried to adopt this ticket concurrently, and no client won a majority of the nodes. Try \
+             again",
         ),
         AdoptFailReason::NoQuorum(
             FailReason::Vote(VoteFailure::Unavailable | VoteFailure::Permanent)

@@ -361,8 +361,8 @@ impl Client {
         let nodes = Arc::clone(&self.engine()?.membership.newest().borrow());
         // `markers` is the restart guard's configuration.
         if nodes.env.markers.is_none() {
-            let message = "does not need to be admitted, because restart_guard is off \
-                           (auto is off with fewer than three nodes)";
+            let message = "does not need to be admitted, because restart_guard is off. The value auto means off if \
+                           there are fewer than three nodes";
             return Err(Error::invalid("node", message));
         }
         // Normalize the URL, so that it matches with or without a password.
@@ -484,8 +484,8 @@ async fn admit(nodes: &Arc<NodeSet>, index: usize) -> Result<()> {
         _ => {
             let error = Error::new(
                 ErrorKind::QuorumUnavailable,
-                "the node did not confirm the request, so it may still be excluded from voting after its restart. \
-                 Check that the node is reachable and accepts writes, then retry",
+                "the node did not confirm the request to admit it, so it may still be unable to vote. Check that the \
+                 node is reachable and accepts writes, then retry",
             );
             Err(error
                 .with_operation("admit")

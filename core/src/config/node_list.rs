@@ -262,8 +262,8 @@ pub fn map_node_change(
     let indexes: Vec<Option<usize>> = wanted.iter().map(old_index).collect();
     for (index, (node, old_index)) in wanted.iter().zip(&indexes).enumerate() {
         if old_index.is_some_and(|old_index| present[old_index] != *node) {
-            let message = "is already in use with different credentials or URL options, which a running client \
-                           cannot change. To rotate a password, use password_file or `credentials`";
+            let message = "is already in use with different credentials or URL options. A running client cannot \
+                           change these settings. To rotate a password, use password_file or `credentials`";
             return Err(Error::config(format!("nodes[{index}]"), message));
         }
     }
@@ -301,8 +301,8 @@ pub fn map_node_change(
         ([], []) => return Ok(indexes),
     };
     let message = format!(
-        "compared with the current node list, the new list {what}. Changing more than one node at a time could give \
-         a lock two holders. First {first}, and continue when every process has made that change"
+        "the new node list {what}. Changing more than one node at a time could let two clients hold the same lock. \
+         First {first}, and continue when every process has made that change"
     );
     Err(Error::config("nodes", message))
 }

@@ -376,8 +376,8 @@ const IGNORED_OPTIONS: [&str; 26] = [
 ];
 
 const CERTIFICATES: &str = "Set certificates with tls_ca_pem, tls_cert_pem and tls_key_pem instead";
-const CHECK: &str = "has a query option that turns off certificate verification, which a URL is not allowed to do. \
-                     Remove it from the URL. To skip verification, turn off the option tls_verify";
+const CHECK: &str = "has a query option that turns off certificate verification. Remove it, because a URL is not \
+                     allowed to do that. To skip verification, turn off the option tls_verify";
 const LIMITS: &str = "Set timeouts with node_timeout and connect_timeout instead";
 const PREFIX: &str = "Set the prefix with key_prefix instead";
 const PRIMARY: &str = "Put the primary's name in the path instead: redis+sentinel://host,host/name";

@@ -69,7 +69,8 @@ impl Engine {
             .is_err()
         {
             let message = "the new node list is in use, but some locks of this client have not moved to it yet. \
-                Repeat the call with the same list until it succeeds, before any process makes another change";
+                           Repeat the call with the same list until it succeeds. Until then, do not make another \
+                           change in any process";
             return Err(Error::new(ErrorKind::Timeout, message));
         }
         self.membership.clear_previous();
@@ -95,9 +96,9 @@ impl Engine {
         // `restart_guard = auto` was resolved when the client started, and cannot be switched on afterwards.
         let size = change.wanted.len();
         if self.env.markers.is_none() && self.env.settings.restart_guard.is_on(size) {
-            let message = "is auto, which means off for this client's initial nodes (fewer than three) but on for \
-                           the new list. A running client cannot turn it on. Set it to on or off, and create a new \
-                           client";
+            let message = "is auto, and this client started with fewer than three nodes, so the restart guard is \
+                           off. With the new list, auto would turn the guard on, which a running client cannot do. \
+                           Set the option to on or off, and create a new client";
             change.require_rename(Error::config("restart_guard", message))?;
         }
         Ok(change)
@@ -238,8 +239,8 @@ fn not_ready_error(next: &NodeSet, added: &[usize]) -> Error {
     let outcomes = next.connection_outcomes();
     let cause = match added.iter().find(|node| !next.all[**node].votes()) {
         Some(node) => format!(
-            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait: a new or \
-             empty node may vote only after the largest lock TTL in use has passed",
+            "the added node {} cannot vote yet. Check that it is reachable, and retry with a longer wait. A new or \
+             empty node cannot vote until the largest lock TTL in use has passed",
             next.all[*node].address()
         ),
         None => no_quorum_message("use the new node list", next.size(), &outcomes),
@@ -416,8 +417,8 @@ fn same_server(
             Identity::Same => true,
             _ if is_same_run && old.db != address.db => {
                 let message = format!(
-                    "{address} is another database of the same server as {old}. A server has only one vote, and its \
-                     locks cannot move to another database"
+                    "{address} and {old} are different databases on the same server. A server has only one vote, and \
+                     its locks cannot move to another database"
                 );
                 return Err(Error::config("nodes", message));
             }
@@ -434,8 +435,8 @@ fn same_server(
 /// Adds to `error` why the change was not accepted as a rename.
 fn not_a_rename(error: &Error, address: &NodeAddress) -> Error {
     let message = format!(
-        "{}. The change would be allowed if {address} were a new address of the server that it replaces, but it \
-         could not be confirmed as the same server",
+        "{}. Changing only a server's address is allowed, but Quorlock could not confirm that {address} is the same \
+         server as the node that it replaces",
         error.message()
     );
     Error::config(error.field().unwrap_or("nodes"), message)

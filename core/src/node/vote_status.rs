@@ -145,8 +145,8 @@ impl VoteStatus {
     /// loses its data, this marker determines how long that node has to wait.
     fn unrecorded_ttl(&self, command: &Command) -> Option<Fault> {
         let (known, ttl) = (self.marker()?.recorded_ttl_ms, command.ttl_max()?);
-        let why = "the node has not recorded this lock's TTL yet, which is needed to protect \
-                   the lock if a server restarts, so its vote does not count";
+        let why = "the node's vote does not count, because the node has not recorded this lock's TTL yet. The \
+                   recorded TTL protects the lock if a server restarts";
         (ttl.as_millis() > known).then(|| Fault::refused(FaultClass::Guarded, why))
     }
 
@@ -173,8 +173,8 @@ impl VoteStatus {
             }
             _ => Fault::refused(
                 FaultClass::Guarded,
-                "the node is new or may have lost its locks, so it does not vote \
-                 until this client has asked the other nodes how long those locks could last",
+                "the node is new or may have lost its locks, so it does not vote yet. This client must first ask the \
+                 other nodes how long the lost locks could last",
             ),
         })
     }

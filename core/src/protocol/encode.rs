@@ -226,8 +226,8 @@ fn check_supported(command: &Command, caps: &Capabilities) -> Result<(), Fault> 
         ),
         _ if !caps.scripts && caps.compare_delete.is_none() => (
             FaultClass::Permission,
-            "the ACL does not allow locking. Allow scripts with GET, SET, DEL and PEXPIRE, or a \
-                compare-and-delete command (DELIFEQ or DELEX)",
+            "the ACL does not allow locking. Allow scripts and the commands GET, SET, DEL and PEXPIRE. \
+             Alternatively, allow a compare-and-delete command (DELIFEQ or DELEX)",
         ),
         _ if !caps.scripts && !plain::works_without_scripts(command, caps) => (
             FaultClass::Unsupported,

@@ -55,7 +55,7 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Loss::Majority => "the lock's key is missing or has another owner on a majority of the nodes",
-            Loss::Expired => "the lease expired, because renewal is off or no majority confirmed a renewal in time",
+            Loss::Expired => "the lease expired. Either renewal is off, or too few nodes confirmed a renewal in time",
             Loss::HoldLimit => "the lock reached its maximum hold time. Increase hold_max for longer work",
             Loss::RenewalLimit => "the lease reached its maximum number of renewals. Increase renewals_max or use a \
                 longer TTL",

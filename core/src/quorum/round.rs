@@ -247,7 +247,8 @@ impl<'a> Round<'a> {
         self.pending += 1;
         let answer = Responder::new(node, Arc::clone(&self.replies) as Arc<dyn Listener>);
         if self.nodes.aliases.suspends(&*self.nodes.all[node]) && command.votes() {
-            let reason = "this node's vote is suspended, because a node that was added later may be the same server, which would then vote twice";
+            let reason = "this node's vote is suspended so that no server votes twice. A node that was added later \
+                          may be the same server";
             return answer.respond(Err(Fault::refused(FaultClass::Transient, reason)));
         }
         self.nodes.all[node].submit(Submission {

@@ -159,8 +159,8 @@ impl fmt::Display for Warning {
             ),
             Warning::Guarded(node, remaining) => write!(
                 f,
-                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. Wait, or end \
-                 the wait with `quorlock admit` if no lock from before its restart can still be held",
+                "{node} restarted without its data, or is new, and cannot vote for another {:.1} s. If no lock from \
+                 before the restart can still be held, you can end the wait with `quorlock admit`",
                 remaining.as_secs_f64()
             ),
             Warning::FewRights(node, no_tokens, no_queue) => {
@@ -171,25 +171,28 @@ impl fmt::Display for Warning {
                 };
                 write!(
                     f,
-                    "{node} does not allow this user to run scripts or some commands in them, so its locks have \
-                     {missing}. Grant the user the ACL permissions listed on the page docs/operations/acl.md"
+                    "{node} does not allow this Redis user to run scripts, or denies a command that the scripts \
+                     need. Locks on this node have {missing}. Grant the user the ACL permissions listed in \
+                     docs/operations/acl.md"
                 )
             }
             Warning::NoChannels(node, channels) => write!(
                 f,
-                "{node} denies this user Pub/Sub channels, so waiters poll instead of being notified and get the lock \
-                 later. Add {channels} +publish +subscribe to the user's ACL rules"
+                "{node} does not allow this Redis user to use Pub/Sub channels. Waiting clients poll instead of \
+                 being notified, so they get the lock later. Add {channels} +publish +subscribe to the user's ACL \
+                 rules"
             ),
             Warning::Unguarded(node) => write!(
                 f,
-                "{node} does not allow this user to run the script that detects data loss, so the node votes even \
-                 after losing its locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
+                "{node} does not allow this Redis user to run the script that detects data loss. The node therefore \
+                 votes even after it has lost its locks. Allow scripts, GET, SET, DEL, PEXPIRE and TIME"
             ),
             Warning::RunUnknown(node) => write!(
                 f,
-                "{node} can restart or fail over undetected: its INFO has no run_id, master_replid or \
-                 uptime_in_seconds, or the address is a proxy for several shards. A server that returns with older \
-                 data can give a lock two holders. If possible, connect directly to the server and allow INFO"
+                "{node} can restart or fail over undetected. Either its INFO has no run_id, master_replid or \
+                 uptime_in_seconds, or the address is a proxy for several shards. If the server comes back with \
+                 older data, two clients can hold the same lock. If possible, connect directly to the server and \
+                 allow INFO"
             ),
             Warning::ActiveReplicas(node) => write!(f, "{node} cannot vote: {ALTERNATING_SERVERS}"),
             Warning::NoPersistence(node) => write!(
@@ -226,8 +229,8 @@ impl fmt::Display for Warning {
             ),
             Warning::EvenNodes(count) => write!(
                 f,
-                "{count} nodes tolerate no more failures than {} nodes, but need one more vote. Use an odd number of \
-                 nodes",
+                "{count} nodes tolerate no more failures than {} nodes, but each lock needs one more vote. Use an \
+                 odd number of nodes",
                 count - 1
             ),
             Warning::NoSpare(count) => write!(

@@ -162,8 +162,8 @@ impl<T> Call<T> {
 /// Returns the error for an object that belongs to an earlier [`ProcessEpoch`].
 pub(crate) fn forked_error() -> Error {
     let message = if has_lost_runtime() {
-        "this object can no longer be used, because the process forked, closed Quorlock's file descriptors \
-         or lost Quorlock's background thread. Create a new one"
+        "this object can no longer be used. The process forked, closed Quorlock's file descriptors or lost \
+         Quorlock's background thread. Create a new object"
     } else {
         "this object belongs to the parent of this forked process. Create a new one in the child"
     };

@@ -134,7 +134,7 @@ class _Acquisition:
         if self._invisible == _INVISIBLE_MAX:
             raise unsupported(
                 "db",
-                "your Redis client cannot see the lock that Quorlock wrote with the client's "
+                "your Redis client cannot see the lock, although Quorlock wrote it with the same "
                 "connection settings. This happens after select(), or with a subclass that adds a "
                 "key prefix",
             )

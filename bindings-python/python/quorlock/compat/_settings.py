@@ -113,8 +113,8 @@ def _sentinel(pool: Any, given: Mapping[str, Any]) -> Settings:
         )
     if manager.min_other_sentinels:
         why = (
-            "Quorlock does not support this setting, and always requires a majority of the "
-            "listed sentinels to agree on the primary"
+            "Quorlock does not support this setting. A majority of the listed sentinels must always "
+            "agree on the primary"
         )
         raise unsupported("min_other_sentinels", why)
     prefix, tls = "sentinel_kwargs.", tls_of(given)

@@ -113,7 +113,7 @@ def explain_missing_guard(advice: str) -> Generator[None, None, None]:
         if frame.f_code is not Holding.current.__code__:
             raise
         raise LookupError(
-            "this call has no lock, so there is no current guard: the job's function was called "
-            "without a lock from a publisher, and its decorator has no key (the name of a lock "
-            f"to acquire). {advice}"
+            "this call has no lock, so there is no current guard. No publisher passed a lock to the "
+            "job's function. The function's decorator also has no key (the name of a lock to "
+            f"acquire). {advice}"
         ) from error

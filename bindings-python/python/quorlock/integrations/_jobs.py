@@ -116,7 +116,7 @@ class Policy:
         if (unlocked == "lock") != (key is not None):
             raise invalid(
                 "key",
-                'is required with unlocked="lock", and cannot be combined with "fail" or "run"',
+                'is required with unlocked="lock", and is not allowed with unlocked="fail" or "run"',
             )
         return Policy(held, expired, unlocked, inspect_result=flag_of("inspect_result", inspect_result))
 
@@ -424,8 +424,8 @@ def check_key(key: str, lock: Lock | AsyncLock) -> None:
     declared_lock = repr(lock.names[0]) if is_exclusive and len(lock.names) == 1 else repr(lock)
     raise invalid(
         "key",
-        f"is {key!r}, but the key in the job's decorator is {declared_lock} for these "
-        "arguments. Use the same key, or two such jobs could run concurrently under "
+        f"is {key!r}, but the key in the job's decorator is {declared_lock} for these arguments. Use "
+        "the same key in both places. Otherwise, two such jobs could run concurrently under "
         "different locks",
     )
 

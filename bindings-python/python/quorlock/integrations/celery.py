@@ -231,8 +231,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                 "task",
                 "has no ticket in the result backend, so its lock cannot be released. The task was "
                 "sent without a lock, its result has expired, or the backend is not a key-value "
-                "store. Instead of the task ID, pass the result of lock_and_apply() or the headers "
-                "of the task's Celery message",
+                "store. Pass the result of lock_and_apply() instead of the task ID. You can also "
+                "pass the headers of the task's Celery message",
             )
         return abandon(self.quorlock_client, ticket)
 
@@ -308,8 +308,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if self.quorlock_key is not None:
             raise invalid(
                 "lock_key",
-                "is only for tasks without a key. This task already acquires the lock that "
-                "locked_task(key=...) names, so omit lock_key",
+                "is only for tasks without a key. This task already has a key from "
+                "locked_task(key=...), so omit lock_key",
             )
         with self.quorlock_client.mutex(lock_key).acquire() as guard:
             ticket = guard.detach().encode()

@@ -364,7 +364,8 @@ impl Supervisor<'_> {
                 "the lock on {resource:?} {reason}; terminating the command"
             ));
         } else {
-            self.log(&format!("the lock on {resource:?} {reason}; the command keeps running without the lock. Cannot terminate it: {PERMISSION_DENIED}"));
+            self.log(&format!("the lock on {resource:?} {reason}; the command keeps running without the lock. Cannot \
+                               terminate the command: {PERMISSION_DENIED}"));
         }
         self.termination =
             Termination::GracePeriod(Instant::now() + self.lock.arguments.kill_after);

@@ -204,7 +204,8 @@ fn a_job_that_was_interrupted_is_not_done() {
         broken.signal(name);
         let ran = broken.end();
         assert_eq!(ran.code, Some(0), "{name}: {ran:?}");
-        let says = format!("exited with code 0 after SIG{name}, which does not count as completed");
+        let says =
+            format!("exited with code 0 after SIG{name}. The job does not count as completed");
         assert_eq!(ran.err.contains(&says), is_told, "{ran:?}");
         assert_eq!(ran.err.contains("quorlock:"), is_told, "{ran:?}");
     }

@@ -497,7 +497,7 @@ fn parse_vote_status(
         Err(fault) => VoteStatus::MarkerUnreadable(fault),
         Ok(_) => VoteStatus::MarkerUnreadable(Fault::refused(
             FaultClass::Protocol,
-            "invalid reply to the check of whether the server has lost its data",
+            "the server sent an invalid reply when Quorlock checked it for data loss",
         )),
     }
 }
@@ -575,9 +575,9 @@ fn check_routing(replies: &[RespValue]) -> Result<(), Fault> {
     if first != last || !samples.iter().any(is_elsewhere) {
         return Ok(());
     }
-    let why = "this address is a proxy that spreads keys over several servers and routes scripts by their first key \
-               (as Envoy does), so locks are not safe there. Connect to the servers directly, or route the whole key \
-               prefix to one server";
+    let why = "this address is a proxy that spreads keys over several servers, so locks are not safe there. Like \
+               Envoy, the proxy routes scripts by their first key. Connect to the servers directly, or route the \
+               whole key prefix to one server";
     Err(Fault::refused(FaultClass::Topology, why))
 }
 

@@ -224,8 +224,8 @@ fn by_slot(leases: &[Renewal]) -> BTreeMap<Option<u16>, Vec<usize>> {
 fn cross_slot() -> Fault {
     Fault::refused(
         FaultClass::Topology,
-        "CROSSSLOT: the lock's keys are in different cluster slots. Give all its names the same \
-         {tag}. A name without a tag must not contain }",
+        "CROSSSLOT: the lock's keys are in different cluster slots. Put the same {tag} in each of the lock's names. \
+         A name without a hash tag must not contain the character }",
     )
 }
 
