@@ -34,7 +34,9 @@ fn a_waiter_behind_another_reports_a_lost_quorum_instead_of_contention() {
     let servers = Servers::start(3, ServerKind::Valkey);
     let (first, second) = (client(&servers.urls()), blocking(&servers.urls()));
     let observer = blocking(&servers.urls());
-    let _held = observer.mutex("a").acquire(()).expect("free");
+    let mut holder = worker(&servers.urls(), 60_000, true);
+    holder.say("acquire a 60000");
+    holder.hear("acquired", LONG);
     let _waiting = first.mutex("a").start_acquire(within(60_000));
     queued(&observer, 1);
     let queue_node = home_of("a", &servers, &[]);
