@@ -32,19 +32,18 @@ pub struct ClientOptions {
     /// Default: 100000. Range: 1 to 4294967295.
     pub renewals_max: u64,
     /// Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes
-    /// hang. If it is not set and a call cannot reach a majority without a slow node, the call
-    /// waits for that node for half of the TTL, but no more than 5 s. The unit is milliseconds.
-    /// Range: 1 ms to `ttl_ms`.
+    /// hang. By default, a call that needs a slow node to reach a majority waits for half of the
+    /// TTL, up to 5 s. The unit is milliseconds. Range: 1 ms to `ttl_ms`.
     pub node_timeout_ms: u64,
     /// Time limit for each phase of opening a connection, such as the TCP connect and the TLS
     /// handshake. The unit is milliseconds. Default: 1 s. Range: 1 ms to 60 s.
     pub connect_timeout_ms: u64,
-    /// How long the nodes remember that a queued job has completed, if the job received its lock
-    /// through a ticket. During this time, a second delivery of the job is detected as a duplicate.
-    /// Set it to at least the longest time that your queue can take to redeliver a job. A server
-    /// without persistence loses these records when it restarts, so wait this long after restarting
-    /// one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range:
-    /// 1 s to 7 days.
+    /// How long the nodes remember that a queued job has completed. During this time, a second
+    /// delivery of the job is detected as a duplicate. This option applies to jobs that receive
+    /// their lock through a ticket. Set it to at least the maximum time that your queue can take to
+    /// redeliver a job. A server without persistence forgets completed jobs when it restarts. After
+    /// restarting one such server, wait for this retention time before you restart the next. The
+    /// unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
     pub ticket_retention_ms: u64,
     /// Maximum number of calls of this client that can wait for locks at the same time. Default:
     /// 10000. Range: 1 to 10000.
@@ -53,19 +52,20 @@ pub struct ClientOptions {
     /// lock each time a third of its TTL has passed. Default: `1`.
     pub renew: i32,
     /// Whether each acquired lock gets a fencing token, a number that increases with every holder.
-    /// With `QUORLOCK_FENCING_AUTO`, a lock gets a token if a majority of nodes both grant the lock
-    /// and allow the Redis commands that fencing needs. With `QUORLOCK_FENCING_REQUIRED`, the
-    /// acquire call fails if it cannot get a token. With `QUORLOCK_FENCING_OFF`, locks have no
-    /// token, which reduces the load on the servers. Default: `QUORLOCK_FENCING_AUTO`.
+    /// With `QUORLOCK_FENCING_AUTO`, a lock gets a token if the nodes that grant it and support
+    /// fencing form a majority. A node supports fencing if it allows the Redis commands that
+    /// fencing needs. With `QUORLOCK_FENCING_REQUIRED`, the acquire call fails if it cannot get a
+    /// token. With `QUORLOCK_FENCING_OFF`, locks have no token, which reduces the load on the
+    /// servers. Default: `QUORLOCK_FENCING_AUTO`.
     pub fencing: i32,
     /// Whether server certificates are verified. With `0`, anyone on the network path can read and
     /// change the traffic, and the client emits an `unverified` event for each TLS node. Default:
     /// `1`.
     pub tls_verify: i32,
-    /// Whether to protect locks against a node that restarts without its data. Such a node then
-    /// does not count towards a majority until every lock that it may have lost has expired.
-    /// `QUORLOCK_RESTART_GUARD_AUTO` enables this protection if the client has three or more nodes.
-    /// Default: `QUORLOCK_RESTART_GUARD_AUTO`.
+    /// Whether to protect locks against a node that restarts without its data. With this
+    /// protection, the restarted node does not count towards a majority until every lock that it
+    /// may have lost has expired. `QUORLOCK_RESTART_GUARD_AUTO` enables this protection if the
+    /// client has three or more nodes. Default: `QUORLOCK_RESTART_GUARD_AUTO`.
     pub restart_guard: i32,
     /// Prefix of every key that the client writes. It must not contain `{` or `}`. Default: empty.
     /// Range: at most 256 bytes.
@@ -82,15 +82,16 @@ pub struct ClientOptions {
     pub event_data: *mut c_void,
     /// Whether to use the nodes immediately if all of them are reachable and none has Quorlock
     /// data. With `0`, the client treats empty nodes as restarted, and acquires no lock until the
-    /// longest TTL in use has passed. This wait keeps locks exclusive even if all nodes lost their
+    /// maximum TTL in use has passed. This wait keeps locks exclusive even if all nodes lost their
     /// data at the same time. Default: `1`.
     pub assume_fresh: i32,
     /// Deprecated alias of `local_handover`. Setting both is an error.
     pub cohort: i32,
     /// Deprecated alias of `silence_max_ms`. Setting both is an error.
     pub silence_ms_max: u64,
-    /// Called to ask the event loop to call `quorlock_client_beat`, if `silence_max_ms` is set. Can
-    /// be NULL if the loop calls that function regularly.
+    /// If `silence_max_ms` is set, the library calls this callback to check your event loop. The
+    /// loop must respond by calling `quorlock_client_beat`. Can be NULL if the loop calls
+    /// `quorlock_client_beat` regularly.
     pub on_pulse: PulseCallback,
     /// Passed to `on_pulse`.
     pub pulse_data: *mut c_void,
@@ -125,20 +126,22 @@ pub struct ClientOptions {
     /// `ttl_ms` longer than the limit, the limit for that lock is raised to the call's `ttl_ms`.
     /// The unit is milliseconds. Default: 1 h. Range: at least `ttl_ms`.
     pub hold_max_ms: u64,
-    /// Maximum time for which the event loop can be blocked before its locks are lost. Without this
-    /// limit, a deadlocked process keeps its locks until `hold_max_ms`. Node.js and Python's
-    /// `AsyncClient` use 60 s by default. Python's blocking `Client` does not have this option. In
-    /// C and Rust, the event loop is monitored only if you set this option. The unit is
-    /// milliseconds. Range: at least 100 ms.
+    /// Maximum time for which your event loop can be blocked. If the loop is blocked for longer,
+    /// its locks are lost. Without this limit, a deadlocked process keeps its locks until
+    /// `hold_max_ms`. Node.js and Python's `AsyncClient` use 60 s by default. Python's blocking
+    /// `Client` does not have this option. In C and Rust, the event loop is monitored only if you
+    /// set this option. The unit is milliseconds. Range: at least 100 ms.
     pub silence_max_ms: u64,
-    /// Free-form description of this client. Inspecting a lock shows it with the holder's host,
-    /// process ID and language. The combined string (host, process ID, language and description) is
-    /// truncated to 96 characters, and non-ASCII characters appear as `?`. Default: empty.
+    /// Free-form description of this client. When you inspect a lock, the holder's description
+    /// appears with its host, process ID and language. The combined string (host, process ID,
+    /// language and description) is truncated to 96 characters, and non-ASCII characters appear as
+    /// `?`. Default: empty.
     pub label: *const c_char,
     /// Whether a released mutex passes directly to the next waiting call of this client, without a
-    /// round trip to the servers. So that other clients get a turn, the client passes a mutex on in
-    /// periods of 10 ms, and at most 16 times in a row while other clients are waiting. Each holder
-    /// still gets a new fencing token. Default: `1`.
+    /// round trip to the servers. These handovers are limited, so that other clients get a turn.
+    /// They stop 10 ms after the client acquired the mutex from the servers. If no other client is
+    /// waiting, they can continue for up to 50 ms in total. While other clients are waiting, there
+    /// are at most 16 handovers in a row. Each holder still gets a new fencing token. Default: `1`.
     pub local_handover: i32,
     /// Reserved. Keep the value that the `_INIT` macro sets.
     pub reserved: i32,
@@ -266,10 +269,10 @@ pub struct AcquireOptionsGiven {
     /// Whether the lock is renewed in the background until it is released. Overrides the client's
     /// option.
     pub renew: i32,
-    /// Whether a worker acquires a job's lock again if the job's ticket has expired before the
-    /// worker adopts it. The call then waits like a normal acquire call. The job is still recorded
-    /// as done when it completes, so a redelivered job does not run twice. This option applies only
-    /// to calls that adopt a ticket. Default: `0`.
+    /// Whether adopting an expired ticket acquires the job's lock again. To acquire the lock again,
+    /// the adopt call waits like a normal acquire call. The job is still recorded as done when it
+    /// completes, so a redelivered job does not run twice. This option applies only to calls that
+    /// adopt a ticket. Default: `0`.
     pub relock: i32,
     /// Lets another thread cancel the call. Can be NULL. It must stay valid until the call returns.
     pub canceller: *const CancellerHandle,

@@ -129,7 +129,7 @@ pub struct CEvent {
     /// - `acquired`, `adopted`, `failed`: how long the call took.
     /// - `renewed`: the time that the lease had left before the renewal.
     /// - `released`: how long the lock was held.
-    /// - `guarded`: the time until the node can vote.
+    /// - `guarded`: the time until the node counts towards a majority.
     /// - `node_slow`: the node's response time.
     /// - `node_back`: how long the node was unavailable or slow.
     /// - Other kinds: zero.
@@ -140,7 +140,8 @@ pub struct CEvent {
     ///
     /// - `lost`: the node errors that prevented the renewal, if there were any.
     /// - `warned`: the node, its problem, and the fix.
-    /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+    /// - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count towards a
+    ///   majority.
     /// - Other kinds: empty.
     pub cause: *const c_char,
 }
@@ -173,11 +174,11 @@ pub struct CHealthInfo {
     pub quorum: usize,
     /// The state of each node, in the configured order.
     ///
-    /// This member is the number of entries. Read each with `quorlock_health_node`.
+    /// This field is only the number of entries. Read each entry with `quorlock_health_node`.
     pub node_count: usize,
     /// The problems that were found, most serious first.
     ///
-    /// This member is the number of entries. Read each with `quorlock_health_warning`.
+    /// This field is only the number of entries. Read each entry with `quorlock_health_warning`.
     pub warning_count: usize,
     /// True if a majority of nodes is able to grant locks, so that locks can be acquired.
     pub has_quorum: bool,
@@ -213,7 +214,7 @@ pub struct CNodeHealth {
     pub size: usize,
     /// The node's address, without credentials.
     pub node: *const c_char,
-    /// The error that keeps the node from granting locks, for example because it is unreachable, responds
+    /// The error that prevents the node from granting locks. For example, the node is unreachable, responds
     /// too slowly or rejects writes. NULL if no error occurred.
     ///
     /// The value is the error's class, such as `timeout`.
@@ -242,8 +243,8 @@ pub struct CNodeHealth {
     /// An alias of `not_voting_ms`: the time until a node that restarted without its data counts towards a
     /// majority again, in milliseconds.
     pub guarded_ms: i64,
-    /// The time until a node that restarted without its data can vote again, in milliseconds. -1 for any
-    /// other node.
+    /// The time until a node that restarted without its data counts towards a majority again, in
+    /// milliseconds. -1 for any other node.
     pub not_voting_ms: i64,
 }
 
@@ -330,11 +331,11 @@ pub struct CInspectionInfo {
     pub quorum: usize,
     /// What each node stores for the lock, in the configured order.
     ///
-    /// This member is the number of entries. Read each with `quorlock_inspection_node`.
+    /// This field is only the number of entries. Read each entry with `quorlock_inspection_node`.
     pub node_count: usize,
     /// The semaphore permits that are held on a majority of nodes. Other locks have none.
     ///
-    /// This member is the number of entries. Read each with `quorlock_inspection_slot`.
+    /// This field is only the number of entries. Read each entry with `quorlock_inspection_slot`.
     pub slot_count: usize,
     /// `free` or `held` if a majority of nodes confirms it, otherwise `unknown`. Inspecting a name covers
     /// both its mutex and its read/write lock. For a semaphore, `held` means that at least one permit is
@@ -401,10 +402,10 @@ pub struct CNodeView {
     /// The holders of the read/write lock with the same name. A writer or upgradeable holder comes first,
     /// followed by the readers in order of expiry.
     ///
-    /// This member is the number of entries. Read each with `quorlock_inspection_sharer`.
+    /// This field is only the number of entries. Read each entry with `quorlock_inspection_sharer`.
     pub sharer_count: usize,
-    /// The time until a node that restarted without its data can vote again, in milliseconds. Until then,
-    /// its keys do not count towards a majority. -1 for any other node.
+    /// The time until a node that restarted without its data counts towards a majority again, in
+    /// milliseconds. Until then, its keys do not count. -1 for any other node.
     pub not_voting_ms: i64,
 }
 

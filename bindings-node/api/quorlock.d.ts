@@ -18,7 +18,7 @@ export interface Abortable {
     readonly operation: string;
     readonly resource?: string;
 }
-/** The guard that made a call. Its `loss` is added to the call's error. */
+/** The guard on which a method was called. If the call fails, the error includes why the guard's lock was lost. */
 export interface Holder {
     readonly loss: LossReason | null;
 }
@@ -28,7 +28,7 @@ export declare const bridge: Bridge;
 export declare function call<T>(start: (id: number) => void, abortable?: Abortable, holder?: Holder): Promise<T>;
 /** Registers `listener` and returns its id. The listener is held weakly. */
 export declare function listen(listener: Listener): number;
-/** Guards that must not be garbage-collected until their lock ends, because their signal is in use. */
+/** Guards whose `signal` is in use. This map prevents their garbage collection while they hold their lock. */
 export declare const pinned: Map<Listener, NativeGuard>;
 export declare function pin(listener: Listener, guard: NativeGuard): void;
 export declare function unpin(listener: Listener): void;
@@ -58,7 +58,7 @@ import type { Guard } from '../guard.js';
 import type { Lock } from '../lock.js';
 import type { AcquireOptions } from '../options.js';
 import type { Mode } from '../reports.js';
-/** How long a delayed or retried job keeps its lock after it is due, if the publisher set no `ttlMs`. */
+/** How long a delayed or retried job keeps its lock after its delay ends. Used if the publisher set no `ttlMs`. */
 export declare const DEFAULT_QUEUE_WAIT_MS = 10000;
 /** The lock that a job carries in `job.data.quorlock`. */
 export interface JobLock {
@@ -66,18 +66,24 @@ export interface JobLock {
     readonly resource: string;
     /**
      * The ticket with which a worker takes over the lock. Treat it as a secret. `null` if the lock was released before
-     * the work completed, in which case the next worker acquires the lock by name.
+     * the work completed. The next worker then acquires the lock by name.
      */
     readonly ticket: string | null;
     /**
      * A random id that is assigned when the job is published. It stays the same when a retry replaces the job's ticket.
      */
     readonly publication?: string;
-    /** The queue of the job that owns the lock. `null` if the lock is known to be copied from another job. */
+    /**
+     * The queue of the job that owns the lock. `null` if a worker detected that this job's `quorlock` field was copied
+     * from another job.
+     */
     readonly queue?: string | null;
     /** The id of the job that owns the lock. It is stored after a worker receives the job. */
     readonly id?: string;
-    /** The publisher's `ttlMs`: how long the job may wait for a worker after it is due, in milliseconds. */
+    /**
+     * The `ttlMs` option that the publisher passed, in milliseconds. After any delay has ended, the job keeps its lock
+     * for this long while it waits for a worker.
+     */
     readonly ttlMs?: number;
     /**
      * True if an attempt to run the job failed and stored this ticket for the retry. The job's work is then known to be
@@ -85,8 +91,8 @@ export interface JobLock {
      */
     readonly failed?: boolean;
     /**
-     * Set if the processor's `key` returned `resource` for this job. If the job's data changes later, the next attempt
-     * calls `key` again to get the lock name.
+     * True if the processor's `key` function returned the same lock name as the `resource` field. If the job's data
+     * changes later, the next attempt calls `key` again to get the lock name.
      */
     readonly keyed?: boolean;
     /** The names of a multi-resource lock. */
@@ -104,12 +110,16 @@ export type Locked<T> = T & {
 };
 /** Returns true if `data` has a `quorlock` field. */
 export declare function isLocked(data: unknown): data is Locked<object>;
-/** Returns a copy of `data` with `ticket`. Set `failed` if a failed attempt leaves the ticket for the retry. */
+/**
+ * Returns a copy of `data` that contains `ticket`. Pass `true` as `failed` when you store the ticket for a retry after
+ * a failed attempt.
+ */
 export declare function withTicket<T>(data: Locked<T>, ticket: string | null, failed?: boolean): Locked<T>;
 /** Returns the fields that describe the type of `guard`'s lock. */
 export declare function kindOf({ resources, mode, slots }: Guard): LockKind;
 /**
- * Returns the lock that a job describes, to acquire without a ticket. Throws for a semaphore: its limit is not stored.
+ * Returns the lock that a job's data describes, so that a worker can acquire it without a ticket. Throws for a
+ * semaphore, because the job does not store the semaphore's limit.
  */
 export declare function lockFromData(client: Client, { resource, resources, mode, permits }: JobLock): Lock<AcquireOptions>;
 
@@ -135,8 +145,8 @@ export type LockedWork<T, R, G extends Guard | null = Guard> = (job: Job<Locked<
 export interface LockedProcessorOptions {
     /**
      * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
-     * busy, the job waits in its worker for up to `waitMs` before it is requeued. Waiting jobs get the lock in the order
-     * in which they started. `waitMs` defaults to 0.
+     * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
+     * jobs get the lock in the order in which the jobs started. `waitMs` defaults to 0.
      */
     readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined;
     /**
@@ -153,9 +163,8 @@ export interface LockedProcessorOptions {
      */
     readonly busyMs?: number | undefined;
     /**
-     * Whether the job waits for unfinished work in its result, such as a child process. If `false`, the job completes
-     * when
-     * `work` has returned and the promises given to `guard.keepUntil` have resolved. Default: `true`.
+     * Whether the job waits for unfinished work that `work` returns, such as a child process. If `false`, the job waits
+     * only for `work` itself and for the promises passed to `guard.keepUntil`. Default: `true`.
      */
     readonly inspectResult?: boolean | undefined;
     /**
@@ -300,8 +309,8 @@ import type { Ticket } from '../ticket.js';
  * Releases the lock of a published job that will not run. Call it from any process, for example before you drain a
  * queue. If the job runs anyway, it acquires its lock again.
  *
- * You do not need it after `job.remove()`, `queue.remove()` or `queue.clean()` in the process that published the job.
- * For jobs that other processes remove, see {@link giveBackRemoved}.
+ * In the process that published the job, `job.remove()`, `queue.remove()` and `queue.clean()` release the lock
+ * automatically. For jobs that other processes remove, see {@link giveBackRemoved}.
  *
  * ```ts
  * for (const job of await queue.getJobs(['wait', 'delayed', 'prioritized'])) await giveBack(client, job)
@@ -323,8 +332,8 @@ export declare function releaseTicket(client: Client, ticket: Ticket | string): 
 /** Tracks a published job, so that its lock is released when `queue` reports that the job was removed. */
 export declare function trackPublished(queue: object, id: string, client: Client, ticket: Ticket): void;
 /**
- * Releases the locks of jobs that this process publishes to `queue`, even if another process removes them. For example,
- * a user can remove a job in a dashboard, and BullMQ removes jobs when it removes their flow.
+ * Watches the jobs that this process publishes to `queue`, and releases a job's lock when any process removes the job.
+ * For example, a user can remove a job in a dashboard. BullMQ also removes jobs when it removes their flow.
  *
  * ```ts
  * giveBackRemoved(queue, new QueueEvents(queue.name, { connection }))
@@ -545,8 +554,8 @@ export interface Credentials {
  */
 export type CredentialsProvider = (request: CredentialsRequest) => Credentials | PromiseLike<Credentials>;
 /**
- * Calls `provider` and passes its result to the engine. Returns `null` on success, and the reason otherwise. After a
- * failure, the engine retries the connection and includes the reason in the errors of calls.
+ * Calls `provider` and passes its result to the engine. Returns `null` on success, or the reason for the failure. After
+ * a failure, the engine retries the connection. Calls that fail meanwhile include the reason in their errors.
  */
 export declare function provideCredentials(provider: CredentialsProvider, request: NativeAsked): Promise<string | null>;
 
@@ -845,11 +854,12 @@ export declare class Guard {
     get loss(): LossReason | null;
     /**
      * A signal that is aborted when the lock is lost, with a {@link LeaseLostError} as its reason. Releasing or detaching
-     * the lock does not abort it. Pass it to `fetch` and other cancellable calls. Its listeners run in the
-     * `AsyncLocalStorage` context in which it was first read.
+     * the lock does not abort it. Pass the signal to `fetch` and other cancellable calls. Its listeners run in the
+     * `AsyncLocalStorage` context in which you first read this property.
      *
-     * If the signal has a listener and the lock is due to expire within 5 s, Node.js does not exit until the lock expires
-     * or is renewed. To keep the process running until a later loss, use {@link Guard.waitForLoss}.
+     * A listener on the signal keeps the process running only if the lock is due to expire within 5 s. Node.js then does
+     * not exit until the lock expires or is renewed. To keep the process running until a later loss, use
+     * {@link Guard.waitForLoss}.
      */
     get signal(): AbortSignal;
     /**
@@ -873,8 +883,8 @@ export declare class Guard {
     /**
      * Keeps the lock until `promise` settles, even if the locked function returns or this guard is released first.
      *
-     * `using` still resolves when its function returns, and the guard stays valid until the promise settles. `once.run`
-     * and job processors wait for the promise. If it rejects, the job does not count as done.
+     * `using` does not wait for `promise`, and resolves when its function returns. The guard stays valid until `promise`
+     * settles. `once.run` and job processors do wait for `promise`. If `promise` rejects, the job does not count as done.
      *
      * ```ts
      * await mutex.using((guard) => {
@@ -922,8 +932,7 @@ export declare class Guard {
      *
      * @throws {LockTimeoutError} if other readers still hold the lock after `waitMs`
      * @throws {LockContendedError} if other readers hold the lock and the call does not wait
-     * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
-     *   created
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or if guards from `reenter` also hold the lock
      * @throws {QuorumUnavailableError | LeaseLostError | NotHeldError | AbortError | ClientClosedError}
      */
     upgrade(options?: UpgradeOptions): Promise<void>;
@@ -931,8 +940,7 @@ export declare class Guard {
      * Downgrades a read/write lock to read mode without waiting, and admits other readers. The expiry and the fencing
      * token do not change.
      *
-     * @throws {InvalidArgumentError} if this is not a read/write lock, or the lock has additional guards that `reenter`
-     *   created
+     * @throws {InvalidArgumentError} if this is not a read/write lock, or if guards from `reenter` also hold the lock
      * @throws {LeaseLostError | NotHeldError}
      */
     downgrade(): Promise<void>;
@@ -1021,7 +1029,10 @@ export interface InspectOptions {
 export declare function splitInspectOption<O extends object>(field: string, given: (O & InspectOptions) | undefined): [options: O | undefined, inspectResult: boolean | undefined];
 /** A function that runs under a lock. `signal` is aborted if the lock is lost. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>;
-/** Splits the arguments `([options], work)`. Rejects options after `work`, which would otherwise be ignored. */
+/**
+ * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
+ * `(work, options)`, because those options would be silently ignored.
+ */
 export declare function workOf<O extends AcquireOptions, T>(field: string, first: O | Work<T> | undefined, second: Work<T> | undefined): [O | undefined, Work<T>];
 /**
  * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
@@ -1081,17 +1092,20 @@ export declare abstract class Lock<Options extends AcquireOptions> {
 }
 /** Options of {@link hold}. */
 interface HoldOptions extends InspectOptions {
-    /** Names the function in warnings about its result. */
+    /** The name that warnings about the result of `work` use for that function. Default: `using.work`. */
     readonly field?: string;
-    /** Runs the function, and the body of a generator that it returns, in the function's async context. */
+    /**
+     * Runs `part` in the async context that `work` needs. It wraps the call of `work`. If `work` returns a generator, it
+     * also wraps the generator's body.
+     */
     readonly within?: <R>(part: () => R) => R;
 }
 /**
  * Runs `work` and then releases `guard`. Rejects with LeaseLostError if the lock was lost before `work` returned. An
  * adopted ticket is consumed only if the work succeeded.
  *
- * If the result contains unfinished work, or `guard.keepUntil` was called, the release happens in the background when
- * that work has finished.
+ * `work` can leave unfinished work behind, in its result or through `guard.keepUntil`. The lock is then released in the
+ * background after the unfinished work has completed.
  */
 export declare function hold<T>(guard: Guard, work: () => T | PromiseLike<T>, { field, within, inspectResult }?: HoldOptions): Promise<T>;
 export {};
@@ -1224,9 +1238,12 @@ export declare class Holder {
     /** A unique function name that identifies this call in async stack traces. */
     readonly frameName: string;
     constructor(guard: Guard, methodCall?: MethodCall);
-    /** Runs `part` with this holder's guard as `currentGuard()`. */
+    /** Runs the function `part`. Inside it, `currentGuard()` returns this holder's guard. */
     readonly within: <R>(part: () => R) => R;
-    /** Wraps `work` in a function whose unique name appears in the async stack trace of everything that it awaits. */
+    /**
+     * Wraps `work` in a function with a unique name. That name appears in the async stack trace of every call that `work`
+     * awaits.
+     */
     withFrameName<T>(work: () => T | PromiseLike<T>): () => Promise<T>;
 }
 /**
@@ -1245,9 +1262,9 @@ export type Kind = 'mutex' | 'semaphore' | 'rwlock';
 /** Returns the enclosing calls that already hold any of `names`. */
 export declare function holdersOf(client: Client, kind: Kind, names: readonly string[]): Holder[];
 /**
- * Returns true if one of `holders` is awaiting the caller, directly or indirectly. It searches V8's async stack trace,
- * which exists only after the caller has awaited something. Returns false for code compiled without native async
- * functions.
+ * Returns true if one of `holders` is directly or indirectly awaiting the code that calls this function. The check uses
+ * V8's async stack trace, which exists only after that code has awaited something. Returns false for code compiled
+ * without native async functions.
  */
 export declare function isAwaitedBy(holders: readonly Holder[]): boolean;
 
@@ -1342,8 +1359,8 @@ export declare class QuorlockHealthIndicator {
     /**
      * Checks the nodes and returns the result under `key`.
      *
-     * @throws if there is no quorum. Every version of Terminus reports the error as `down`, and its `causes` property
-     *   holds the result.
+     * @throws if there is no quorum. Every version of Terminus then reports the status `down`. The error's `causes`
+     *   property contains the result.
      */
     isHealthy(key?: string): Promise<QuorlockHealthResult>;
 }
@@ -1369,8 +1386,8 @@ export { InjectQuorlock, quorlockToken } from './tokens.js';
  * Implements the `@Locked()` method decorator.
  *
  * The decorator asks Nest to inject the client as a hidden property of the object, and wraps the method. Each call
- * builds the lock name from its arguments, acquires the lock, and registers with the shutdown tracker so that the
- * client stays open until the call ends.
+ * builds the lock name from its arguments and acquires the lock. The call also registers with the shutdown tracker,
+ * which keeps the client open until the call ends.
  */
 import 'reflect-metadata';
 import { type AcquireOptions } from '../options.js';
@@ -1403,8 +1420,8 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
      * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
      * something once per period, use {@link Client.once}.
      *
-     * With `'skip'`, a recursive call is skipped. If another method holds the same lock and awaits this method, the call
-     * throws `InvalidArgumentError`, because it would be skipped every time.
+     * With `'skip'`, a recursive call is skipped. A call from a different method that holds the same lock would be
+     * skipped every time. If that method awaits the call, the call throws `InvalidArgumentError` instead.
      *
      * If an argument is a BullMQ job that was redelivered after it stalled, the call waits for the lock instead of being
      * skipped. The lock may still belong to the crashed worker, and skipping would drop the job.
@@ -1635,9 +1652,9 @@ export interface EngineClientOptions {
      */
     readonly renewalsMax?: number | undefined;
     /**
-     * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is not set
-     * and a call cannot reach a majority without a slow node, the call waits for that node for half of the TTL, but no
-     * more than 5 s. The unit is milliseconds. Range: 1 ms to `ttlMs`.
+     * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. By default, a
+     * call that needs a slow node to reach a majority waits for half of the TTL, up to 5 s. The unit is milliseconds.
+     * Range: 1 ms to `ttlMs`.
      */
     readonly nodeTimeoutMs?: number | undefined;
     /**
@@ -1652,17 +1669,17 @@ export interface EngineClientOptions {
     readonly keyPrefix?: string | undefined;
     /**
      * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, a lock
-     * gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing needs. With
-     * `'required'`, the acquire call fails if it cannot get a token. With `'off'`, locks have no token, which reduces the
-     * load on the servers. Default: `'auto'`.
+     * gets a token if the nodes that grant it and support fencing form a majority. A node supports fencing if it allows
+     * the Redis commands that fencing needs. With `'required'`, the acquire call fails if it cannot get a token. With
+     * `'off'`, locks have no token, which reduces the load on the servers. Default: `'auto'`.
      */
     readonly fencing?: 'auto' | 'required' | 'off' | undefined;
     /**
-     * How long the nodes remember that a queued job has completed, if the job received its lock through a ticket. During
-     * this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest time that your
-     * queue can take to redeliver a job. A server without persistence loses these records when it restarts, so wait this
-     * long after restarting one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range: 1
-     * s to 7 days.
+     * How long the nodes remember that a queued job has completed. During this time, a second delivery of the job is
+     * detected as a duplicate. This option applies to jobs that receive their lock through a ticket. Set it to at least
+     * the maximum time that your queue can take to redeliver a job. A server without persistence forgets completed jobs
+     * when it restarts. After restarting one such server, wait for this retention time before you restart the next. The
+     * unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
      */
     readonly ticketRetentionMs?: number | undefined;
     /**
@@ -1670,9 +1687,9 @@ export interface EngineClientOptions {
      */
     readonly waitersMax?: number | undefined;
     /**
-     * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
-     * The combined string (host, process ID, language and description) is truncated to 96 characters, and non-ASCII
-     * characters appear as `?`. Default: empty.
+     * Free-form description of this client. When you inspect a lock, the holder's description appears with its host,
+     * process ID and language. The combined string (host, process ID, language and description) is truncated to 96
+     * characters, and non-ASCII characters appear as `?`. Default: empty.
      */
     readonly label?: string | undefined;
     /**
@@ -1718,28 +1735,30 @@ export interface EngineClientOptions {
      */
     readonly tlsVerify?: boolean | undefined;
     /**
-     * Whether to protect locks against a node that restarts without its data. Such a node then does not count towards a
-     * majority until every lock that it may have lost has expired. `'auto'` enables this protection if the client has
-     * three or more nodes. Default: `'auto'`.
+     * Whether to protect locks against a node that restarts without its data. With this protection, the restarted node
+     * does not count towards a majority until every lock that it may have lost has expired. `'auto'` enables this
+     * protection if the client has three or more nodes. Default: `'auto'`.
      */
     readonly restartGuard?: 'auto' | 'on' | 'off' | undefined;
     /**
      * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-     * client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed. This wait
+     * client treats empty nodes as restarted, and acquires no lock until the maximum TTL in use has passed. This wait
      * keeps locks exclusive even if all nodes lost their data at the same time. Default: `true`.
      */
     readonly assumeFresh?: boolean | undefined;
     /**
      * Whether a released mutex passes directly to the next waiting call of this client, without a round trip to the
-     * servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most 16 times
-     * in a row while other clients are waiting. Each holder still gets a new fencing token. Default: `true`.
+     * servers. These handovers are limited, so that other clients get a turn. They stop 10 ms after the client acquired
+     * the mutex from the servers. If no other client is waiting, they can continue for up to 50 ms in total. While other
+     * clients are waiting, there are at most 16 handovers in a row. Each holder still gets a new fencing token. Default:
+     * `true`.
      */
     readonly localHandover?: boolean | undefined;
     /**
-     * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
-     * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. Python's
-     * blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you set this
-     * option. The unit is milliseconds. Range: at least 100 ms.
+     * Maximum time for which your event loop can be blocked. If the loop is blocked for longer, its locks are lost.
+     * Without this limit, a deadlocked process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use
+     * 60 s by default. Python's blocking `Client` does not have this option. In C and Rust, the event loop is monitored
+     * only if you set this option. The unit is milliseconds. Range: at least 100 ms.
      */
     readonly hostSilenceMaxMs?: number | undefined;
     /**
@@ -1796,9 +1815,9 @@ export interface EnginePermitOptions {
 /** The engine's options for adopting a ticket. */
 export interface EngineAdoptOptions {
     /**
-     * Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it. The call
-     * then waits like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job
-     * does not run twice. This option applies only to calls that adopt a ticket. Default: `false`.
+     * Whether adopting an expired ticket acquires the job's lock again. To acquire the lock again, the adopt call waits
+     * like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job does not run
+     * twice. This option applies only to calls that adopt a ticket. Default: `false`.
      */
     readonly relock?: boolean | undefined;
     /**
@@ -1822,8 +1841,9 @@ import type { LockEvent } from './reports.js';
 /** Options of a `Client`. The constructor throws if one is invalid or unknown. */
 export interface ClientOptions extends EngineClientOptions {
     /**
-     * Supplies credentials for each connection, shortly before they expire, and after a server has rejected them. If the
-     * function throws, the client emits a process warning and calls it again soon.
+     * A function that supplies credentials. The client calls it for each connection. The client calls it again shortly
+     * before the credentials expire, and after a server has rejected them. If the function throws, the client emits a
+     * process warning and retries soon.
      */
     readonly credentials?: CredentialsProvider | undefined;
     /**
@@ -1863,7 +1883,7 @@ export interface Settings {
 }
 
 // redlock/callbacks.d.ts
-/** The callbacks and disposers of redlock 4. */
+/** Supports the Node-style callbacks and Bluebird disposers that version 4 of the `redlock` package offers. */
 /** Called once, with the error or with `null` and the result. */
 export type Callback<T = void> = (error: unknown, result?: T) => void;
 /** The interface that `Promise.using(disposer, work)` accepts in any copy of Bluebird. */
@@ -1873,9 +1893,15 @@ export interface Disposer<T> {
     resource(): T | undefined;
     tryDispose(): unknown;
 }
-/** Returns `callback` if it is a function. `work().then(lock.unlock.bind(lock))` passes a result instead. */
+/**
+ * Returns `callback` if it is a function, and otherwise `undefined`. For example, `work().then(lock.unlock.bind(lock))`
+ * passes the result of `work` in place of a callback.
+ */
 export declare function callbackOf<F>(callback: F | undefined): F | undefined;
-/** Returns `promise`, and calls `callback` when it settles. The result is included if `isPassedOn` is true. */
+/**
+ * Returns `promise`, and calls `callback` when it settles. `callback` receives the promise's result only if
+ * `isPassedOn` is true.
+ */
 export declare function withCallback<T>(promise: Promise<T>, callback: ((error: unknown, result?: never) => void) | undefined, isPassedOn?: boolean): Promise<T>;
 /** Wraps `acquired` for Bluebird's `using`, which releases the resource by calling `dispose`. */
 export declare function disposerOf<T>(acquired: Promise<T>, dispose: (resource: T) => unknown): Promise<Disposer<T>>;
@@ -2030,9 +2056,11 @@ export declare class Lock {
     #private;
     /** The names of the locked resources. */
     readonly resources: string[];
-    /** The attempts that the acquisition took. With the interface of redlock 4, this is a number. */
+    /** The attempts that were made to acquire the lock. With the redlock 4 API, this is the number of attempts. */
     readonly attempts: ExecutionResult['attempts'];
-    /** The number of unused retries. It is set only if the lock was acquired through the interface of redlock 4. */
+    /**
+     * How many retries were left when the lock was acquired. Set only if the lock was acquired with the redlock 4 API.
+     */
     readonly attemptsRemaining: number | undefined;
     /** When the lock expires, comparable to `Date.now()`. 0 after a release. */
     expiration: number;
@@ -2232,8 +2260,8 @@ export interface NodeView {
     /** The error that prevented reading this node. `null` if no error occurred. */
     readonly fault: Fault | null;
     /**
-     * The time until a node that restarted without its data can vote again, in milliseconds.
-     * Until then, its keys do not count towards a majority. `null` for any other node.
+     * The time until a node that restarted without its data counts towards a majority again, in
+     * milliseconds. Until then, its keys do not count. `null` for any other node.
      */
     readonly notVotingMs: number | null;
 }
@@ -2267,7 +2295,7 @@ export interface NodeHealth {
     /** The node's address, without credentials. */
     readonly node: string;
     /**
-     * The error that keeps the node from granting locks, for example because it is unreachable,
+     * The error that prevents the node from granting locks. For example, the node is unreachable,
      * responds too slowly or rejects writes. `null` if no error occurred.
      */
     readonly fault: Fault | null;
@@ -2296,8 +2324,8 @@ export interface NodeHealth {
      */
     readonly guardedMs: number | null;
     /**
-     * The time until a node that restarted without its data can vote again, in milliseconds.
-     * `null` for any other node.
+     * The time until a node that restarted without its data counts towards a majority again, in
+     * milliseconds. `null` for any other node.
      */
     readonly notVotingMs: number | null;
 }
@@ -2394,7 +2422,8 @@ export interface LockEvent {
      *
      * - `lost`: the node errors that prevented the renewal, if there were any.
      * - `warned`: the node, its problem, and the fix.
-     * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+     * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count
+     *   towards a majority.
      * - Other kinds: empty.
      */
     readonly cause: string;
@@ -2404,7 +2433,7 @@ export interface LockEvent {
      * - `acquired`, `adopted`, `failed`: how long the call took.
      * - `renewed`: the time that the lease had left before the renewal.
      * - `released`: how long the lock was held.
-     * - `guarded`: the time until the node can vote.
+     * - `guarded`: the time until the node counts towards a majority.
      * - `node_slow`: the node's response time.
      * - `node_back`: how long the node was unavailable or slow.
      * - Other kinds: zero.
@@ -2528,7 +2557,7 @@ export declare class Ticket {
     get id(): string;
     /** The name of the locked resource. */
     get resource(): string;
-    /** How long after its creation the ticket can be adopted, in milliseconds. */
+    /** How long the ticket can wait to be adopted, in milliseconds, counted from its creation. */
     get ttlMs(): number;
     /**
      * The fencing token that the lock had when this ticket was created, or `null` if the lock had no token. The process

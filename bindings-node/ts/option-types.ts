@@ -60,9 +60,9 @@ export interface EngineClientOptions {
    */
   readonly renewalsMax?: number | undefined
   /**
-   * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. If it is not set
-   * and a call cannot reach a majority without a slow node, the call waits for that node for half of the TTL, but no
-   * more than 5 s. The unit is milliseconds. Range: 1 ms to `ttlMs`.
+   * Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang. By default, a
+   * call that needs a slow node to reach a majority waits for half of the TTL, up to 5 s. The unit is milliseconds.
+   * Range: 1 ms to `ttlMs`.
    */
   readonly nodeTimeoutMs?: number | undefined
   /**
@@ -77,17 +77,17 @@ export interface EngineClientOptions {
   readonly keyPrefix?: string | undefined
   /**
    * Whether each acquired lock gets a fencing token, a number that increases with every holder. With `'auto'`, a lock
-   * gets a token if a majority of nodes both grant the lock and allow the Redis commands that fencing needs. With
-   * `'required'`, the acquire call fails if it cannot get a token. With `'off'`, locks have no token, which reduces the
-   * load on the servers. Default: `'auto'`.
+   * gets a token if the nodes that grant it and support fencing form a majority. A node supports fencing if it allows
+   * the Redis commands that fencing needs. With `'required'`, the acquire call fails if it cannot get a token. With
+   * `'off'`, locks have no token, which reduces the load on the servers. Default: `'auto'`.
    */
   readonly fencing?: 'auto' | 'required' | 'off' | undefined
   /**
-   * How long the nodes remember that a queued job has completed, if the job received its lock through a ticket. During
-   * this time, a second delivery of the job is detected as a duplicate. Set it to at least the longest time that your
-   * queue can take to redeliver a job. A server without persistence loses these records when it restarts, so wait this
-   * long after restarting one such server before you restart the next. The unit is milliseconds. Default: 1 h. Range: 1
-   * s to 7 days.
+   * How long the nodes remember that a queued job has completed. During this time, a second delivery of the job is
+   * detected as a duplicate. This option applies to jobs that receive their lock through a ticket. Set it to at least
+   * the maximum time that your queue can take to redeliver a job. A server without persistence forgets completed jobs
+   * when it restarts. After restarting one such server, wait for this retention time before you restart the next. The
+   * unit is milliseconds. Default: 1 h. Range: 1 s to 7 days.
    */
   readonly ticketRetentionMs?: number | undefined
   /**
@@ -95,9 +95,9 @@ export interface EngineClientOptions {
    */
   readonly waitersMax?: number | undefined
   /**
-   * Free-form description of this client. Inspecting a lock shows it with the holder's host, process ID and language.
-   * The combined string (host, process ID, language and description) is truncated to 96 characters, and non-ASCII
-   * characters appear as `?`. Default: empty.
+   * Free-form description of this client. When you inspect a lock, the holder's description appears with its host,
+   * process ID and language. The combined string (host, process ID, language and description) is truncated to 96
+   * characters, and non-ASCII characters appear as `?`. Default: empty.
    */
   readonly label?: string | undefined
   /**
@@ -143,28 +143,30 @@ export interface EngineClientOptions {
    */
   readonly tlsVerify?: boolean | undefined
   /**
-   * Whether to protect locks against a node that restarts without its data. Such a node then does not count towards a
-   * majority until every lock that it may have lost has expired. `'auto'` enables this protection if the client has
-   * three or more nodes. Default: `'auto'`.
+   * Whether to protect locks against a node that restarts without its data. With this protection, the restarted node
+   * does not count towards a majority until every lock that it may have lost has expired. `'auto'` enables this
+   * protection if the client has three or more nodes. Default: `'auto'`.
    */
   readonly restartGuard?: 'auto' | 'on' | 'off' | undefined
   /**
    * Whether to use the nodes immediately if all of them are reachable and none has Quorlock data. With `false`, the
-   * client treats empty nodes as restarted, and acquires no lock until the longest TTL in use has passed. This wait
+   * client treats empty nodes as restarted, and acquires no lock until the maximum TTL in use has passed. This wait
    * keeps locks exclusive even if all nodes lost their data at the same time. Default: `true`.
    */
   readonly assumeFresh?: boolean | undefined
   /**
    * Whether a released mutex passes directly to the next waiting call of this client, without a round trip to the
-   * servers. So that other clients get a turn, the client passes a mutex on in periods of 10 ms, and at most 16 times
-   * in a row while other clients are waiting. Each holder still gets a new fencing token. Default: `true`.
+   * servers. These handovers are limited, so that other clients get a turn. They stop 10 ms after the client acquired
+   * the mutex from the servers. If no other client is waiting, they can continue for up to 50 ms in total. While other
+   * clients are waiting, there are at most 16 handovers in a row. Each holder still gets a new fencing token. Default:
+   * `true`.
    */
   readonly localHandover?: boolean | undefined
   /**
-   * Maximum time for which the event loop can be blocked before its locks are lost. Without this limit, a deadlocked
-   * process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use 60 s by default. Python's
-   * blocking `Client` does not have this option. In C and Rust, the event loop is monitored only if you set this
-   * option. The unit is milliseconds. Range: at least 100 ms.
+   * Maximum time for which your event loop can be blocked. If the loop is blocked for longer, its locks are lost.
+   * Without this limit, a deadlocked process keeps its locks until `holdMaxMs`. Node.js and Python's `AsyncClient` use
+   * 60 s by default. Python's blocking `Client` does not have this option. In C and Rust, the event loop is monitored
+   * only if you set this option. The unit is milliseconds. Range: at least 100 ms.
    */
   readonly hostSilenceMaxMs?: number | undefined
   /**
@@ -266,9 +268,9 @@ export const PERMIT_SPECS: readonly OptionSpec[] = [
 /** The engine's options for adopting a ticket. */
 export interface EngineAdoptOptions {
   /**
-   * Whether a worker acquires a job's lock again if the job's ticket has expired before the worker adopts it. The call
-   * then waits like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job
-   * does not run twice. This option applies only to calls that adopt a ticket. Default: `false`.
+   * Whether adopting an expired ticket acquires the job's lock again. To acquire the lock again, the adopt call waits
+   * like a normal acquire call. The job is still recorded as done when it completes, so a redelivered job does not run
+   * twice. This option applies only to calls that adopt a ticket. Default: `false`.
    */
   readonly relock?: boolean | undefined
   /**

@@ -196,8 +196,8 @@ export interface NodeView {
   /** The error that prevented reading this node. `null` if no error occurred. */
   readonly fault: Fault | null
   /**
-   * The time until a node that restarted without its data can vote again, in milliseconds.
-   * Until then, its keys do not count towards a majority. `null` for any other node.
+   * The time until a node that restarted without its data counts towards a majority again, in
+   * milliseconds. Until then, its keys do not count. `null` for any other node.
    */
   readonly notVotingMs: number | null
 }
@@ -234,7 +234,7 @@ export interface NodeHealth {
   /** The node's address, without credentials. */
   readonly node: string
   /**
-   * The error that keeps the node from granting locks, for example because it is unreachable,
+   * The error that prevents the node from granting locks. For example, the node is unreachable,
    * responds too slowly or rejects writes. `null` if no error occurred.
    */
   readonly fault: Fault | null
@@ -263,8 +263,8 @@ export interface NodeHealth {
    */
   readonly guardedMs: number | null
   /**
-   * The time until a node that restarted without its data can vote again, in milliseconds.
-   * `null` for any other node.
+   * The time until a node that restarted without its data counts towards a majority again, in
+   * milliseconds. `null` for any other node.
    */
   readonly notVotingMs: number | null
 }
@@ -401,7 +401,8 @@ export interface LockEvent {
    *
    * - `lost`: the node errors that prevented the renewal, if there were any.
    * - `warned`: the node, its problem, and the fix.
-   * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes can still vote.
+   * - `node_lost`, `node_slow`, `node_back`: what happened, and how many nodes still count
+   *   towards a majority.
    * - Other kinds: empty.
    */
   readonly cause: string
@@ -411,7 +412,7 @@ export interface LockEvent {
    * - `acquired`, `adopted`, `failed`: how long the call took.
    * - `renewed`: the time that the lease had left before the renewal.
    * - `released`: how long the lock was held.
-   * - `guarded`: the time until the node can vote.
+   * - `guarded`: the time until the node counts towards a majority.
    * - `node_slow`: the node's response time.
    * - `node_back`: how long the node was unavailable or slow.
    * - Other kinds: zero.

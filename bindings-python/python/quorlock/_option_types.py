@@ -61,8 +61,8 @@ class ClientOptions(TypedDict, total=False):
     Default: 100000. Range: 1 to 4294967295."""
     node_timeout: Span | None
     """Maximum time to wait for the reply of one node. Set it to make calls fail sooner when nodes hang.
-    If it is not set and a call cannot reach a majority without a slow node, the call waits for that
-    node for half of the TTL, but no more than 5 s. Range: 1 ms to ``ttl``."""
+    By default, a call that needs a slow node to reach a majority waits for half of the TTL, up to 5 s.
+    Range: 1 ms to ``ttl``."""
     connect_timeout: Span | None
     """Time limit for each phase of opening a connection, such as the TCP connect and the TLS handshake.
     Default: 1 s. Range: 1 ms to 60 s."""
@@ -71,22 +71,24 @@ class ClientOptions(TypedDict, total=False):
     Range: at most 256 bytes."""
     fencing: Literal["auto", "required", "off"] | None
     """Whether each acquired lock gets a fencing token, a number that increases with every holder. With
-    ``"auto"``, a lock gets a token if a majority of nodes both grant the lock and allow the Redis
-    commands that fencing needs. With ``"required"``, the acquire call fails if it cannot get a token.
-    With ``"off"``, locks have no token, which reduces the load on the servers. Default: ``"auto"``."""
+    ``"auto"``, a lock gets a token if the nodes that grant it and support fencing form a majority. A
+    node supports fencing if it allows the Redis commands that fencing needs. With ``"required"``, the
+    acquire call fails if it cannot get a token. With ``"off"``, locks have no token, which reduces the
+    load on the servers. Default: ``"auto"``."""
     ticket_retention: Span | None
-    """How long the nodes remember that a queued job has completed, if the job received its lock through
-    a ticket. During this time, a second delivery of the job is detected as a duplicate. Set it to at
-    least the longest time that your queue can take to redeliver a job. A server without persistence
-    loses these records when it restarts, so wait this long after restarting one such server before you
-    restart the next. Default: 1 h. Range: 1 s to 7 days."""
+    """How long the nodes remember that a queued job has completed. During this time, a second delivery
+    of the job is detected as a duplicate. This option applies to jobs that receive their lock through a
+    ticket. Set it to at least the maximum time that your queue can take to redeliver a job. A server
+    without persistence forgets completed jobs when it restarts. After restarting one such server, wait
+    for this retention time before you restart the next. Default: 1 h. Range: 1 s to 7 days."""
     waiters_max: int | None
     """Maximum number of calls of this client that can wait for locks at the same time. Default: 10000.
     Range: 1 to 10000."""
     label: str | None
-    """Free-form description of this client. Inspecting a lock shows it with the holder's host, process
-    ID and language. The combined string (host, process ID, language and description) is truncated to 96
-    characters, and non-ASCII characters appear as ``?``. Default: empty."""
+    """Free-form description of this client. When you inspect a lock, the holder's description appears
+    with its host, process ID and language. The combined string (host, process ID, language and
+    description) is truncated to 96 characters, and non-ASCII characters appear as ``?``. Default:
+    empty."""
     tls_ca_pem: str | None
     """Additional CA certificates to trust for ``rediss://``, in PEM format. The client still trusts its
     built-in root certificates, the operating system's certificates, and those in ``SSL_CERT_FILE`` and
@@ -116,19 +118,20 @@ class ClientOptions(TypedDict, total=False):
     change the traffic, and the client emits an ``unverified`` event for each TLS node. Default:
     ``True``."""
     restart_guard: Literal["auto", "on", "off"] | None
-    """Whether to protect locks against a node that restarts without its data. Such a node then does not
-    count towards a majority until every lock that it may have lost has expired. ``"auto"`` enables this
-    protection if the client has three or more nodes. Default: ``"auto"``."""
+    """Whether to protect locks against a node that restarts without its data. With this protection, the
+    restarted node does not count towards a majority until every lock that it may have lost has expired.
+    ``"auto"`` enables this protection if the client has three or more nodes. Default: ``"auto"``."""
     assume_fresh: bool | None
     """Whether to use the nodes immediately if all of them are reachable and none has Quorlock data.
-    With ``False``, the client treats empty nodes as restarted, and acquires no lock until the longest
+    With ``False``, the client treats empty nodes as restarted, and acquires no lock until the maximum
     TTL in use has passed. This wait keeps locks exclusive even if all nodes lost their data at the same
     time. Default: ``True``."""
     local_handover: bool | None
     """Whether a released mutex passes directly to the next waiting call of this client, without a round
-    trip to the servers. So that other clients get a turn, the client passes a mutex on in periods of 10
-    ms, and at most 16 times in a row while other clients are waiting. Each holder still gets a new
-    fencing token. Default: ``True``."""
+    trip to the servers. These handovers are limited, so that other clients get a turn. They stop 10 ms
+    after the client acquired the mutex from the servers. If no other client is waiting, they can
+    continue for up to 50 ms in total. While other clients are waiting, there are at most 16 handovers
+    in a row. Each holder still gets a new fencing token. Default: ``True``."""
     timeout: Span | None
     """Deprecated alias of ``wait``. Setting both is an error."""
     owner: str | None
@@ -156,10 +159,10 @@ class LockOptions(TypedDict, total=False):
     """Number of semaphore permits to acquire, up to the semaphore's limit. The call gets all of them or
     none. Other kinds of lock reject this option. Default: 1. Range: at least 1."""
     relock: bool | None
-    """Whether a worker acquires a job's lock again if the job's ticket has expired before the worker
-    adopts it. The call then waits like a normal acquire call. The job is still recorded as done when it
-    completes, so a redelivered job does not run twice. This option applies only to calls that adopt a
-    ticket. Default: ``False``."""
+    """Whether adopting an expired ticket acquires the job's lock again. To acquire the lock again, the
+    adopt call waits like a normal acquire call. The job is still recorded as done when it completes, so
+    a redelivered job does not run twice. This option applies only to calls that adopt a ticket.
+    Default: ``False``."""
     redelivery: Span | None
     """Maximum time that your job queue can take to deliver a job again, such as the visibility timeout
     of SQS. The nodes remember that the job has completed for this time plus ``ticket_retention``. This

@@ -132,9 +132,10 @@ class NodeView:
 
     @property
     def not_voting(self) -> float | None:
-        """The time until a node that restarted without its data can vote again, in seconds.
+        """The time until a node that restarted without its data counts towards a majority again, in
+        seconds.
 
-        Until then, its keys do not count towards a majority. ``None`` for any other node.
+        Until then, its keys do not count. ``None`` for any other node.
         """
         return self.guarded
 
@@ -220,7 +221,7 @@ class NodeHealth:
     node: str
     """The node's address, without credentials."""
     fault: Fault | None
-    """The error that keeps the node from granting locks, for example because it is unreachable,
+    """The error that prevents the node from granting locks. For example, the node is unreachable,
     responds too slowly or rejects writes. ``None`` if no error occurred.
     """
     round_trip: float
@@ -248,7 +249,8 @@ class NodeHealth:
 
     @property
     def not_voting(self) -> float | None:
-        """The time until a node that restarted without its data can vote again, in seconds.
+        """The time until a node that restarted without its data counts towards a majority again, in
+        seconds.
 
         ``None`` for any other node.
         """
@@ -445,7 +447,7 @@ class Event:
     - ``acquired``, ``adopted``, ``failed``: how long the call took.
     - ``renewed``: the time that the lease had left before the renewal.
     - ``released``: how long the lock was held.
-    - ``guarded``: the time until the node can vote.
+    - ``guarded``: the time until the node counts towards a majority.
     - ``node_slow``: the node's response time.
     - ``node_back``: how long the node was unavailable or slow.
     - Other kinds: zero.
@@ -459,8 +461,8 @@ class Event:
 
     - ``lost``: the node errors that prevented the renewal, if there were any.
     - ``warned``: the node, its problem, and the fix.
-    - ``node_lost``, ``node_slow``, ``node_back``: what happened, and how many nodes can still
-      vote.
+    - ``node_lost``, ``node_slow``, ``node_back``: what happened, and how many nodes still count
+      towards a majority.
     - Other kinds: empty.
     """
 
