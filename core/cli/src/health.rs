@@ -124,7 +124,7 @@ fn render(health: &quorlock::Health) -> String {
             match (&node.fault, node.not_voting()) {
                 // The details are in the warnings below the table.
                 (Some(fault), _) => format!("! {}", fault.class.name()),
-                (None, Some(left)) => format!("! does not vote for {}", format_short(left)),
+                (None, Some(left)) => format!("! does not vote for another {}", format_short(left)),
                 (None, None) => format!("{:.1}ms", round_trip_ms(node)),
             },
         ]);
