@@ -5,7 +5,7 @@
 
 use napi::bindgen_prelude::{ToNapiValue, TypeName};
 use napi::{Result, ValueType, sys};
-use quorlock::{Error, Event, Guard, Health, Inspection, Loss, Released, Ticket};
+use quorlock::{Error, Event, Guard, Health, Inspection, Loss, Released, Ticket, Turn};
 
 use crate::credentials::NativeAsked;
 use crate::failure::Failure;
@@ -23,6 +23,7 @@ pub(crate) enum Answer {
     Inspection(Inspection),
     Health(Health),
     Label(Option<String>),
+    Numbers(Vec<f64>),
     Event(Event),
     Loss(Loss),
     Asked(NativeAsked),
@@ -33,6 +34,16 @@ impl Answer {
     /// Converts an optional guard. `None` becomes `undefined`.
     pub(crate) fn maybe(guard: Option<Guard>) -> Self {
         guard.map_or(Answer::Nothing, Answer::Guard)
+    }
+
+    /// Converts the result of `acquire_in_turn` to a guard, or to `[turn, delayMs]`.
+    pub(crate) fn turn(turn: Turn) -> Self {
+        match turn {
+            Turn::Acquired(guard) => Answer::Guard(guard),
+            Turn::Later { turn, delay } => {
+                Answer::Numbers(vec![turn as f64, delay.as_millis() as f64])
+            }
+        }
     }
 
     pub(crate) fn failed(error: Error) -> Self {
@@ -137,6 +148,7 @@ impl ToNapiValue for Answer {
                 Answer::Health(health) => {
                     ToNapiValue::to_napi_value(env, ReportObject::from(&health))
                 }
+                Answer::Numbers(numbers) => ToNapiValue::to_napi_value(env, numbers),
                 Answer::Label(label) => ToNapiValue::to_napi_value(env, label),
                 Answer::Event(event) => ToNapiValue::to_napi_value(env, ReportObject::from(&event)),
                 Answer::Asked(asked) => ToNapiValue::to_napi_value(env, asked),

@@ -16,6 +16,7 @@ use crate::link::Link;
 use crate::lock::NativeLock;
 use crate::options::{NativeClientOptions, NativeTerms, acquire_options, client_builder, count};
 use crate::report::ReportObject;
+use crate::schedule::NativeSchedule;
 
 /// The native side of a `Client`.
 #[napi]
@@ -95,6 +96,23 @@ impl NativeClient {
         self.link.begin_checked(&env, id, pending, Answer::maybe);
     }
 
+    /// The result is a guard, or the array `[turn, delayMs]`.
+    #[napi]
+    pub fn acquire_in_turn(
+        &self,
+        env: Env,
+        id: i64,
+        lock: NativeLock,
+        turn: Option<f64>,
+        terms: Option<NativeTerms>,
+    ) {
+        // The cast turns a negative number or NaN into 0, which means that the job has no turn.
+        let turn = turn.map(|turn| turn as u64);
+        let pending = self.prepare(lock, terms);
+        let pending = pending.map(|(lock, options)| lock.start_acquire_in_turn(turn, options));
+        self.link.begin_checked(&env, id, pending, Answer::turn);
+    }
+
     fn prepare(
         &self,
         lock: NativeLock,
@@ -134,6 +152,33 @@ impl NativeClient {
         let retention = span_from_ms("once.retention_ms", retention_ms);
         let pending = retention.map(|retention| self.client.once(name, retention).start_is_done());
         self.link.begin_checked(&env, id, pending, Answer::Yes);
+    }
+
+    #[napi]
+    pub fn schedule(
+        &self,
+        name: String,
+        window_ms: Option<f64>,
+        takeover: Option<bool>,
+        retention_ms: Option<f64>,
+    ) -> Either<NativeSchedule, Failure> {
+        let build = || -> Result<_> {
+            let mut schedule = self.client.schedule(name);
+            if let Some(ms) = window_ms {
+                schedule = schedule.window(span_from_ms("schedule.window_ms", ms)?);
+            }
+            if let Some(takeover) = takeover {
+                schedule = schedule.takeover(takeover);
+            }
+            if let Some(ms) = retention_ms {
+                schedule = schedule.retention(span_from_ms("schedule.retention_ms", ms)?);
+            }
+            schedule.validate().map(|()| schedule)
+        };
+        match build() {
+            Ok(schedule) => Either::A(NativeSchedule::new(schedule)),
+            Err(error) => Either::B(Failure::from(&error)),
+        }
     }
 
     #[napi]

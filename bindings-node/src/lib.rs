@@ -32,6 +32,7 @@ mod lock;
 mod option_structs;
 mod options;
 mod report;
+mod schedule;
 mod ticket;
 mod unknown;
 #[cfg(target_family = "wasm")]

@@ -16,6 +16,7 @@ use crate::host::Host;
 use crate::lock::{NativeLock, NativeRwLock};
 use crate::once::NativeOnce;
 use crate::reports::report_to_python;
+use crate::schedule::NativeSchedule;
 use crate::ticket::NativeTicket;
 
 type Argument<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
@@ -123,6 +124,28 @@ impl NativeClient {
         let retention = span("once.retention_ms", retention)?;
         let once = self.client.once(arguments::name("name", name)?, retention);
         Ok(NativeOnce { once })
+    }
+
+    #[pyo3(signature = (name, window=None, takeover=None, retention=None))]
+    fn schedule(
+        &self,
+        name: &Bound<'_, PyAny>,
+        window: Option<&Bound<'_, PyAny>>,
+        takeover: Option<&Bound<'_, PyAny>>,
+        retention: Option<&Bound<'_, PyAny>>,
+    ) -> Raising<NativeSchedule> {
+        let mut schedule = self.client.schedule(arguments::name("name", name)?);
+        if let Some(window) = window {
+            schedule = schedule.window(span("schedule.window_ms", window)?);
+        }
+        if let Some(takeover) = takeover {
+            schedule = schedule.takeover(arguments::flag("schedule.takeover", takeover)?);
+        }
+        if let Some(retention) = retention {
+            schedule = schedule.retention(span("schedule.retention_ms", retention)?);
+        }
+        schedule.validate()?;
+        Ok(NativeSchedule { schedule })
     }
 
     #[pyo3(signature = (name, **options))]

@@ -20,6 +20,7 @@ mod lock;
 mod once;
 mod outbox;
 mod reports;
+mod schedule;
 mod slots;
 mod ticket;
 #[cfg_attr(windows, path = "wake_windows.rs")]
@@ -41,6 +42,8 @@ fn _quorlock(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<lock::NativeLock>()?;
     module.add_class::<lock::NativeRwLock>()?;
     module.add_class::<once::NativeOnce>()?;
+    module.add_class::<schedule::NativeSchedule>()?;
+    module.add_class::<schedule::NativeFiring>()?;
     module.add_class::<ticket::NativeTicket>()?;
     module.add_function(wrap_pyfunction!(arguments::seconds_of, module)?)?;
     module.add_function(wrap_pyfunction!(command::run_command, module)?)?;

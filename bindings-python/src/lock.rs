@@ -38,6 +38,19 @@ impl NativeLock {
         let pending = self.lock.start_try_acquire(acquire_options(options)?);
         Ok(NativeCall::new(pending))
     }
+
+    /// The result is a guard, or the tuple `(turn, delay in seconds)`.
+    #[pyo3(signature = (turn, **options))]
+    fn acquire_in_turn(
+        &self,
+        turn: Option<u64>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> Raising<NativeCall> {
+        let options = acquire_options(options)?;
+        Ok(NativeCall::new(
+            self.lock.start_acquire_in_turn(turn, options),
+        ))
+    }
 }
 
 /// A read/write lock, which provides a [`NativeLock`] for each mode.

@@ -8,7 +8,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use quorlock::report_schema::{Fields, LogLevel, Report, Value};
-use quorlock::{Event, Guard, Health, Inspection, Released, Ticket};
+use quorlock::{Event, Guard, Health, Inspection, Released, Ticket, Turn};
 
 use crate::errors::{fault, outcome};
 use crate::guard::NativeGuard;
@@ -25,6 +25,7 @@ pub(crate) enum CallResult {
     Health(Health),
     Bool(bool),
     Label(Option<String>),
+    Turn(Turn),
 }
 
 /// Implements `From` for each result type and its variant.
@@ -47,6 +48,7 @@ call_results! {
     Health => Health,
     bool => Bool,
     Option<String> => Label,
+    Turn => Turn,
 }
 
 impl From<()> for CallResult {
@@ -58,7 +60,9 @@ impl From<()> for CallResult {
 impl CallResult {
     pub(crate) fn into_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self {
-            CallResult::Guard(guard) | CallResult::MaybeGuard(Some(guard)) => {
+            CallResult::Guard(guard)
+            | CallResult::MaybeGuard(Some(guard))
+            | CallResult::Turn(Turn::Acquired(guard)) => {
                 Ok(Py::new(py, NativeGuard::new(guard))?.into_any())
             }
             CallResult::MaybeGuard(None) | CallResult::Done => Ok(py.None()),
@@ -66,6 +70,9 @@ impl CallResult {
             CallResult::Ticket(ticket) => Ok(Py::new(py, NativeTicket::new(ticket))?.into_any()),
             CallResult::Inspection(inspection) => report_to_python(py, &inspection),
             CallResult::Health(health) => report_to_python(py, &health),
+            CallResult::Turn(Turn::Later { turn, delay }) => {
+                (turn, delay.as_secs_f64()).into_py_any(py)
+            }
             CallResult::Bool(flag) => flag.into_py_any(py),
             CallResult::Label(label) => label.into_py_any(py),
         }

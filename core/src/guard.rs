@@ -589,7 +589,13 @@ async fn wait_until_recorded(lease: &Lease, deadline: Instant) -> bool {
     let context = &lease.context;
     while Instant::now() < deadline && context.calls.check_open().is_ok() {
         if matches!(
-            is_job_done(&lease.nodes(), &lease.held.keys, None).await,
+            is_job_done(
+                &lease.nodes(),
+                &lease.held.keys,
+                &lease.options.done_mark(),
+                None
+            )
+            .await,
             Ok(true)
         ) {
             return true;

@@ -57,14 +57,16 @@ pub mod testing;
 mod types;
 
 pub use crate::client::{Client, ClientBuilder};
-#[doc(hidden)]
-pub use crate::config::CredentialsReply;
 pub use crate::config::{
     AcquireOptions, Credentials, CredentialsRequest, Renamed, RestartGuard, span_from_ms,
     span_from_seconds, split_nodes,
 };
+#[doc(hidden)]
+pub use crate::config::{CredentialsReply, due_from_ms};
 pub use crate::guard::Guard;
-pub use crate::locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore, kind};
+pub use crate::locks::{
+    Election, Firing, Lock, ModeLock, Multi, Mutex, Once, RwLock, Schedule, Semaphore, Turn, kind,
+};
 pub use crate::report::{
     Event, EventKind, FullInspection, Health, HeldSlot, Inspection, LockState, NodeHealth,
     NodeView, SharerView, Stats, Warning,

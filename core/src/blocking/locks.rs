@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::blocking::Guard;
 use crate::config::AcquireOptions;
 use crate::error::{Error, Result};
-use crate::locks::kind;
+use crate::locks::{Turn, kind};
 use crate::quorum::Released;
 use crate::report::Inspection;
 use crate::runtime::start_and_wait;
@@ -60,6 +60,22 @@ impl<K> Lock<K> {
     pub fn try_acquire(&self, options: impl Into<AcquireOptions>) -> Result<Option<Guard>> {
         let tried = start_and_wait(|| self.inner.start_try_acquire(options.into()))?;
         Ok(tried.map(Guard::new))
+    }
+
+    /// Acquires the lock for a job of a job queue, or returns how long to requeue the job.
+    ///
+    /// # Errors
+    /// Same as [`crate::Lock::acquire_in_turn`], and `InvalidArgument` inside an async task.
+    pub fn acquire_in_turn(
+        &self,
+        turn: Option<u64>,
+        options: impl Into<AcquireOptions>,
+    ) -> Result<Turn<Guard>> {
+        let result = start_and_wait(|| self.inner.start_acquire_in_turn(turn, options.into()))?;
+        Ok(match result {
+            Turn::Acquired(guard) => Turn::Acquired(Guard::new(guard)),
+            Turn::Later { turn, delay } => Turn::Later { turn, delay },
+        })
     }
 
     /// Acquires the lock, runs `work`, releases the lock and returns the result of `work`.

@@ -8,6 +8,7 @@
 
 mod guard;
 mod locks;
+mod schedule;
 
 use std::fmt;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::types::Ticket;
 
 pub use guard::Guard;
 pub use locks::{Election, Lock, ModeLock, Multi, Mutex, Once, RwLock, Semaphore};
+pub use schedule::{Firing, Schedule};
 
 /// A client whose calls block the current thread. Blocking version of [`crate::Client`].
 ///
@@ -73,6 +75,12 @@ impl Client {
     pub fn once(&self, name: impl Into<String>, retention: Duration) -> Once {
         let inner = self.inner.once(name, retention);
         Once { inner }
+    }
+
+    /// Returns the schedule with this name. See [`crate::Client::schedule`].
+    pub fn schedule(&self, name: impl Into<String>) -> Schedule {
+        let inner = self.inner.schedule(name);
+        Schedule { inner }
     }
 
     /// Returns a [`Multi`] lock, which acquires all of `names` or none of them. Does no I/O.

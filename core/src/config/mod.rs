@@ -29,7 +29,7 @@ pub use schema::{Calls, Constant, Language, OptionKind, OptionSpec, OptionValue}
 pub(crate) use schema::{OptionType, constant, row};
 pub use settings::{
     DEFAULT_CLOSE_TIMEOUT, DEFAULT_NODE_TIMEOUT_MAX, DEFAULT_SILENCE_MAX, LeaseOptions,
-    node_change_wait, retention_ms, span_from_ms, span_from_seconds,
+    due_from_ms, node_change_wait, retention_ms, span_from_ms, span_from_seconds,
 };
 pub(crate) use settings::{RETENTION_MAX, SettingsBuilder};
 #[cfg(not(target_family = "wasm"))]

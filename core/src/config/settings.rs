@@ -6,14 +6,14 @@
 //!
 //! This file also converts the numbers that language bindings pass as seconds or milliseconds to durations.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::config::naming::{UsedAliases, alias_named};
 use crate::config::options::{ACQUIRE_OPTIONS, AcquireOptions, CLIENT_OPTIONS, Settings};
 use crate::config::schema::{OptionSpec, OptionValue};
 use crate::config::{Pem, TlsSettings};
 use crate::error::{Error, Quantity, Result, check_duration};
-use crate::types::Ttl;
+use crate::types::{TicketId, Ttl};
 
 /// Upper limit of the default node timeout, so that a long TTL does not block callers for minutes.
 pub const DEFAULT_NODE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
@@ -33,6 +33,11 @@ const CAMPAIGN_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum time for which nodes remember that a job has completed.
 pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+/// The default `hold_max` of a schedule's run.
+const SCHEDULE_HOLD_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The default `wait` of a schedule's run, which is the maximum of that option.
+const SCHEDULE_WAIT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// The options of a client while they are being collected.
 #[derive(Debug, Clone, Default)]
@@ -173,6 +178,21 @@ impl AcquireOptions {
         self.aliases.record(spec, name, was_set)
     }
 
+    /// Sets `wait` unless it is already set, so that the client's `wait` does not apply.
+    pub(crate) fn with_default_wait(mut self, wait: Duration) -> Self {
+        self.wait.get_or_insert(wait);
+        self
+    }
+
+    /// Applies the defaults of a schedule. A replica must keep waiting in order to take over. A long job must keep its
+    /// lock, or a waiting replica would start the job again.
+    pub(crate) fn for_schedule(mut self, settings: &Settings) -> Self {
+        if settings.hold_max == Settings::default().hold_max {
+            self.hold_max.get_or_insert(SCHEDULE_HOLD_MAX);
+        }
+        self.with_default_wait(SCHEDULE_WAIT)
+    }
+
     /// Removes `permits` from the options and returns it separately.
     pub(crate) fn split_permits(mut self) -> (Self, u32) {
         let permits = self.permits.take().unwrap_or(1);
@@ -251,6 +271,8 @@ impl AcquireOptions {
             hold_max: self.hold_max.unwrap_or(default_hold_max),
             renewals_max: settings.renewals_max,
             once_retention_ms: None,
+            firing_ms: None,
+            reports_job_time: false,
             ticket_retention_ms: settings.ticket_retention_ms(),
             local_handover: settings.local_handover,
         })
@@ -293,6 +315,10 @@ pub struct LeaseOptions {
     pub renewals_max: u32,
     /// For a run-once job, how long the nodes remember that it has completed.
     pub once_retention_ms: Option<u64>,
+    /// For a run of a schedule, the firing's Unix time in milliseconds.
+    pub firing_ms: Option<u64>,
+    /// Whether the release reports the holding time to the line of requeued jobs.
+    pub reports_job_time: bool,
     /// For an adopted ticket, how long the nodes remember that its job has completed.
     pub ticket_retention_ms: u64,
     /// Whether the lock can pass to another call of this client without contacting the servers.
@@ -300,6 +326,11 @@ pub struct LeaseOptions {
 }
 
 impl LeaseOptions {
+    /// Returns the ID of the mark that shows that this lease's run-once job or firing is done.
+    pub(crate) fn done_mark(&self) -> TicketId {
+        self.firing_ms.map_or_else(TicketId::once, TicketId::firing)
+    }
+
     /// Returns whether a lease with these options also suits a caller that asked for `other`.
     pub(crate) fn equals_ignoring_wait(&self, other: &LeaseOptions) -> bool {
         let wait = other.wait;
@@ -324,6 +355,16 @@ pub fn node_change_wait(settings: &Settings, wait: Option<Duration>) -> Result<D
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Converts a firing's time from Unix milliseconds. Only Quorlock's language bindings need this function.
+///
+/// # Errors
+/// `InvalidArgument` if `ms` is not a finite time after 1970.
+pub fn due_from_ms(ms: f64) -> Result<SystemTime> {
+    let since = Duration::try_from_secs_f64(ms / 1000.0).ok();
+    let due = since.and_then(|since| UNIX_EPOCH.checked_add(since));
+    due.ok_or_else(|| Error::invalid("due", "must be a valid time after 1970"))
 }
 
 /// The largest number of milliseconds that an `f64` represents exactly: 2^53.

@@ -10,8 +10,14 @@ use std::time::Duration;
 use crate::error::{Error, Result};
 
 /// The prefixes that an error field can have in front of the argument's name.
-const FIELD_PREFIXES: [&str; 6] = [
-    "acquire.", "close.", "detach.", "extend.", "once.", "options.",
+const FIELD_PREFIXES: [&str; 7] = [
+    "acquire.",
+    "close.",
+    "detach.",
+    "extend.",
+    "once.",
+    "options.",
+    "schedule.",
 ];
 
 /// Error fields that keep the deprecated name of their option, because programs compare them. Each is paired with the

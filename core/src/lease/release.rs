@@ -16,7 +16,10 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::lease::Lease;
 use crate::lease::extend::confirm;
 use crate::lease::local_queue::LocalWaiter;
-use crate::quorum::{Cleanup, LeaseStatus, Loss, Released, release_outcome, start_release};
+use crate::protocol::TurnAction;
+use crate::quorum::{
+    Cleanup, LeaseStatus, Loss, Released, release_outcome, report_turn, start_release,
+};
 use crate::runtime::{locked, return_to_engine};
 use crate::types::{BootTime, FencingToken, InjectedBug};
 
@@ -293,6 +296,10 @@ impl Lease {
             mark.retention_ms = ms;
         }
         let cleanup = start_release(&nodes, &held);
+        if self.options.reports_job_time {
+            let held_for = started.since(locked(&self.state).held_since);
+            report_turn(&nodes, &held.keys, TurnAction::End(held_for));
+        }
         if let Some(local_waiter) = local_waiter {
             if local_waiter.has_other_members() {
                 return_to_engine();

@@ -6,10 +6,14 @@
 mod election;
 mod lock;
 mod once;
+mod schedule;
+mod turn;
 
 pub use election::Election;
 pub use lock::{Lock, ModeLock, Multi, Mutex, RwLock, Semaphore, kind};
 pub use once::Once;
+pub use schedule::{Firing, Schedule};
+pub use turn::Turn;
 
 use std::time::Duration;
 
@@ -31,6 +35,11 @@ impl Client {
     /// restarts of such servers.
     pub fn once(&self, name: impl Into<String>, retention: Duration) -> Once {
         Once::new(self.mutex(name), retention)
+    }
+
+    /// Returns the [`Schedule`] with this name, whose job runs once for each firing across all replicas. Does no I/O.
+    pub fn schedule(&self, name: impl Into<String>) -> Schedule {
+        Schedule::new(self.mutex(name))
     }
 
     /// Returns a [`Multi`] lock, which acquires all of `names` or none of them. Does no I/O.

@@ -17,10 +17,11 @@ use crate::error::{Error, ErrorKind, NodeOutcome, Result};
 use crate::guard::{DONE_POLL_INTERVAL, Guard};
 use crate::locks::lock::{Mutex, while_held};
 use crate::quorum::{
-    DoneCheckFailure, GRANTED_TOO_LATE, is_job_done, no_quorum_message, retry_on_slow_nodes,
+    DoneCheckFailure, GRANTED_TOO_LATE, is_job_done, mark_job_done, no_quorum_message,
+    retry_on_slow_nodes,
 };
 use crate::runtime::Pending;
-use crate::types::{InjectedBug, Keys};
+use crate::types::{InjectedBug, Keys, TicketId};
 
 /// A job that runs once across all processes that use the same nodes and name. Create it with
 /// [`Client::once`](crate::Client::once).
@@ -134,16 +135,7 @@ impl Once {
 
     /// Starts [`Once::is_done`] and returns its [`Pending`] result.
     pub fn start_is_done(&self) -> Pending<bool> {
-        let call = ("is_done", Some(self.name()));
-        let ready = self.request(AcquireOptions::new());
-        self.mutex
-            .client
-            .start_call(call, ready, |engine, (keys, _)| {
-                engine.clone().calls.run(async move {
-                    connect(&engine).await;
-                    is_done(&engine, &keys, None, ("is_done", Instant::now())).await
-                })
-            })
+        start_is_done(&self.mutex, self.request(AcquireOptions::new()))
     }
 
     /// Returns the mutex's keys, and options that make the release write the completion record. Local handover is off,
@@ -168,15 +160,31 @@ impl fmt::Debug for Once {
     }
 }
 
-async fn begin(
+/// Starts checking whether the job that `ready` describes is done.
+pub(super) fn start_is_done(mutex: &Mutex, ready: Result<(Keys, LeaseOptions)>) -> Pending<bool> {
+    let call = ("is_done", Some(mutex.name()));
+    mutex
+        .client
+        .start_call(call, ready, |engine, (keys, options)| {
+            engine.clone().calls.run(async move {
+                connect(&engine).await;
+                let call = ("is_done", Instant::now());
+                is_done(&engine, &keys, &options.done_mark(), None, call).await
+            })
+        })
+}
+
+/// Returns a guard if the caller should run the job, or `None` if the job is done.
+pub(super) async fn begin(
     engine: Arc<Engine>,
     keys: Keys,
     mut options: LeaseOptions,
 ) -> Result<Option<Guard>> {
     let call = ("begin", Instant::now() + options.wait);
+    let mark = options.done_mark();
     connect(&engine).await;
     // Check without the lock first, so that callers of a completed job do not queue behind each other.
-    if is_done(&engine, &keys, None, call).await? {
+    if is_done(&engine, &keys, &mark, None, call).await? {
         return Ok(None);
     }
     options.wait = call.1.saturating_duration_since(Instant::now());
@@ -187,7 +195,7 @@ async fn begin(
         return Ok(Some(guard));
     }
     // Check again now that we hold the lock: the previous holder may have completed the job.
-    if is_done(&engine, &keys, Some(&guard), call).await? {
+    if is_done(&engine, &keys, &mark, Some(&guard), call).await? {
         return Ok(None);
     }
     if !guard.is_held() {
@@ -204,6 +212,32 @@ async fn begin(
     Ok(Some(guard))
 }
 
+/// Records the job of `guard` as done before it runs, so that it never starts twice. Retries while the lock is held.
+pub(super) async fn record_early(engine: &Engine, guard: &Guard, ms: u64) -> Result<()> {
+    let (keys, mark) = (&guard.lease().held.keys, guard.lease().options.done_mark());
+    let deadline = Instant::now() + guard.remaining();
+    loop {
+        engine.calls.check_open()?;
+        let (list, voting) = engine.membership.current_for_vote();
+        let result = mark_job_done(&list, keys, &mark, ms).await;
+        drop(voting);
+        // If the lock is still held now, every later holder finds the record.
+        let (message, outcomes) = match result {
+            Ok(()) if guard.is_held() => return Ok(()),
+            Ok(()) => (GRANTED_TOO_LATE.to_owned(), Vec::new()),
+            Err(_) if guard.is_held() && Instant::now() < deadline => {
+                sleep(DONE_POLL_INTERVAL).await;
+                continue;
+            }
+            Err(DoneCheckFailure { outcomes, .. }) => (
+                no_quorum_message("record the firing", list.size(), &outcomes),
+                outcomes,
+            ),
+        };
+        return Err(unavailable_error(engine, keys, "begin", message, outcomes));
+    }
+}
+
 /// Waits for the initial connections, for at most the connect timeout.
 async fn connect(engine: &Engine) {
     let nodes = engine.membership.current();
@@ -216,6 +250,7 @@ async fn connect(engine: &Engine) {
 async fn is_done(
     engine: &Engine,
     keys: &Keys,
+    mark: &TicketId,
     guard: Option<&Guard>,
     (operation, deadline): (&'static str, Instant),
 ) -> Result<bool> {
@@ -223,7 +258,7 @@ async fn is_done(
     loop {
         engine.calls.check_open()?;
         let (list, voting) = engine.membership.current_for_vote();
-        let round = || is_job_done(&list, keys, owner);
+        let round = || is_job_done(&list, keys, mark, owner);
         let result = retry_on_slow_nodes(&list, list.env.settings.ttl, round, |error| {
             Some(&error.outcomes)
         })

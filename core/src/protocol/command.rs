@@ -10,6 +10,8 @@
 //! * A *fencing counter* is the number on a node from which fencing tokens are issued. The client *proposes* a token
 //!   based on its clock, and the node issues a larger one if its counter requires that.
 
+use std::time::Duration;
+
 use crate::protocol::marker::MarkerUpdate;
 use crate::types::{FencingToken, Keys, OwnerToken, RwState, TicketId, Ttl};
 
@@ -139,6 +141,8 @@ pub enum Command {
     CheckDone {
         /// The job's lock.
         keys: Keys,
+        /// The ID of the mark.
+        mark: TicketId,
         /// If set, the node reports "not done" only if this owner holds the lock there, and returns a refusal
         /// otherwise.
         owner: Option<OwnerToken>,
@@ -147,8 +151,17 @@ pub enum Command {
     MarkDone {
         /// The job's lock.
         keys: Keys,
+        /// The ID of the mark.
+        mark: TicketId,
         /// The mark's TTL in milliseconds.
         ms: u64,
+    },
+    /// Reads or updates the line of requeued jobs for a lock.
+    Turn {
+        /// The lock.
+        keys: Keys,
+        /// What the job has done.
+        action: TurnAction,
     },
     /// Reads the server's `INFO`.
     Info,
@@ -172,6 +185,17 @@ pub enum Command {
     },
     /// Reads and updates the restart marker, which reveals whether the node has lost its data.
     Marker(MarkerUpdate),
+}
+
+/// An event in the line of requeued jobs for a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TurnAction {
+    /// The job with this turn number did not get the lock, and asks for its position. A new job passes 0.
+    Ask(u64),
+    /// The job with this turn number has acquired the lock.
+    Start(u64),
+    /// A job has released the lock after holding it for this long.
+    End(Duration),
 }
 
 /// A request to own a lock on one node.
@@ -389,6 +413,7 @@ impl Command {
             Command::Leave { keys, .. }
             | Command::NotifyNext { keys, .. }
             | Command::CheckQueue { keys }
+            | Command::Turn { keys, .. }
             | Command::Unadopt { keys, .. }
             | Command::Downgrade { keys, .. }
             | Command::InspectRwLock { keys }

@@ -17,12 +17,14 @@ use crate::error::{Fault, FaultClass};
 use crate::protocol::capabilities::{
     Capabilities, channel_prefix_arg, counter_arg, fence_target, proposal_arg,
 };
-use crate::protocol::command::{Claim, Command, QueuePosition, Release, Renewal, WaiterId, Wake};
+use crate::protocol::command::{
+    Claim, Command, QueuePosition, Release, Renewal, TurnAction, WaiterId, Wake,
+};
 use crate::protocol::marker::{FORMAT, MarkerOp, MarkerUpdate};
 use crate::protocol::parse::SETTINGS;
 use crate::protocol::resp::Encoded;
 use crate::protocol::{plain, rwlock, script, trial};
-use crate::types::{Keys, TicketId};
+use crate::types::Keys;
 
 /// Encodes `command` for a server with the given capabilities. Returns a fault if the server cannot run it.
 pub fn encode(command: &Command, caps: &Capabilities) -> Result<Encoded, Fault> {
@@ -170,17 +172,27 @@ fn append(out: &mut Encoded, command: &Command, caps: &Capabilities) -> Result<(
             out.call_script(&script::INSPECT, key_names.iter());
             counter_arg(out, keys, caps);
         }
-        Command::CheckDone { keys, owner } => {
+        Command::CheckDone { keys, mark, owner } => {
             // The lock is read first: a mark left by an earlier holder is then certain to be visible.
             if owner.is_some() {
                 out.command(&["GET", keys.lock()]);
             }
-            out.command(&["PTTL", &keys.ticket_mark(&TicketId::once())]);
+            out.command(&["PTTL", &keys.ticket_mark(mark)]);
         }
-        Command::MarkDone { keys, ms } => {
-            let mark = keys.ticket_mark(&TicketId::once());
-            out.command(&["SET", &mark, "spent", "NX", "PX"]);
+        Command::MarkDone { keys, mark, ms } => {
+            out.command(&["SET", &keys.ticket_mark(mark), "spent", "NX", "PX"]);
             out.number(*ms);
+        }
+        Command::Turn { keys, action } => {
+            let (word, number) = match *action {
+                TurnAction::Ask(turn) => ("ask", turn),
+                TurnAction::Start(turn) => ("start", turn),
+                TurnAction::End(held) => ("end", u64::try_from(held.as_micros()).unwrap_or(0)),
+            };
+            out.call_script(&script::TURN, [keys.turns()].iter());
+            out.arg(word.as_bytes());
+            out.number(number);
+            out.number(keys.holders_max().into());
         }
         Command::Info => out.command(&["INFO"]),
         Command::RefreshInfo => {

@@ -20,7 +20,8 @@ mod trial;
 
 pub use capabilities::{Capabilities, CompareDelete, max_proposal};
 pub use command::{
-    Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, WaiterId, Wake,
+    Claim, ClientId, Command, QueuePosition, Release, Renewal, SpentTicket, TurnAction, WaiterId,
+    Wake,
 };
 pub use encode::Request;
 #[cfg(feature = "testing")]
@@ -32,7 +33,7 @@ pub(crate) use parse::config_value;
 pub use parse::{parse, waiter_number};
 pub use reply::{
     FenceStatus, Grant, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply,
-    RwLockHolder, RwLockView, ServerInfo,
+    RwLockHolder, RwLockView, ServerInfo, TurnStatus,
 };
 pub use resp::{Encoded, Frame, RespValue};
 #[cfg(any(test, feature = "testing"))]

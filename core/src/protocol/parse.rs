@@ -7,6 +7,8 @@
 //! Health checks use the parsed `INFO` and `CONFIG GET` responses to detect unsafe setups, such as key eviction.
 //! Managed services omit fields and deny `CONFIG`, so all of those fields are optional.
 
+use std::time::Duration;
+
 use crate::error::{Fault, FaultClass};
 use crate::protocol::capabilities::Capabilities;
 use crate::protocol::command::Command;
@@ -14,7 +16,7 @@ use crate::protocol::error_reply::{classify, to_fault, unexpected_reply};
 use crate::protocol::marker::{FORMAT, Marker, MarkerState, MarkerUpdate};
 use crate::protocol::reply::{
     FenceStatus, LockView, Refusal, RefusalKind, ReleaseStatus, RenewStatus, Reply, ServerInfo,
-    SlotView, granted, per_lease,
+    SlotView, TurnStatus, granted, per_lease,
 };
 use crate::protocol::resp::RespValue;
 use crate::protocol::{plain, rwlock, trial};
@@ -115,6 +117,7 @@ fn parse_main(
             Command::MarkDone { .. } | Command::SetWaitingFlag { .. },
             RespValue::Okay | RespValue::Nil,
         ) => Ok(Reply::Stored),
+        (Command::Turn { .. }, RespValue::List(list)) => parse_turn(&list),
         (Command::Marker(_), RespValue::List(list)) => parse_marker(&list),
         (Command::InspectRwLock { .. }, RespValue::List(list)) => rwlock::parse_holders(&list)
             .map(Reply::RwLockHolders)
@@ -210,6 +213,23 @@ fn parse_claim(list: Vec<RespValue>, keys: &Keys, is_adopt: bool) -> Result<Repl
         }
         _ => Err(unexpected_reply()),
     }
+}
+
+fn parse_turn(list: &[RespValue]) -> Result<Reply, Fault> {
+    let number = |index: usize| match list.get(index) {
+        Some(RespValue::Int(number)) => u64::try_from(*number).map_err(|_| unexpected_reply()),
+        _ => Err(unexpected_reply()),
+    };
+    if list.is_empty() {
+        return Ok(Reply::Ok);
+    }
+    Ok(Reply::Turn(TurnStatus {
+        turn: number(0)?,
+        position: u32::try_from(number(1)?).unwrap_or(u32::MAX),
+        samples: u32::try_from(number(2)?).unwrap_or(u32::MAX),
+        mean: Duration::from_micros(number(3)?),
+        since_end: Duration::from_millis(number(4)?),
+    }))
 }
 
 fn parse_fence_status(bytes: &[u8]) -> Result<FenceStatus, Fault> {

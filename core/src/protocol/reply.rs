@@ -33,7 +33,9 @@ pub enum Reply {
     DoneFor(Option<u64>),
     /// The "done" mark or the waiting flag was stored.
     Stored,
-    /// A trial lock or a ping succeeded.
+    /// The place of a job in the line of requeued jobs.
+    Turn(TurnStatus),
+    /// A trial lock, a ping or a report to the line of requeued jobs succeeded.
     Ok,
     /// The holders of a read/write lock.
     RwLockHolders(RwLockView),
@@ -43,6 +45,21 @@ pub enum Reply {
     Marker(Box<Marker>),
     /// Another server of the cluster is responsible for the keys.
     Redirected(Redirect),
+}
+
+/// The place of a job in the line of requeued jobs for a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TurnStatus {
+    /// The job's turn number.
+    pub turn: u64,
+    /// The job's position, starting at 1.
+    pub position: u32,
+    /// The number of jobs that `mean` is based on, at most 32.
+    pub samples: u32,
+    /// The mean time for which a job holds the lock, or zero without samples.
+    pub mean: std::time::Duration,
+    /// The time since a job last released the lock, or since the line began.
+    pub since_end: std::time::Duration,
 }
 
 /// The details of a successful claim on one node.

@@ -74,6 +74,8 @@ scripts! {
     UNADOPT = "scripts/unadopt.lua" alone;
     /// Reads the state of a mutex or semaphore.
     INSPECT = "scripts/inspect.lua" alone;
+    /// Maintains the line of requeued jobs for a lock.
+    TURN = "scripts/turn.lua" alone;
     /// Reads and updates the restart marker.
     MARKER = "scripts/marker.lua" alone;
     /// Acquires a read/write lock.

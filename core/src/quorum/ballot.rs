@@ -109,9 +109,10 @@ impl<'a> Ballot<'a> {
             tally: Tally::new(nodes.size(), nodes.quorum()),
             held: HeldLock {
                 keys: keys.clone(),
-                ticket: options
-                    .once_retention_ms
-                    .map(|ms| SpentTicket::once(token.clone(), ms)),
+                ticket: options.once_retention_ms.map(|ms| SpentTicket {
+                    ticket: options.done_mark(),
+                    ..SpentTicket::once(token.clone(), ms)
+                }),
                 token,
                 ttl: options.ttl,
                 rw_state: None,

@@ -40,6 +40,7 @@ mod release;
 mod renewal;
 mod restart_guard;
 mod round;
+mod turn;
 
 pub use adopt::{AdoptFailReason, AdoptFailure, adopt, register_worker, release_worker_lock};
 pub use aliases::{Alias, Aliases, Identity, UnverifiedPair, compare_servers};
@@ -55,7 +56,7 @@ pub use lease::{HeldLock, LeaseState, LeaseStatus, LeaseVotes, Loss, RenewOutcom
 #[cfg(feature = "testing")]
 pub use node_set::NodeRanking;
 pub use node_set::{Membership, NodeSet};
-pub use once::{DoneCheckFailure, is_job_done};
+pub use once::{DoneCheckFailure, is_job_done, mark_job_done};
 pub use queue_node::{
     HolderPosition, QueueDepartures, announce_waiter, has_waiters, pick_queue_node,
 };
@@ -63,3 +64,4 @@ pub use release::{Released, downgrade, release_outcome, start_release, undo_clai
 pub use renewal::{Backing, LastRenewal, RenewalRound, record_restored, restore_keys};
 pub use restart_guard::{VotingChange, monitor_restarts};
 pub use round::{Round, Sent};
+pub use turn::{ask_for_turn, report_turn};

@@ -16,7 +16,7 @@ use crate::protocol::{Command, Reply, Request};
 use crate::quorum::ballot::{Tally, Verdict, Vote, VoteFailure};
 use crate::quorum::node_set::NodeSet;
 use crate::quorum::round::Round;
-use crate::types::{InjectedBug, Keys, OwnerToken};
+use crate::types::{InjectedBug, Keys, OwnerToken, TicketId};
 
 /// A check that could not determine whether a job is done.
 #[derive(Debug)]
@@ -35,6 +35,7 @@ pub struct DoneCheckFailure {
 pub async fn is_job_done(
     nodes: &Arc<NodeSet>,
     keys: &Keys,
+    mark: &TicketId,
     owner: Option<&OwnerToken>,
 ) -> Result<bool, DoneCheckFailure> {
     let _voting = nodes.voting.token();
@@ -46,6 +47,7 @@ pub async fn is_job_done(
     let owner = owner.filter(|_| !asks_any_majority);
     let command = Arc::<Request>::from(Command::CheckDone {
         keys: keys.clone(),
+        mark: mark.clone(),
         owner: owner.cloned(),
     });
     for node in 0..nodes.size() {
@@ -106,11 +108,44 @@ pub async fn is_job_done(
     if ms == 0 {
         return Ok(true);
     }
+    round.extend_timeout(timeout);
+    write_mark(nodes, round, has_mark, keys, mark, ms).await?;
+    Ok(true)
+}
+
+/// Writes the mark of a job to a majority, with a TTL of `ms`, without releasing the job's lock.
+pub async fn mark_job_done(
+    nodes: &Arc<NodeSet>,
+    keys: &Keys,
+    mark: &TicketId,
+    ms: u64,
+) -> Result<(), DoneCheckFailure> {
+    let _voting = nodes.voting.token();
+    let round = Round::new(
+        nodes,
+        nodes.env.settings.node_timeout(nodes.env.settings.ttl),
+    );
+    let mut has_mark = Tally::new(nodes.size(), nodes.quorum());
+    for node in 0..nodes.size() {
+        has_mark.set(node, Vote::Against);
+    }
+    write_mark(nodes, round, has_mark, keys, mark, ms).await
+}
+
+/// Sends the mark to the nodes that are known to lack it, and waits until a majority has it.
+async fn write_mark(
+    nodes: &NodeSet,
+    mut round: Round<'_>,
+    mut has_mark: Tally,
+    keys: &Keys,
+    mark: &TicketId,
+    ms: u64,
+) -> Result<(), DoneCheckFailure> {
     let command = Arc::<Request>::from(Command::MarkDone {
         keys: keys.clone(),
+        mark: mark.clone(),
         ms,
     });
-    round.extend_timeout(timeout);
     for node in 0..nodes.size() {
         if has_mark.vote(node) == Vote::Against {
             has_mark.set(node, Vote::Pending);
@@ -128,7 +163,7 @@ pub async fn is_job_done(
             has_mark.set(reply.node, Vote::For);
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Returns how many responses count. A node without the owner's key counts only if another node has the mark.

@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::protocol::{Command, LockView, Reply, Request, RwLockHolder, RwLockView};
 use crate::quorum::{NodeSet, Round};
 use crate::report::schema::{Kind, Value, field_types, report};
-use crate::types::{FencingToken, Keys, Mode, OwnerLabel, is_newer_format};
+use crate::types::{FencingToken, Keys, Mode, OwnerLabel, TicketId, is_newer_format};
 
 /// The owner that is shown for a key which Quorlock did not write.
 const FOREIGN: &str = "foreign";
@@ -363,6 +363,7 @@ async fn done_for(nodes: &NodeSet, keys: &Keys) -> Option<Duration> {
         .await;
     let command = Command::CheckDone {
         keys: keys.clone(),
+        mark: TicketId::once(),
         owner: None,
     };
     let mut round = send_to_all(nodes, command);

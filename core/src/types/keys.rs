@@ -186,6 +186,17 @@ impl Keys {
         self.companion("beats")
     }
 
+    /// Returns the key that stores the line of requeued jobs.
+    pub fn turns(&self) -> String {
+        self.companion("turns")
+    }
+
+    /// Returns how many callers with these keys can hold the lock concurrently. It is 1 except for a semaphore.
+    pub fn holders_max(&self) -> u32 {
+        let slots = self.multi_keys().and_then(|keys| keys.slots.as_ref());
+        slots.map_or(1, |slots| (slots.limit / slots.wanted.max(1)).max(1))
+    }
+
     /// Returns the base key of the semaphore with this name.
     fn semaphore_base_key(&self) -> String {
         let (prefix, lock) = (self.prefix(), self.base_key());

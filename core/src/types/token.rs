@@ -169,9 +169,14 @@ impl TicketId {
         TicketId(ONCE.to_owned())
     }
 
-    /// Returns true if this is [`TicketId::once`].
+    /// Returns the ID under which all clients record a schedule's firing, which is due at `due_ms` in Unix time.
+    pub fn firing(due_ms: u64) -> Self {
+        TicketId(format!("{ONCE}:{due_ms}"))
+    }
+
+    /// Returns true if this is [`TicketId::once`] or a [`TicketId::firing`].
     pub fn is_once(&self) -> bool {
-        self.0 == ONCE
+        self.0.starts_with(ONCE)
     }
 
     /// Returns the ID as a string.

@@ -254,12 +254,14 @@ fn jobs_done_once() {
     let recall = || {
         Step::Run(Command::CheckDone {
             keys: keys("job"),
+            mark: TicketId::once(),
             owner: None,
         })
     };
     let remember = |ms| {
         Step::Run(Command::MarkDone {
             keys: keys("job"),
+            mark: TicketId::once(),
             ms,
         })
     };

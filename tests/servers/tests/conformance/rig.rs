@@ -242,6 +242,7 @@ fn keys_of(command: &Command) -> Option<&Keys> {
         | Command::RaiseFence { keys, .. }
         | Command::Unadopt { keys, .. }
         | Command::CheckDone { keys, .. }
+        | Command::Turn { keys, .. }
         | Command::MarkDone { keys, .. } => Some(keys),
         Command::RwLock(_, inner) => keys_of(inner),
         Command::WriteIntent { keys, .. } | Command::Downgrade { keys, .. } => Some(keys),

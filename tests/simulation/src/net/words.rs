@@ -25,6 +25,7 @@ pub(crate) fn word_of(command: &Command) -> &'static str {
         Command::Inspect { .. } => "inspect",
         Command::CheckDone { .. } => "recall",
         Command::MarkDone { .. } => "remember",
+        Command::Turn { .. } => "turn",
         Command::Info => "facts",
         Command::RefreshInfo => "changes",
         Command::MemoryInfo => "memory",
