@@ -21,6 +21,8 @@ $(PYTHON_TOOLS): bindings-python/requirements-dev.txt | $(SERVERS)
 .PHONY: build-python
 build-python: languages | $(SERVERS)
 	@echo '$(CURDIR)/bindings-python/python' >"$$(.venv/bin/python3 -c 'import site; print(site.getsitepackages()[0])')/quorlock.pth"
+	@# With PYTHONDONTWRITEBYTECODE, every test process would otherwise compile the package again.
+	@.venv/bin/python3 -m compileall -q --invalidation-mode checked-hash bindings-python/python/quorlock
 
 .PHONY: check-python
 check-python: build-python $(PYTHON_TOOLS)

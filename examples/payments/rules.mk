@@ -18,7 +18,7 @@ $(PYTHON_TOOLS): | $(PAYMENTS_TOOLS)
 
 $(PAYMENTS_C)/libhiredis.a: $(HIREDIS_READY)
 	@mkdir -p $(@D)/hiredis
-	cd $(@D)/hiredis && $(CC) -O2 -c $(addprefix $(CURDIR)/$(HIREDIS)/,alloc.c async.c hiredis.c net.c read.c sds.c sockcompat.c)
+	cd $(@D)/hiredis && $(CC) -c $(addprefix $(CURDIR)/$(HIREDIS)/,alloc.c async.c hiredis.c net.c read.c sds.c sockcompat.c)
 	$(AR) rcs $@ $(@D)/hiredis/*.o
 
 .PHONY: build-payments
@@ -35,4 +35,4 @@ check-payments: $(PYTHON_TOOLS) $(NODE_MODULES)
 
 .PHONY: test-payments
 test-payments: build-payments
-	.venv/bin/python3 -m pytest -q -p no:valkey -p no:cacheprovider $(PAYMENTS)/tests
+	.venv/bin/python3 -m pytest -q -p no:valkey -p no:anyio -p no:cacheprovider $(PAYMENTS)/tests

@@ -5,7 +5,7 @@ checks: check-quick-start
 
 .PHONY: test-quick-start
 test-quick-start: build-python build-node build-c $(PYTHON_TOOLS)
-	.venv/bin/python3 -m pytest -q -p no:valkey -p no:cacheprovider tests/quick-start
+	.venv/bin/python3 -m pytest -q -p no:valkey -p no:anyio -p no:cacheprovider tests/quick-start
 
 .PHONY: check-quick-start
 check-quick-start: $(PYTHON_TOOLS)

@@ -94,7 +94,7 @@ impl Shop {
         let object = |part: &str| {
             let object = crate::program::folder(&format!("{name}-{part}")).join("part.o");
             let mut command = crate::program::compiler(false);
-            command.args(["-O1", "-c", "-o"]).arg(&object);
+            command.args(["-c", "-o"]).arg(&object);
             succeed(command.arg(hiredis.join(part).with_extension("c")));
             object
         };
