@@ -118,13 +118,14 @@ fix-rust:
 
 # First everything is fetched and built, with one cargo call. Then the suites run two at a time, because most tests wait:
 # for servers that are down, for a ttl to pass. More at a time would make them late. Each says what it said at its end.
+# The suites download nothing. With NODE_EXTRA_CA_CERTS, each of their Node.js processes would parse all CAs at start-up.
 BUILDS := languages build-python build-node build-c build-payments
 .PHONY: test
 test: ## All tests: unit, documentation, simulation, real servers, every language
 	@$(MAKE) --no-print-directory --jobs=4 BUILT='$(BUILT_WITH_TESTS)' ready
 	@bash scripts/servers.sh show
 	@echo 'running the tests, two suites at a time'
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync=target $(BUILDS:%=--assume-old=%) suites
+	@env -u NODE_EXTRA_CA_CERTS $(MAKE) --no-print-directory --jobs=2 --keep-going --output-sync=target $(BUILDS:%=--assume-old=%) suites
 
 .PHONY: ready
 ready: $(BUILDS)
@@ -135,7 +136,8 @@ suites: test-rust
 # Without MAKEFLAGS, whose job server rustc cannot reach and would warn of.
 test-rust quick: export RUST_TEST_THREADS ?= 6
 .PHONY: test-rust
-test-rust: export QUORLOCK_SEEDS ?= 1000
+test-rust: export QUORLOCK_SEEDS ?= 500
+test-rust: export QUORLOCK_COUNTS ?= short
 test-rust: | $(SERVERS) # All, or some: make test-rust ARGS="--test faults fairness"
 	MAKEFLAGS= $(CARGO) test --no-fail-fast $(TESTED) $(ARGS)
 

@@ -44,15 +44,18 @@ static quorlock_status use(unsigned kind, void *handle) {
     }
 }
 
-static void a_million_forged_handles_are_refused(void) {
+static void forged_handles_are_rejected(void) {
     quorlock_client *client = connect_with(NULL);
     quorlock_guard *guard;
     quorlock_canceller *canceller;
     OK(quorlock_mutex_acquire(client, "c:forged", NULL, &guard));
     OK(quorlock_canceller_new(&canceller));
     uint64_t live[] = { (uintptr_t)client, (uintptr_t)guard, (uintptr_t)canceller };
+    /* `make test` sets QUORLOCK_COUNTS=short. 100,000 handles still flip each bit of each live handle about 130 times. */
+    const char *counts = getenv("QUORLOCK_COUNTS");
+    long wanted = counts != NULL && strcmp(counts, "short") == 0 ? 100000 : 1000000;
     long refused = 0, tried = 0;
-    for (long i = 0; tried < 1000000; i++) {
+    for (long i = 0; tried < wanted; i++) {
         uint64_t number = roll();
         switch (i % 4) {
         case 0: break;
@@ -147,7 +150,7 @@ static void at_exit(void) {
 int main(int argc, char **argv) {
     atexit(at_exit);
     static const test tests[] = {
-        TEST(a_million_forged_handles_are_refused),
+        TEST(forged_handles_are_rejected),
         TEST(a_freed_handle_stays_dead),
         TEST(one_of_two_frees_wins),
     };

@@ -18,6 +18,10 @@ pub(crate) struct Counting {
     /// What each says when it is done.
     done: &'static str,
     total: u64,
+    /// The number of commands that each worker has received.
+    orders: u64,
+    /// The command to repeat while faults are injected, and how much it adds to `total`.
+    batch: Option<(String, u64)>,
     _dir: TempDir,
 }
 
@@ -33,6 +37,25 @@ impl Counting {
         let path = dir.join("counter");
         PlainStore::open(&path).expect("a file");
         Counting::begin(nodes, order, (done, total), (dir, path, counter))
+    }
+
+    /// Starts workers that each repeat an operation `times` times. One repetition in all workers adds `step` to the
+    /// counter.
+    ///
+    /// With `QUORLOCK_COUNTS=short`, the workers instead run small batches for as long as the test injects faults.
+    /// That omits most of the repetitions after the last fault.
+    pub(crate) fn during_faults(
+        nodes: &[String],
+        order: impl Fn(&Path, u64) -> String,
+        done: &'static str,
+        step: u64,
+        times: u64,
+    ) -> Counting {
+        let is_short = std::env::var("QUORLOCK_COUNTS").is_ok_and(|counts| counts == "short");
+        let times = if is_short { times.div_ceil(20) } else { times };
+        let mut counting = Counting::start(nodes, |file| order(file, times), done, step * times);
+        counting.batch = is_short.then(|| (order(&counting.path, times), counting.total));
+        counting
     }
 
     /// The same where files of a folder are counted.
@@ -65,13 +88,23 @@ impl Counting {
             read,
             done,
             total,
+            orders: 1,
+            batch: None,
             _dir: dir,
         }
     }
 
     /// Waits until `more` are counted; false once there are none.
-    pub(crate) fn go_on(&self, more: u64) -> bool {
+    pub(crate) fn go_on(&mut self, more: u64) -> bool {
         let count = || (self.read)(&self.path);
+        // Keep a batch in reserve, so that the next fault also hits running operations.
+        while let Some((order, size)) = &self.batch
+            && self.total < count() + more + size
+        {
+            self.workers.iter_mut().for_each(|worker| worker.say(order));
+            self.orders += 1;
+            self.total += size;
+        }
         let target = (count() + more).min(self.total);
         assert!(
             holds_within(LONG, || count() >= target),
@@ -79,11 +112,11 @@ impl Counting {
             count(),
             self.total
         );
-        count() < self.total
+        self.batch.is_some() || count() < self.total
     }
 
     /// Kills two of five servers that keep their data, again and again, each time for `more`.
-    pub(crate) fn while_two_are_killed(&self, servers: &Servers, more: u64) {
+    pub(crate) fn while_two_are_killed(&mut self, servers: &Servers, more: u64) {
         for pair in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4]] {
             pair.iter().for_each(|&node| servers[node].kill());
             let goes_on = self.go_on(more);
@@ -95,7 +128,7 @@ impl Counting {
     }
 
     /// Stops two of five servers, again and again, each time for `more`.
-    pub(crate) fn while_two_are_stopped(&self, servers: &Servers, more: u64) {
+    pub(crate) fn while_two_are_stopped(&mut self, servers: &Servers, more: u64) {
         for pair in [[0, 1], [2, 3], [4, 0], [1, 2], [3, 4], [0, 2]] {
             pair.iter().for_each(|&node| servers[node].pause());
             let goes_on = self.go_on(more);
@@ -108,7 +141,7 @@ impl Counting {
 
     /// Waits until `servers` know all that counts, before others go: more than a minority may not be
     /// behind. False once there is nothing left to do.
-    fn has_caught_up(&self, servers: [&Server; 2]) -> bool {
+    fn has_caught_up(&mut self, servers: [&Server; 2]) -> bool {
         for server in servers {
             let clients = || {
                 server
@@ -130,14 +163,16 @@ impl Counting {
         let count = || (self.read)(&self.path);
         for worker in &mut self.workers {
             // Keep waiting while the count grows or the worker reports progress.
-            let is_done = loop {
-                let (before, lines) = (count(), worker.heard().len());
-                let is_done = worker.hear_within(self.done, LONG).is_some();
-                let has_progressed = count() >= before + 100 || worker.heard().len() > lines;
-                if is_done || !has_progressed {
-                    break is_done;
+            let is_done = (0..self.orders).all(|_| {
+                loop {
+                    let (before, lines) = (count(), worker.heard().len());
+                    let is_done = worker.hear_within(self.done, LONG).is_some();
+                    let has_progressed = count() >= before + 100 || worker.heard().len() > lines;
+                    if is_done || !has_progressed {
+                        break is_done;
+                    }
                 }
-            };
+            });
             let heard = worker.heard().iter();
             let complaints: Vec<_> = heard.filter(|line| line.starts_with(VIOLATION)).collect();
             assert!(complaints.is_empty(), "{complaints:?}");

@@ -17,6 +17,12 @@ fn mutex(nodes: &[String], times: u64) -> Counting {
     Counting::start(nodes, order, "counted", PROCESSES * THREADS * times)
 }
 
+/// Starts the same workload as [`mutex`], for a test that injects faults.
+fn mutex_during_faults(nodes: &[String]) -> Counting {
+    let order = |file: &Path, times| format!("count sum {} {THREADS} {times}", file.display());
+    Counting::during_faults(nodes, order, "counted", PROCESSES * THREADS, 600)
+}
+
 #[test]
 fn nothing_is_lost_in_quiet_on_any_kind_of_server() {
     for kind in ServerKind::ALL {
@@ -29,7 +35,7 @@ fn nothing_is_lost_in_quiet_on_any_kind_of_server() {
 #[test]
 fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
     let servers = five_durable();
-    let counting = mutex(&servers.urls(), 600);
+    let mut counting = mutex_during_faults(&servers.urls());
     counting.while_two_are_killed(&servers, 40);
     counting.check();
     nothing_held(&servers);
@@ -38,7 +44,7 @@ fn nothing_is_lost_while_a_minority_is_killed_and_restarted() {
 #[test]
 fn nothing_is_lost_while_a_minority_is_stopped() {
     let servers = five();
-    let counting = mutex(&servers.urls(), 600);
+    let mut counting = mutex_during_faults(&servers.urls());
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
     nothing_held(&servers);
@@ -49,7 +55,7 @@ fn nothing_is_lost_while_the_way_to_a_minority_is_slow_or_cut() {
     let servers = five();
     let proxies = proxies(&servers);
     let nodes: Vec<String> = proxies.iter().map(|proxy| proxy.url()).collect();
-    let counting = mutex(&nodes, 600);
+    let mut counting = mutex_during_faults(&nodes);
     let slow = Flow::delay_between(Duration::from_millis(5), Duration::from_millis(400));
     for step in 0..12 {
         let (late, cut) = (&proxies[step % 5], &proxies[(step + 2) % 5]);

@@ -32,7 +32,7 @@ fn every_job_is_done_once_on_any_kind_of_server() {
 #[test]
 fn every_job_is_done_once_while_a_minority_is_killed() {
     let servers = five_durable();
-    let counting = jobs(&servers.urls(), 1_000);
+    let mut counting = jobs(&servers.urls(), 1_000);
     counting.while_two_are_killed(&servers, 20);
     counting.check();
     nothing_held(&servers);
@@ -41,7 +41,7 @@ fn every_job_is_done_once_while_a_minority_is_killed() {
 #[test]
 fn every_job_is_done_once_while_a_minority_hangs() {
     let servers = five();
-    let counting = jobs(&servers.urls(), 1_000);
+    let mut counting = jobs(&servers.urls(), 1_000);
     counting.while_two_are_stopped(&servers, 20);
     counting.check();
     nothing_held(&servers);

@@ -13,14 +13,14 @@ const STEPS: u64 = 4;
 
 /// Processes that lead in turn, and count every step.
 fn leading(nodes: &[String], tenures: u64) -> Counting {
-    let order = |file: &Path| format!("lead {} {STEPS} {tenures}", file.display());
-    Counting::start(nodes, order, "led", PROCESSES * STEPS * tenures)
+    let order = |file: &Path, times| format!("lead {} {STEPS} {times}", file.display());
+    Counting::during_faults(nodes, order, "led", PROCESSES * STEPS, tenures)
 }
 
 #[test]
 fn one_leads_at_a_time_while_a_minority_is_killed() {
     let servers = five_durable();
-    let counting = leading(&servers.urls(), 200);
+    let mut counting = leading(&servers.urls(), 200);
     counting.while_two_are_killed(&servers, 40);
     counting.check();
     nothing_held(&servers);
@@ -29,7 +29,7 @@ fn one_leads_at_a_time_while_a_minority_is_killed() {
 #[test]
 fn one_leads_at_a_time_while_a_minority_hangs() {
     let servers = five();
-    let counting = leading(&servers.urls(), 200);
+    let mut counting = leading(&servers.urls(), 200);
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
     nothing_held(&servers);

@@ -31,7 +31,7 @@ fn nobody_reads_beside_a_writer_on_any_kind_of_server() {
 #[test]
 fn nobody_reads_beside_a_writer_while_a_minority_is_killed() {
     let servers = five_durable();
-    let counting = sharing(&servers.urls(), 50);
+    let mut counting = sharing(&servers.urls(), 50);
     counting.while_two_are_killed(&servers, 40);
     counting.check();
     nothing_held(&servers);
@@ -40,7 +40,7 @@ fn nobody_reads_beside_a_writer_while_a_minority_is_killed() {
 #[test]
 fn nobody_reads_beside_a_writer_while_a_minority_hangs() {
     let servers = five();
-    let counting = sharing(&servers.urls(), 50);
+    let mut counting = sharing(&servers.urls(), 50);
     counting.while_two_are_stopped(&servers, 40);
     counting.check();
     nothing_held(&servers);
