@@ -146,7 +146,8 @@ export interface LockedProcessorOptions {
     /**
      * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
      * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
-     * jobs get the lock in the order in which the jobs started. `waitMs` defaults to 0.
+     * jobs get the lock in the order in which the jobs started. By default, only the jobs that are next in line for the
+     * lock from `key` wait, for up to 2 s.
      */
     readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined;
     /**
@@ -158,8 +159,9 @@ export interface LockedProcessorOptions {
      */
     readonly whenExpired?: 'acquire' | 'fail' | undefined;
     /**
-     * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, the delay starts at about
-     * 50 ms, doubles up to about 1 s, and has random jitter.
+     * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, a job that waits for the
+     * lock from `key` returns at about the time when the lock will be free for it. For other jobs, the default delay
+     * starts at about 50 ms, doubles up to about 1 s, and has random jitter.
      */
     readonly busyMs?: number | undefined;
     /**
@@ -183,9 +185,18 @@ export interface LockedProcessorOptions {
      * another name, the job's next attempt acquires the lock with the new name.
      */
     readonly key?: ((job: Job) => string) | undefined;
+    /**
+     * The maximum number of jobs with the same `key` that run concurrently, from 1 to 1,000. Each job holds one permit of
+     * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
+     * the job is requeued without consuming an attempt. Default: none, and `key` names a mutex.
+     *
+     * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
+     * lock, and its `signal` is aborted if the lock or the permit is lost.
+     */
+    readonly limit?: number | undefined;
 }
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
-export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, 'whenUnlocked' | 'key'> {
+export interface UnlockedProcessorOptions extends Omit<LockedProcessorOptions, 'whenUnlocked' | 'key' | 'limit'> {
     /** Runs jobs that were published without a lock, and passes `null` as their guard. */
     readonly whenUnlocked: 'run';
 }
@@ -208,6 +219,7 @@ export type LockedProcessor<T, R> = (job: Job<Locked<T>, R>, token?: string, sig
  *   its earlier result if BullMQ still has it, and with `undefined` otherwise.
  * - If another worker holds the lock, the job is requeued with a delay. If the worker sets `maxStartedAttempts`, the
  *   job waits in the worker instead, because BullMQ would count each requeue as a start.
+ * - If `limit` jobs with the same key are running, the job is requeued in the same way.
  * - If too few nodes respond or they reject the credentials, the job is requeued and the process emits a warning.
  * - If the ticket is from a newer version of Quorlock, the job is requeued for an upgraded worker.
  * - If the lock expired while the job was queued, it is acquired again, unless `whenExpired` is `'fail'`.

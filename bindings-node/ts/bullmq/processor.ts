@@ -51,9 +51,11 @@ import {
 import { checkClient } from './arguments.js'
 import { saveData } from './delivery.js'
 import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
+import { checkLimit, rejectPublishedPermit } from './limit.js'
 import { logToJob, warn } from './log.js'
 import { canRequeue, requeue, retryDelayMs } from './requeue.js'
 import { storable } from './result.js'
+import { canStoreTurn, Turn } from './turn.js'
 import {
   recordOwner,
   markAsCopied,
@@ -75,7 +77,8 @@ export interface LockedProcessorOptions {
   /**
    * Options for taking over the job's lock, such as `ttlMs`. They are the same as for `client.adopt`. If the lock is
    * busy, the worker waits for it for up to `waitMs`. If the lock is still busy, the worker requeues the job. Waiting
-   * jobs get the lock in the order in which the jobs started. `waitMs` defaults to 0.
+   * jobs get the lock in the order in which the jobs started. By default, only the jobs that are next in line for the
+   * lock from `key` wait, for up to 2 s.
    */
   readonly acquire?: Omit<AcquireOptions, 'signal'> | undefined
   /**
@@ -87,8 +90,9 @@ export interface LockedProcessorOptions {
    */
   readonly whenExpired?: 'acquire' | 'fail' | undefined
   /**
-   * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, the delay starts at about
-   * 50 ms, doubles up to about 1 s, and has random jitter.
+   * A fixed delay, in milliseconds, before a job whose lock is busy is retried. By default, a job that waits for the
+   * lock from `key` returns at about the time when the lock will be free for it. For other jobs, the default delay
+   * starts at about 50 ms, doubles up to about 1 s, and has random jitter.
    */
   readonly busyMs?: number | undefined
   /**
@@ -112,12 +116,21 @@ export interface LockedProcessorOptions {
    * another name, the job's next attempt acquires the lock with the new name.
    */
   readonly key?: ((job: Job) => string) | undefined
+  /**
+   * The maximum number of jobs with the same `key` that run concurrently, from 1 to 1,000. Each job holds one permit of
+   * `client.semaphore(key, limit)`, so the limit applies across workers, queues and languages. If no permit is free,
+   * the job is requeued without consuming an attempt. Default: none, and `key` names a mutex.
+   *
+   * A job that was published with a lock holds both that lock and a permit. `work` receives the guard of the published
+   * lock, and its `signal` is aborted if the lock or the permit is lost.
+   */
+  readonly limit?: number | undefined
 }
 
 /** Options of {@link lockedProcessor} for a queue in which some jobs run without a lock. */
 export interface UnlockedProcessorOptions extends Omit<
   LockedProcessorOptions,
-  'whenUnlocked' | 'key'
+  'whenUnlocked' | 'key' | 'limit'
 > {
   /** Runs jobs that were published without a lock, and passes `null` as their guard. */
   readonly whenUnlocked: 'run'
@@ -137,6 +150,7 @@ const PROCESSOR_OPTIONS: ReadonlySet<string> = new Set([
   'inspectResult',
   'whenUnlocked',
   'key',
+  'limit',
 ])
 
 /** Advice that is appended to the error for an expired ticket. */
@@ -168,6 +182,7 @@ const CLOCK_SKEW_MS = 1_000
  *   its earlier result if BullMQ still has it, and with `undefined` otherwise.
  * - If another worker holds the lock, the job is requeued with a delay. If the worker sets `maxStartedAttempts`, the
  *   job waits in the worker instead, because BullMQ would count each requeue as a start.
+ * - If `limit` jobs with the same key are running, the job is requeued in the same way.
  * - If too few nodes respond or they reject the credentials, the job is requeued and the process emits a warning.
  * - If the ticket is from a newer version of Quorlock, the job is requeued for an upgraded worker.
  * - If the lock expired while the job was queued, it is acquired again, unless `whenExpired` is `'fail'`.
@@ -230,38 +245,48 @@ async function deliver<T extends object, R>(
       work(job, null, signal ?? new AbortController().signal)
     return runToCompletion(null, unlocked, resultOptions)
   }
-  const guard = await acquireOrRequeue(client, job, delivery, options)
-  if (guard === undefined) {
+  const held = await acquireOrRequeue(client, job, delivery, options)
+  if (held === undefined) {
     // Acquiring showed that the ticket was copied from another job. Start over, as a job without a lock.
     if (carriesLock && !hasLock(job, options)) return deliver(client, work, job, delivery, options)
     return earlierResult(job)
   }
-  if (carriesLock) markKeyed(client, job, keyOf(options))
+  const { guard, permit } = held
+  if (carriesLock) markKeyed(client, job, publishedKeyOf(options))
   const lock = carriesLock ? job.data.quorlock : undefined
-  const signals = signal === undefined ? [guard.signal] : [guard.signal, signal]
+  const lossSignals = permit === undefined ? [guard.signal] : [guard.signal, permit.signal]
+  const signals = signal === undefined ? lossSignals : [...lossSignals, signal]
   const logLoss = (): void => {
-    logToJob(job, `the lock was lost: ${guard.loss ?? 'unknown'}`)
+    logToJob(job, `the lock was lost: ${guard.loss ?? permit?.loss ?? 'unknown'}`)
   }
-  guard.signal.addEventListener('abort', logLoss, { once: true })
+  for (const lost of lossSignals) lost.addEventListener('abort', logLoss, { once: true })
   const run = async (): Promise<R> => {
     try {
+      // The permit may have been lost while the worker waited for the published lock.
+      permit?.check()
       const locked = (): R | PromiseLike<R> => work(job, guard, AbortSignal.any(signals))
       const result = await runToCompletion(guard, locked, resultOptions)
       if (guard.loss !== null) guard.check()
+      permit?.check()
       return result
     } catch (error) {
       const outcome =
         lock === undefined ? error : await handleFailure(job, guard, lock, error, options)
       // The client was closed during the work, as in a shutdown. Requeue the job for another worker.
-      if (guard.loss === 'closed' && isOrdinaryError(outcome) && canRequeue(job)) {
+      const isClosed = guard.loss === 'closed' || permit?.loss === 'closed'
+      if (isClosed && isOrdinaryError(outcome) && canRequeue(job)) {
         await requeue(job, token, retryDelayMs(job, options.busyMs))
       }
       throw outcome
     } finally {
-      guard.signal.removeEventListener('abort', logLoss)
+      for (const lost of lossSignals) lost.removeEventListener('abort', logLoss)
     }
   }
-  return hold(guard, run, { inspectResult: false })
+  try {
+    return await hold(guard, run, { inspectResult: false })
+  } finally {
+    await permit?.release().catch(() => undefined)
+  }
 }
 
 /**
@@ -277,6 +302,15 @@ function keyOf(options: Options): LockedProcessorOptions['key'] {
   return 'key' in options ? options.key : undefined
 }
 
+function limitOf(options: Options): number | undefined {
+  return 'limit' in options ? options.limit : undefined
+}
+
+/** Returns `key` if it also names the locks that jobs are published with. With `limit`, it names only the semaphore. */
+function publishedKeyOf(options: Options): LockedProcessorOptions['key'] {
+  return limitOf(options) === undefined ? keyOf(options) : undefined
+}
+
 /** Returns the result for a job that an earlier delivery has completed, and records the skip in the job's log. */
 function earlierResult<T, R>(job: Job<T, R>): R | undefined {
   logToJob(job, 'skipped, because an earlier delivery has already completed this job')
@@ -286,7 +320,7 @@ function earlierResult<T, R>(job: Job<T, R>): R | undefined {
 }
 
 function checkOptions(options: LockedProcessorOptions | UnlockedProcessorOptions): void {
-  input.options<object>('processor', options, PROCESSOR_OPTIONS)
+  checkLimit(input.options<object>('processor', options, PROCESSOR_OPTIONS))
   const { whenExpired = 'acquire', busyMs } = options
   const key = keyOf(options)
   const { whenUnlocked = key === undefined ? 'fail' : 'lock' } = options
@@ -311,6 +345,14 @@ interface Delivery {
 
 type Options = LockedProcessorOptions | UnlockedProcessorOptions
 
+/** The locks under which a job runs. */
+interface Held {
+  /** The guard that `work` receives. */
+  readonly guard: Guard
+  /** The permit for `limit`, if `guard` is the lock that the job was published with. */
+  readonly permit?: Guard
+}
+
 /**
  * Acquires the job's lock. While the lock is unavailable, requeues the job (by throwing `DelayedError`) or waits in the
  * worker. Returns `undefined` if the job is already complete.
@@ -320,37 +362,88 @@ async function acquireOrRequeue<T, R>(
   job: Job<Locked<T>, R>,
   { token, signal }: Delivery,
   options: Options,
-): Promise<Guard | undefined> {
+): Promise<Held | undefined> {
+  const turn = new Turn(job)
   for (let waits = 0; ; waits++) {
-    const guard = await tryAcquireCurrentKey(client, job, options, signal).catch(
-      (error: unknown) => {
-        if (!canRequeue(job)) throw error
-        if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
-          const message = `requeuing jobs that need a newer version of Quorlock on the worker: ${error.message}`
-          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
-          return null
-        }
-        // Do not fail the job: another worker can take it, or the nodes will recover.
-        const isClosed = error instanceof ClientClosedError
-        if (!isClosed && !isNodeFailure(error)) throw error
-        if (!isClosed || !isClosing(job)) {
-          const message = `requeuing jobs because their locks cannot be acquired: ${error.message}`
-          warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
-        }
+    const held = await tryAcquireAll(client, job, turn, options, signal).catch((error: unknown) => {
+      if (!canRequeue(job)) throw error
+      if (error instanceof InvalidArgumentError && error.ticketState === 'newer') {
+        const message = `requeuing jobs that need a newer version of Quorlock on the worker: ${error.message}`
+        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
         return null
-      },
-    )
-    if (guard !== null) return guard
+      }
+      // Do not fail the job: another worker can take it, or the nodes will recover.
+      const isClosed = error instanceof ClientClosedError
+      if (!isClosed && !isNodeFailure(error)) throw error
+      if (!isClosed || !isClosing(job)) {
+        const message = `requeuing jobs because their locks cannot be acquired: ${error.message}`
+        warn(client, 'QUORLOCK_JOBS_PUT_OFF', message)
+      }
+      return null
+    })
+    if (held !== null) return held
     if (!canRequeue(job)) {
       throw new LockContendedError(
         "the job's lock is held, and the job cannot be requeued because it has no moveToDelayed()",
       )
     }
-    const delayMs = retryDelayMs(job, options.busyMs, waits)
+    const delayMs = turn.takeDelayMs() ?? retryDelayMs(job, options.busyMs, waits)
     if (!countsStarts(job) || isClosing(job)) await requeue(job, token, delayMs)
     await later(delayMs, undefined, { signal })
     await reloadData(job)
   }
+}
+
+/**
+ * Makes one attempt to acquire all locks that the job needs. Returns `null` if a lock is busy, and `undefined` if the
+ * job is complete.
+ */
+async function tryAcquireAll<T, R>(
+  client: Client,
+  job: Job<Locked<T>, R>,
+  turn: Turn,
+  options: Options,
+  signal: AbortSignal | undefined,
+): Promise<Held | undefined | null> {
+  if (!hasLock(job, options)) {
+    const acquired = await tryAcquireKeyLock(client, job, turn, options, signal)
+    const guard = await unlessCompleted(job, acquired)
+    return guard && { guard }
+  }
+  if (limitOf(options) === undefined) {
+    const guard = await tryAcquireCurrentKey(client, job, options, signal)
+    return guard && { guard }
+  }
+  // Acquire the permit first, so that a job without a permit returns to the queue with its ticket unused.
+  const permit = await tryAcquireKeyLock(client, job, turn, options, signal)
+  if (permit === null) return null
+  let guard: Guard | undefined | null
+  try {
+    guard = await tryAcquireJobLock(client, job, options, signal)
+    return guard && { guard, permit }
+  } finally {
+    if (!guard) await permit[Symbol.asyncDispose]()
+  }
+}
+
+/** Acquires the mutex that `key` names, or a permit if `limit` is set. Returns `null` if the lock is busy. */
+async function tryAcquireKeyLock(
+  client: Client,
+  job: Job,
+  turn: Turn,
+  options: Options,
+  signal: AbortSignal | undefined,
+): Promise<Guard | null> {
+  const [key, limit] = [keyOf(options), limitOf(options)]
+  if (key === undefined) throw missingLockError(job)
+  const name = computedNameOf('processor.key', key(job))
+  if (hasLock(job, options)) await rejectPublishedPermit(client, job, name)
+  const lock = limit === undefined ? client.mutex(name) : client.semaphore(name, limit)
+  const { acquire, busyMs } = options
+  const usesTurns = busyMs === undefined && (acquire?.waitMs ?? 0) === 0 && canStoreTurn(job)
+  return usesTurns
+    ? turn.acquire(lock, { ...acquire, signal })
+    : acquireUnlessBusy(lock, options, signal)
 }
 
 /**
@@ -363,7 +456,7 @@ async function tryAcquireCurrentKey<T, R>(
   signal: AbortSignal | undefined,
 ): Promise<Guard | undefined | null> {
   const key = keyOf(options)
-  if (key !== undefined && hasLock(job, options) && hasKeyChanged(job, key)) {
+  if (key !== undefined && hasKeyChanged(job, key)) {
     // Only the old ticket shows whether the earlier attempt has completed or is still running.
     const old =
       job.data.quorlock.ticket === null
@@ -429,7 +522,8 @@ function expectedRemainingMs(job: Job, ticket: string): number {
 }
 
 /**
- * Makes one attempt to acquire the job's lock. Returns `null` if it is busy, and `undefined` if the job is complete.
+ * Makes one attempt to acquire the lock that the job was published with. Returns `null` if the lock is busy, and
+ * `undefined` if the job is complete.
  */
 async function tryAcquireJobLock<T, R>(
   client: Client,
@@ -437,12 +531,6 @@ async function tryAcquireJobLock<T, R>(
   options: Options,
   signal: AbortSignal | undefined,
 ): Promise<Guard | undefined | null> {
-  const key = keyOf(options)
-  if (!hasLock(job, options)) {
-    if (key === undefined) throw missingLockError(job)
-    const name = computedNameOf('processor.key', key(job))
-    return unlessCompleted(job, await acquireUnlessBusy(client.mutex(name), options, signal))
-  }
   const lock = job.data.quorlock
   if (typeof (lock as Partial<JobLock> | null)?.resource !== 'string') throw missingLockError(job)
   const { ticket, failed = false } = lock
@@ -593,7 +681,7 @@ async function handleFailure<T, R>(
   }
   // A backoff strategy that throws here will also throw for BullMQ, which then treats the job as stalled and redelivers
   // it.
-  const isKept = guard.isHeld && !hasKeyChanged(job, keyOf(options))
+  const isKept = guard.isHeld && !hasKeyChanged(job, publishedKeyOf(options))
   const backoffMs = isKept ? await retryBackoffMs(job, error).catch(() => 0) : null
   if (backoffMs !== null) {
     // If this fails, the retry acquires the lock by name.

@@ -37,6 +37,11 @@ function internals(job: Job): JobInternals {
   return job as unknown as JobInternals
 }
 
+/** Returns the worker or queue that loaded the job. A sandboxed job has none. */
+export function workerOf(job: Job): object | undefined {
+  return internals(job).queue
+}
+
 /** Returns true if the job's worker is closing. */
 export function isClosing(job: Job): boolean {
   return internals(job).queue?.closing !== undefined
