@@ -21,6 +21,7 @@ from quorlock.async_guard import AsyncGuard, AsyncLostEvent
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
 from quorlock.async_once import AsyncOnce
 from quorlock.async_rwlock import AsyncModeLock, AsyncRwLock
+from quorlock.async_schedule import AsyncSchedule
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.client import Client
 from quorlock.credentials import Credentials, CredentialsRequest
@@ -58,6 +59,7 @@ from quorlock.reports import (
     Stats,
 )
 from quorlock.rwlock import ModeLock, RwLock
+from quorlock.schedule import Schedule
 from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
@@ -72,6 +74,7 @@ __all__ = [
     "AsyncMutex",
     "AsyncOnce",
     "AsyncRwLock",
+    "AsyncSchedule",
     "AsyncSemaphore",
     "Client",
     "ClientClosedError",
@@ -108,6 +111,7 @@ __all__ = [
     "QuorumUnavailableError",
     "Released",
     "RwLock",
+    "Schedule",
     "Semaphore",
     "SharerView",
     "Stats",

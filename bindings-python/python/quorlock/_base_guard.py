@@ -17,6 +17,7 @@ from quorlock.errors import invalid
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from datetime import datetime
     from types import FrameType
 
     from typing_extensions import Self
@@ -30,6 +31,7 @@ class Holding:
 
     _on_lost: Callable[[Self], object] | None = None
     _key: int | None = None
+    _due: datetime | None = None
     _is_detached = False
     # The lock outlives this guard, because it belongs to an election or was re-entered.
     _is_shared = False
@@ -124,6 +126,11 @@ class Holding:
     def is_once(self) -> bool:
         """Whether the lock belongs to a run-once job, so that releasing it marks the job as done."""
         return self._native.is_once
+
+    @property
+    def due(self) -> datetime | None:
+        """The due time in UTC of the firing that a schedule is running. `None` for other locks."""
+        return self._due
 
     @property
     def loss(self) -> LossReason | None:

@@ -6,6 +6,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._events import Reporter
+from quorlock._firings import require_name
 from quorlock._loop import LoopBridge, running_bridge, running_loop
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS, DEFAULT_SILENCE_MAX_SECONDS
@@ -15,6 +16,7 @@ from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
 from quorlock.async_once import AsyncOnce
 from quorlock.async_rwlock import AsyncRwLock
+from quorlock.async_schedule import AsyncSchedule
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.credentials import provider_of
 from quorlock.locked import Locking
@@ -164,6 +166,45 @@ class AsyncClient(_Closable):
         """
         warn_of_none(name)
         return AsyncOnce(self, name, retention)
+
+    def schedule(
+        self,
+        name: str,
+        *,
+        window: Span | None = None,
+        takeover: bool | None = None,
+        retention: Span | None = None,
+    ) -> AsyncSchedule:
+        """Returns a recurring job that runs on one replica per firing. Does no I/O.
+
+        See `Client.schedule` for the arguments and errors.
+        """
+        warn_of_none(name)
+        return AsyncSchedule(self, name, window, takeover, retention)
+
+    def scheduled(
+        self,
+        name: str,
+        *,
+        window: Span | None = None,
+        takeover: bool | None = None,
+        retention: Span | None = None,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[AsyncGuard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | None]]]:
+        """Decorates a coroutine function that a scheduler calls on every replica.
+
+        Each firing then runs once. Inside the function, `AsyncGuard.current()` returns the guard. See
+        `Client.scheduled` for the arguments and errors.
+        """
+        require_name(name)
+        warn_of_none(name)
+        return AsyncSchedule(self, name, window, takeover, retention)._decorator(
+            wait=wait, ttl=ttl, hold_max=hold_max, on_lost=on_lost, inspect_result=inspect_result
+        )
 
     def elect(
         self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None

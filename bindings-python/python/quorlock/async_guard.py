@@ -69,6 +69,7 @@ class AsyncGuard(Holding):
             ForkedProcessError: This is a forked child.
         """
         inner = AsyncGuard(self._client, self._native.reenter())
+        inner._due = self._due
         inner._is_shared = self._is_shared = True
         return inner
 

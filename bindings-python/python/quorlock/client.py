@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from quorlock._events import Reporter
+from quorlock._firings import require_name
 from quorlock._greenlets import until_readable, wait_cooperatively
 from quorlock._names import warn_of_none
 from quorlock._option_types import DEFAULT_CLOSE_TIMEOUT_SECONDS
@@ -21,6 +22,7 @@ from quorlock.once import Once
 from quorlock.options import callback_of, limit_of, ticket_of
 from quorlock.reports import Health, Inspection, Stats
 from quorlock.rwlock import RwLock
+from quorlock.schedule import Schedule
 from quorlock.semaphore import Semaphore
 
 if TYPE_CHECKING:
@@ -163,6 +165,71 @@ class Client(_Closable):
         """
         warn_of_none(name)
         return Once(self, name, retention)
+
+    def schedule(
+        self,
+        name: str,
+        *,
+        window: Span | None = None,
+        takeover: bool | None = None,
+        retention: Span | None = None,
+    ) -> Schedule:
+        """Returns a recurring job that runs on one replica per firing. Does no I/O.
+
+        Args:
+            name: The schedule's name, which is also the name of its mutex.
+            window: The length in seconds of the clock windows that identify a firing if you pass no
+                `due`. Calls in one window are one firing. For an interval timer, use the interval.
+                Default: 60, which suits cron expressions.
+            takeover: Whether another replica repeats a run that was interrupted, for example by a
+                crash. If `False`, a firing starts at most once. Default: `True`.
+            retention: How long the nodes remember that a firing has run, in seconds. Default: 24 hours.
+
+        Raises:
+            InvalidArgumentError: An argument is invalid. `field` names the argument.
+        """
+        warn_of_none(name)
+        return Schedule(self, name, window, takeover, retention)
+
+    def scheduled(
+        self,
+        name: str,
+        *,
+        window: Span | None = None,
+        takeover: bool | None = None,
+        retention: Span | None = None,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> Callable[[Callable[P, R]], Callable[P, R | None]]:
+        """Decorates a function that a scheduler calls on every replica, so that each firing runs once.
+
+        Put this decorator directly above the function, below the scheduler's decorator. The function
+        keeps its parameters, and its arguments do not identify the firing. A call returns `None` if the
+        firing has already run. Inside the function, `Guard.current()` returns the guard, and
+        `Guard.current().due` is the firing's due time.
+
+        See `schedule` and `Schedule.run` for the arguments, and for the errors that a call raises.
+
+        Raises:
+            InvalidArgumentError: An argument is invalid, or the function is a coroutine function, a
+                generator function, or already a task or an APScheduler job.
+
+        Examples:
+            >>> client = Client(["memory://scheduled-doc"])
+            >>> @client.scheduled("cleanup", window=600)
+            ... def cleanup() -> str:
+            ...     return "done here"
+            >>> cleanup()
+            'done here'
+        """
+        require_name(name)
+        warn_of_none(name)
+        return Schedule(self, name, window, takeover, retention)._decorator(
+            wait=wait, ttl=ttl, hold_max=hold_max, on_lost=on_lost, inspect_result=inspect_result
+        )
 
     def elect(self, name: str, *, ttl: Span | None = None, hold_max: Span | None = None) -> Election:
         """Starts to campaign for leadership in the background, and returns the election.

@@ -68,6 +68,7 @@ class Guard(Holding):
             ForkedProcessError: This is a forked child.
         """
         inner = Guard(self._client, self._native.reenter())
+        inner._due = self._due
         inner._is_shared = self._is_shared = True
         return inner
 

@@ -1,0 +1,122 @@
+"""The parts of a schedule that the blocking client and the asyncio client share."""
+
+from __future__ import annotations
+
+import gc
+import inspect
+import sys
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING, Any
+
+from quorlock._events import logger
+from quorlock._functions import calls_as, reject_task
+from quorlock._keys import wrapped_by
+from quorlock.errors import invalid
+from quorlock.locked import _is_plain
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from quorlock._quorlock import NativeFiring, NativeSchedule
+
+__all__: list[str] = []
+
+_EXAMPLE = '@client.scheduled("report")'
+
+
+def firing_of(schedule: NativeSchedule, due: object) -> NativeFiring:
+    """Returns the firing at `due`, or the current window's firing if `due` is `None`. Does no I/O."""
+    if due is None:
+        firing = schedule.firing(None)
+    elif not isinstance(due, datetime):
+        raise invalid("due", f"must be a datetime with a time zone, but has type {type(due).__name__}")
+    elif due.utcoffset() is None:
+        raise invalid(
+            "due",
+            "has no time zone, so replicas could disagree about the firing. "
+            "Pass a datetime with tzinfo, such as datetime.timezone.utc",
+        )
+    else:
+        firing = schedule.firing(due.timestamp())
+    if firing.warning is not None:
+        logger.warning("%s", firing.warning)
+    return firing
+
+
+def due_of(firing: NativeFiring) -> datetime:
+    """Returns the due time of `firing` in UTC."""
+    return datetime.fromtimestamp(firing.due, timezone.utc)
+
+
+def log_unrecorded(name: str, due: datetime, error: Exception) -> None:
+    """Logs that a failed run was not recorded. The caller receives the error of the run instead."""
+    logger.warning(
+        "the failed run of schedule %r for %s was not recorded, so another replica may repeat it: %s",
+        name,
+        due.isoformat(),
+        error,
+    )
+
+
+def require_name(name: object) -> None:
+    """Rejects `@client.scheduled` without parentheses, which passes the function as the name."""
+    if callable(name) or isinstance(name, classmethod):
+        raise invalid("name", f"is missing: write {_EXAMPLE}")
+
+
+def require_work(work: Any, *, is_async: bool) -> None:
+    """Rejects `work` if calling it must fail, because that failure would count as the firing's run."""
+    _require_function("work", work, is_async=is_async)
+    try:
+        signature = inspect.signature(work, follow_wrapped=False)
+    except (TypeError, ValueError):
+        # Some built-in functions have no signature.
+        return
+    try:
+        signature.bind(None, None)
+    except TypeError:
+        raise invalid(
+            "work", "must take the guard and the due time, as in `def work(guard, due)`"
+        ) from None
+
+
+def decorated(function: Any, wrap: Callable[[Any], Any], *, is_async: bool) -> Any:
+    """Returns `wrap(function)`, after checking that `scheduled` is in a position where it works."""
+    if issubclass(type(function), (staticmethod, classmethod)):
+        return type(function)(decorated(function.__func__, wrap, is_async=is_async))
+    reject_task(function, "scheduled")
+    _require_function("function", function, is_async=is_async)
+    if _is_apscheduler_job(function):
+        raise invalid(
+            "function",
+            "is already an APScheduler job, so the scheduler would call it on every replica. Put "
+            "`scheduled` below `scheduled_job`, or pass the decorated function to `add_job`",
+        )
+    return wrap(function)
+
+
+def _require_function(field: str, function: Any, *, is_async: bool) -> None:
+    if not callable(function) or isinstance(function, type):
+        found = "is a class" if isinstance(function, type) else f"has type {type(function).__name__}"
+        advice = "Pass the function without calling it"
+        if field == "function":
+            advice = f"Put {_EXAMPLE} directly above the function, below the scheduler's decorator"
+        raise invalid(field, f"must be a function, but {found}. {advice}")
+    if calls_as(function, inspect.isgeneratorfunction, inspect.isasyncgenfunction):
+        raise invalid(field, "is a generator function, so its body would never run. Remove the yield")
+    if is_async and _is_plain(function):
+        raise invalid(field, "is not a coroutine function. Make it `async def`, or use Client")
+    if not is_async and calls_as(function, inspect.iscoroutinefunction):
+        raise invalid(field, "is a coroutine function. Use AsyncClient")
+
+
+def _is_apscheduler_job(function: Any) -> bool:
+    """Returns whether an APScheduler job calls `function` or a function that it wraps.
+
+    `scheduled_job` returns the function unchanged, and APScheduler has no list of its schedulers. The
+    only trace is the job's reference to the function. Finding it takes one pass over the heap.
+    """
+    job = getattr(sys.modules.get("apscheduler.job"), "Job", None)
+    if job is None:
+        return False
+    return any(issubclass(type(each), job) for each in gc.get_referrers(*wrapped_by(function)))

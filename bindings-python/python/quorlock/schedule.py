@@ -1,0 +1,169 @@
+"""Scheduled jobs for the blocking client."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING, Any
+
+from quorlock import _firings, _scopes
+from quorlock._deferred_results import hold_for
+from quorlock.errors import QuorlockError
+from quorlock.guard import Guard
+from quorlock.options import callback_of, flag_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from datetime import datetime
+
+    from quorlock.client import Client
+    from quorlock.options import Span
+
+__all__ = ["Schedule"]
+
+
+class Schedule:
+    """A recurring job that runs on one replica per firing. Create it with `Client.schedule`.
+
+    A firing is one planned run of the job. A schedule has no timer: the scheduler on every replica
+    calls `run` for each firing. Runs of one schedule never overlap, because each run holds the mutex
+    with the schedule's name.
+
+    Examples:
+        >>> from datetime import datetime, timezone
+        >>> from quorlock import Client
+        >>> client = Client(["memory://schedule-doc"])
+        >>> report = client.schedule("report")
+        >>> planned = datetime.now(timezone.utc)
+        >>> report.run(lambda guard, due: print("sending"), planned)
+        sending
+        True
+        >>> report.run(lambda guard, due: print("sending"), planned)
+        False
+        >>> client.close()
+        True
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        name: str,
+        window: Span | None = None,
+        takeover: bool | None = None,
+        retention: Span | None = None,
+    ) -> None:
+        self._client = client
+        self._name = name
+        self._native = client._native.schedule(
+            name, window=window, takeover=takeover, retention=retention
+        )
+
+    @property
+    def name(self) -> str:
+        """The schedule's name."""
+        return self._name
+
+    def run(
+        self,
+        work: Callable[[Guard, datetime], object],
+        due: datetime | None = None,
+        *,
+        wait: Span | None = None,
+        ttl: Span | None = None,
+        hold_max: Span | None = None,
+        on_lost: Callable[[Guard], object] | None = None,
+        inspect_result: bool = True,
+    ) -> bool:
+        """Calls `work(guard, due)` unless the firing has already run. Returns whether `work` ran.
+
+        If another replica is running the job, waits for the outcome, and takes over if that replica
+        dies. If `work` raises an `Exception`, the firing counts as run and the exception propagates.
+        After `KeyboardInterrupt`, `SystemExit` or `Guard.abandon`, another replica takes over.
+
+        Args:
+            work: The job. It receives the guard and the firing's due time in UTC.
+            due: The time for which the scheduler planned this firing, with a time zone. It must be the
+                same on every replica. Default: the current time, rounded down to the window.
+            wait: The maximum time in seconds to wait for another run. Default: until the firing is
+                older than the schedule's `retention`. The client's `wait` does not apply.
+            ttl: How long the lease lasts without renewal, in seconds. A takeover takes about this long.
+            hold_max: The maximum duration of a run in seconds. Default: 24 hours.
+            on_lost: Called with the guard if the lock is lost.
+            inspect_result: Whether running work in the result, such as a future, keeps the lock.
+
+        Raises:
+            LeaseLostError: The lock was lost during the run. Another replica may repeat the firing.
+            LockTimeoutError: Another run was still in progress after `wait`.
+            LockContendedError: Another run is in progress, and `wait` is zero.
+            QuorumUnavailableError: Too few nodes responded, either before the run or when it was
+                recorded.
+            InvalidArgumentError: An argument is invalid. For example, `due` has no time zone, or is
+                more than `retention` in the past or future. `field` names the argument.
+            ClientClosedError: The client was closed.
+        """
+        _firings.require_work(work, is_async=False)
+        callback_of("on_lost", on_lost)
+        flag_of("inspect_result", inspect_result)
+        firing = _firings.firing_of(self._native, due)
+        due = _firings.due_of(firing)
+        native = self._client._run(firing.begin, wait=wait, ttl=ttl, hold_max=hold_max)
+        if native is None:
+            return False
+        guard = Guard(self._client, native, on_lost)
+        guard._due = due
+        failure: Exception | None = None
+        try:
+            with guard:
+                scope_token = _scopes.begin(guard)
+                try:
+                    hold_for(work(guard, due), guard, inspect_result=inspect_result)
+                except Exception as error:
+                    # The block must end normally, or every replica would repeat the failure in turn.
+                    failure = error
+                finally:
+                    _scopes.end(scope_token)
+        except QuorlockError as error:
+            if failure is None:
+                raise
+            _firings.log_unrecorded(self._name, due, error)
+        if failure is not None:
+            raise failure
+        return True
+
+    def is_done(self, due: datetime | None = None) -> bool:
+        """Returns whether the firing at `due` has run. Default: the firing of the current window.
+
+        A result of `False` can be outdated immediately, because another replica may finish at any time.
+
+        Raises:
+            QuorumUnavailableError: Too few nodes responded.
+            InvalidArgumentError: `due` has no time zone, or is more than `retention` in the past or
+                future.
+            ClientClosedError: The client was closed.
+        """
+        done: bool = self._client._run(_firings.firing_of(self._native, due).is_done)
+        return done
+
+    def _decorator(self, **options: Any) -> Callable[[Any], Any]:
+        """Returns the decorator of `Client.scheduled`. `options` are passed to `run`."""
+        callback_of("on_lost", options["on_lost"])
+        flag_of("inspect_result", options["inspect_result"])
+
+        def wrap(function: Any) -> Any:
+            @functools.wraps(function)
+            def once_per_firing(*args: Any, **kwargs: Any) -> Any:
+                result = None
+
+                def work(guard: Guard, due: datetime) -> object:
+                    nonlocal result
+                    result = function(*args, **kwargs)
+                    return result
+
+                self.run(work, **options)
+                return result
+
+            return once_per_firing
+
+        return lambda function: _firings.decorated(function, wrap, is_async=False)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}>"
