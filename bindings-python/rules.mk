@@ -66,3 +66,9 @@ bench-python: $(PYTHON_TOOLS) $(PYTHON_PEERS)
 .PHONY: package-python
 package-python: $(PYTHON_TOOLS)
 	$(IN_PYTHON) bash package.sh
+
+# Four replicas each of APScheduler and Celery beat, with 100 firings and random kills.
+test-schedules: test-schedules-python
+.PHONY: test-schedules test-schedules-python
+test-schedules-python: build-python $(PYTHON_TOOLS)
+	$(IN_PYTHON) QUORLOCK_FIRINGS=100 python3 -m pytest --capture=no tests/integrations/test_schedule_fleet.py

@@ -54,6 +54,7 @@ from quorlock.integrations._calls import (
     explain_missing_guard,
     for_caller,
 )
+from quorlock.integrations._celery_beat import PersistentScheduler, Scheduler
 from quorlock.integrations._celery_calls import (
     Call,
     batch_request,
@@ -97,7 +98,7 @@ if TYPE_CHECKING:
     from quorlock.lock import Lock
     from quorlock.options import Span
 
-__all__ = ["LockedTask", "locked_task", "purge_locked"]
+__all__ = ["LockedTask", "PersistentScheduler", "Scheduler", "locked_task", "purge_locked"]
 
 # The default time after which a broker redelivers an unacknowledged task. Redis takes an hour, SQS half
 # an hour, and RabbitMQ at most half an hour.

@@ -1,0 +1,212 @@
+"""Celery beat schedulers that can run on several replicas. See `docs/guides/celery-beat.md`."""
+
+# pyright: basic
+# Celery's type information is incomplete.
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
+from typing import Any, NamedTuple
+
+from celery import beat, schedules
+from celery.utils.imports import symbol_by_name
+
+from quorlock._events import logger
+from quorlock._quorlock import seconds_of
+from quorlock.client import Client
+from quorlock.errors import (
+    InvalidArgumentError,
+    LockContendedError,
+    LockTimeoutError,
+    QuorlockError,
+    invalid,
+)
+from quorlock.guard import Guard
+from quorlock.integrations._celery_due import due_of, require_supported
+
+__all__: list[str] = []
+
+_DEFAULT_RETENTION = timedelta(days=1)
+_RETENTION_MAX = timedelta(days=366)
+# How often a beat checks a firing whose lock another beat holds.
+_POLL_SECONDS = 0.25
+# After an error, the delay before the next attempt doubles up to this limit.
+_RETRY_MAX_SECONDS = 10.0
+# How long an unsent firing is kept once its entry has a newer one. This limits the burst of tasks
+# after an outage, and still covers a takeover.
+_BACKLOG_SECONDS = 60.0
+
+
+class _Firing(NamedTuple):
+    """A firing that no beat is known to have sent."""
+
+    entry: Any
+    producer: Any
+    due: datetime
+    queued_at: float
+
+
+@dataclass
+class _Backlog:
+    """The unsent firings of one entry, oldest first."""
+
+    firings: deque[_Firing] = field(default_factory=deque)
+    retry_at: float = 0.0
+    error_delay: float = _POLL_SECONDS
+
+
+class Scheduler(beat.Scheduler):  # type: ignore[misc]
+    """A Celery beat scheduler that sends each firing once, however many beats are running.
+
+    Start every beat with `--scheduler quorlock.integrations.celery:Scheduler`. This class keeps no
+    file, so it does not catch up after a restart. `PersistentScheduler` does.
+
+    The scheduler reads two Celery settings:
+
+    * `quorlock_client` is a `Client`, or its import path, such as `"tasks:client"`. Required.
+    * `quorlock_beat_retention` is how long the nodes remember a sent firing, in seconds. An older
+      firing is skipped. Default: 24 hours. An interval entry uses at least twice its interval.
+
+    Raises:
+        InvalidArgumentError: A setting is missing or invalid, or an entry's schedule is not a
+            `crontab`, a `solar` event or an interval.
+    """
+
+    def __init__(self, app: Any, *args: Any, **kwargs: Any) -> None:
+        self._client = _client_of(app)
+        self._retention = _retention_of(app, self._client)
+        self._backlogs: dict[str, _Backlog] = {}
+        super().__init__(app, *args, **kwargs)
+
+    def setup_schedule(self) -> None:
+        """Loads the entries, and rejects an entry whose firings cannot be identified."""
+        super().setup_schedule()
+        for entry in self.schedule.values():
+            require_supported(entry)
+            self._client.schedule(self._name_of(entry))
+
+    def apply_entry(self, entry: Any, producer: Any = None) -> None:
+        """Sends the entry's task unless another beat has sent it. Never waits for another beat."""
+        # `tick` has just stored the current time. It counts the next interval from that time, so two
+        # firings of one beat never fall into one window.
+        stored = self.schedule.get(entry.name, entry)
+        now = entry.default_now() if stored is entry else stored.last_run_at
+        try:
+            firing = _Firing(entry, producer, due_of(entry, now), time.monotonic())
+        except InvalidArgumentError as error:
+            logger.error("beat did not send %r: %s", entry.name, error)
+            return
+        self._backlogs.setdefault(entry.name, _Backlog()).firings.append(firing)
+        self._advance(entry.name)
+
+    def tick(self, *args: Any, **kwargs: Any) -> float:
+        """Runs one iteration of beat, and retries one unsent firing. Returns the seconds to sleep."""
+        delay = super().tick(*args, **kwargs) or 0.0
+        wake_at = time.monotonic() + delay
+        if self._backlogs:
+            self._advance(min(self._backlogs, key=lambda name: self._backlogs[name].retry_at))
+        wake_at = min([wake_at, *(backlog.retry_at for backlog in self._backlogs.values())])
+        return float(max(0.0, wake_at - time.monotonic()))
+
+    def _advance(self, name: str) -> None:
+        """Makes one attempt to send the oldest firing of an entry, if its retry time has come."""
+        backlog = self._backlogs[name]
+        firings = backlog.firings
+        if time.monotonic() < backlog.retry_at:
+            return
+        while len(firings) > 1 and time.monotonic() - firings[0].queued_at > _BACKLOG_SECONDS:
+            _log_skipped(firings.popleft(), "it could not be sent in time, and a newer firing is due")
+        try:
+            self._send(firings[0])
+        except (LockContendedError, LockTimeoutError):
+            backlog.retry_at = time.monotonic() + _POLL_SECONDS
+        except (QuorlockError, beat.SchedulingError) as error:
+            delay = backlog.error_delay = min(2 * backlog.error_delay, _RETRY_MAX_SECONDS)
+            backlog.retry_at = time.monotonic() + delay
+            logger.error("beat could not send %r, and retries in %gs: %s", name, delay, error)
+        else:
+            firings.popleft()
+            backlog.error_delay = _POLL_SECONDS
+            if not firings:
+                del self._backlogs[name]
+
+    def _send(self, firing: _Firing) -> None:
+        """Sends `firing` unless it was sent or is too old. Raises if it needs another attempt."""
+        entry = firing.entry
+        retention = self._retention
+        if isinstance(entry.schedule, schedules.schedule):
+            retention = max(retention, min(2 * entry.schedule.run_every, _RETENTION_MAX))
+        if datetime.now(timezone.utc) - firing.due > retention:
+            _log_skipped(
+                firing, "it is older than quorlock_beat_retention, so another beat may have sent it"
+            )
+            return
+        failure: Exception | None = None
+        has_started = False
+
+        def send(guard: Guard, due: datetime) -> None:
+            nonlocal failure, has_started
+            has_started = True
+            self.logger.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
+            try:
+                # Celery's `apply_entry` only logs an error, so a failed send would count as a run.
+                self.apply_async(entry, producer=firing.producer, advance=False)
+            except beat.SchedulingError as error:
+                failure = error
+                guard.abandon()
+
+        schedule = self._client.schedule(self._name_of(entry), retention=retention)
+        try:
+            schedule.run(send, firing.due, wait=0)
+        except Exception as error:
+            if not has_started:
+                raise
+            if failure is None:
+                # The lock was lost or the schedule file could not be written. Do not send again.
+                logger.warning("beat sent %r, but then failed to record it: %s", entry.name, error)
+        if failure is not None:
+            raise failure
+
+    def _name_of(self, entry: Any) -> str:
+        return f"celery-beat:{self.app.main or ''}:{entry.name}"
+
+
+class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[misc]
+    """A `Scheduler` that stores the last run times in a file, like Celery's default scheduler.
+
+    After a restart, it sends the latest firing that it missed, unless another beat has sent that
+    firing. Each beat needs a separate file.
+    """
+
+
+def _client_of(app: Any) -> Client:
+    client = symbol_by_name(app.conf.get("quorlock_client"))
+    if not isinstance(client, Client):
+        found = "is not set" if client is None else f"has type {type(client).__name__}"
+        raise invalid(
+            "quorlock_client",
+            f"this Celery setting {found}. Set it to a quorlock.Client or its import path, "
+            'as in app.conf.quorlock_client = "tasks:client"',
+        )
+    return client
+
+
+def _retention_of(app: Any, client: Client) -> timedelta:
+    setting = app.conf.get("quorlock_beat_retention")
+    if setting is None:
+        return _DEFAULT_RETENTION
+    seconds = seconds_of("quorlock_beat_retention", setting)
+    try:
+        client.schedule("celery-beat", retention=seconds)
+    except InvalidArgumentError as error:
+        raise invalid("quorlock_beat_retention", error.message) from None
+    return timedelta(seconds=seconds)
+
+
+def _log_skipped(firing: _Firing, reason: str) -> None:
+    logger.warning(
+        "beat skipped the firing of %r at %s: %s", firing.entry.name, firing.due.isoformat(), reason
+    )

@@ -1,0 +1,112 @@
+"""Computes the due time that identifies a firing of a Celery beat entry on every replica."""
+
+# pyright: basic
+# Celery's type information is incomplete.
+
+from __future__ import annotations
+
+import copy
+from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Any
+
+from celery import schedules
+
+from quorlock.errors import invalid
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+__all__: list[str] = []
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MINUTE, _HOUR, _DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
+
+
+def require_supported(entry: Any) -> None:
+    """Rejects an entry whose firings cannot be identified."""
+    schedule = entry.schedule
+    if not isinstance(schedule, (schedules.crontab, schedules.solar, schedules.schedule)):
+        raise invalid(
+            "beat_schedule",
+            f"entry {entry.name!r} has a schedule of type {type(schedule).__name__}, whose firings "
+            "cannot be identified. Use crontab, solar or an interval",
+        )
+    if isinstance(schedule, schedules.schedule) and schedule.run_every <= timedelta(0):
+        raise invalid("beat_schedule", f"the interval of entry {entry.name!r} must be greater than 0")
+
+
+def due_of(entry: Any, now: datetime) -> datetime:
+    """Returns the due time in UTC of the firing that beat sends for `entry` at `now`."""
+    require_supported(entry)
+    schedule = entry.schedule
+    now = schedule.maybe_make_aware(now).astimezone(timezone.utc)
+    last_run = schedule.maybe_make_aware(entry.last_run_at).astimezone(timezone.utc)
+    if isinstance(schedule, schedules.crontab):
+        return _crontab_due(schedule, last_run, now)
+    if isinstance(schedule, schedules.solar):
+        return _solar_due(schedule, last_run, now)
+    return _interval_due(schedule, now)
+
+
+def _crontab_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
+    def planned_after(start: datetime) -> datetime:
+        local, step, _ = schedule.remaining_delta(start)
+        planned: datetime = local + step
+        return planned.astimezone(timezone.utc)
+
+    # When the clocks go back, Celery fires a repeated local time once. It picks the second occurrence
+    # if beat was started during the repeated hour, so both occurrences must be the same firing.
+    local = _latest(planned_after, last_run, now).astimezone(schedule.tz)
+    return local.replace(fold=0).astimezone(timezone.utc)
+
+
+def _solar_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
+    frozen = copy.copy(schedule)
+    frozen.app, frozen.nowfun = schedule.app, lambda: now
+
+    def planned_after(start: datetime) -> datetime:
+        remaining: timedelta = frozen.remaining_estimate(start)
+        return now + remaining
+
+    # The computed time of an event varies slightly with the start of the search, and rounding would
+    # still differ at a boundary. Every replica therefore starts at the last full hour before the event.
+    estimate = _latest(planned_after, last_run, now)
+    start = _floor(estimate, _HOUR) + _HOUR
+    while (planned := planned_after(start)) > estimate + _HOUR:
+        start -= _HOUR
+    return planned.replace(microsecond=0)
+
+
+def _interval_due(schedule: Any, now: datetime) -> datetime:
+    """Each beat counts an interval from its own start, so the firing is a window of the clock."""
+    period = schedule.run_every
+    if not schedule.relative or period < _MINUTE:
+        return _floor(now, period)
+    # Celery rounds a relative interval down to whole days, hours or minutes of local time.
+    unit = next(unit for unit in (_DAY, _HOUR, _MINUTE) if period >= unit)
+    period -= period % unit
+    local = now.astimezone(schedule.tz)
+    if unit == _DAY:
+        midnight = _floor(local.replace(tzinfo=timezone.utc), period)
+        return midnight.replace(tzinfo=schedule.tz).astimezone(timezone.utc)
+    offset = (local.utcoffset() or timedelta(0)) % unit
+    return _floor(now + offset, period) - offset
+
+
+def _latest(
+    planned_after: Callable[[datetime], datetime], last_run: datetime, now: datetime
+) -> datetime:
+    """Returns the latest planned time that is after `last_run` and not after `now`.
+
+    The search goes back from `now` in doubling steps, so that it is short even after a long downtime.
+    """
+    span = _MINUTE
+    while (planned := planned_after(max(last_run, now - span))) > now and now - span > last_run:
+        span *= 2
+    while (following := planned_after(planned + _MINUTE / 2)) <= now:
+        planned = following
+    return planned
+
+
+def _floor(time: datetime, period: timedelta) -> datetime:
+    return time - (time - _EPOCH) % period

@@ -1,0 +1,213 @@
+"""The Celery beat schedulers, driven tick by tick with a simulated clock."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Any
+from zoneinfo import ZoneInfo
+
+import pytest
+from celery import Celery, beat
+from celery.schedules import BaseSchedule, crontab, schedule, solar
+from quorlock import Client, InvalidArgumentError
+from quorlock.integrations import _celery_beat
+from quorlock.integrations._celery_due import due_of
+from quorlock.integrations.celery import PersistentScheduler, Scheduler
+from servers import eventually
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
+LOCK = "celery-beat:shop:report"
+
+
+class Fleet:
+    """Creates beats that share a clock, and records the tasks that they send."""
+
+    def __init__(self, client: Client | None, now: datetime, zone: str = "UTC") -> None:
+        self.now = now
+        self.sent: list[datetime] = []
+        self.failures = 0
+        self.app = Celery("shop", broker="memory://", set_as_current=False)
+        self.app.conf.update(quorlock_client=client, timezone=zone, result_expires=None)
+        self.app.now = lambda: self.now.astimezone(ZoneInfo(zone))
+        self.app.send_task = self._send
+
+    def _send(self, *args: Any, **options: Any) -> None:
+        if self.failures:
+            self.failures -= 1
+            raise ConnectionError("the broker is unreachable")
+        self.sent.append(self.now)
+
+    def beat(self, when: Any, kind: Any = Scheduler, **options: Any) -> Any:
+        self.app.conf.beat_schedule = {"report": {"task": "report", "schedule": when}}
+        scheduler = kind(self.app, **options)
+        scheduler.tick()
+        return scheduler
+
+    def advance(self, step: timedelta, *beats: Any) -> None:
+        self.now += step
+        for each in beats:
+            each.tick()
+
+    def due(self, when: Any, last_run_at: datetime) -> datetime:
+        return due_of(beat.ScheduleEntry("report", "", last_run_at, 0, when, app=self.app), self.now)
+
+
+@pytest.fixture
+def fleet(client: Client) -> Fleet:
+    """A fleet whose clock starts one second after a full hour, five hours ago."""
+    hour = datetime.now(timezone.utc).replace(minute=0, second=1, microsecond=0)
+    return Fleet(client, hour - 5 * HOUR)
+
+
+def utc(text: str) -> datetime:
+    return datetime.fromisoformat(text).replace(tzinfo=timezone.utc)
+
+
+@pytest.mark.parametrize("when", [crontab(minute="*/10"), 600], ids=["crontab", "interval"])
+def test_beats_with_different_start_times_send_each_firing_once(fleet: Fleet, when: Any) -> None:
+    beats = [fleet.beat(when)]
+    for minute in range(59):
+        fleet.advance(MINUTE, *beats)
+        if minute in (2, 6):
+            beats.append(fleet.beat(when))
+    assert [sent.minute for sent in fleet.sent] == [10, 20, 30, 40, 50]
+
+
+@pytest.mark.parametrize("has_peer", [False, True])
+def test_restarted_beat_catches_up_with_the_latest_firing(
+    fleet: Fleet, tmp_path: Path, has_peer: bool
+) -> None:
+    options = {"kind": PersistentScheduler, "schedule_filename": str(tmp_path / "beat")}
+    fleet.beat(crontab(minute=0), **options).close()
+    peers = [fleet.beat(crontab(minute=0))] if has_peer else []
+    for _ in range(3):
+        fleet.advance(HOUR, *peers)
+    fleet.advance(20 * MINUTE)
+    fleet.beat(crontab(minute=0), **options).close()
+    assert [sent.minute for sent in fleet.sent] == ([0, 0, 0] if has_peer else [20])
+    assert fleet.app.conf.quorlock_client.schedule(LOCK).is_done(fleet.now.replace(minute=0, second=0))
+
+
+@pytest.mark.parametrize("sender", [0, 1], ids=["same-beat", "other-beat"])
+def test_failed_send_is_not_a_run(fleet: Fleet, sender: int) -> None:
+    beats = [fleet.beat(crontab(minute=0)) for _ in range(2)]
+    fleet.failures = 1
+    fleet.advance(HOUR, beats[0])
+    assert (fleet.failures, fleet.sent) == (0, [])
+    eventually(lambda: (beats[sender].tick(), fleet.sent)[1])
+    eventually(lambda: min(each.tick() for each in beats) > 60)
+    assert len(fleet.sent) == 1
+
+
+def test_held_lock_does_not_block_the_loop(fleet: Fleet, client: Client) -> None:
+    scheduler = fleet.beat(crontab(minute=0))
+    with client.mutex(LOCK):
+        for _ in range(2):
+            fleet.advance(HOUR, scheduler)
+        assert scheduler.tick() <= 0.25
+        assert fleet.sent == []
+    eventually(lambda: scheduler.tick() > 60)
+    assert len(fleet.sent) == 2
+
+
+def test_only_the_latest_firing_is_sent_after_a_long_outage(
+    fleet: Fleet, client: Client, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    scheduler = fleet.beat(crontab(minute=0))
+    with client.mutex(LOCK):
+        for _ in range(3):
+            fleet.advance(HOUR, scheduler)
+        monkeypatch.setattr(_celery_beat, "_BACKLOG_SECONDS", 0)
+        time.sleep(0.02)
+    eventually(lambda: scheduler.tick() > 60)
+    assert len(fleet.sent) == 1
+    assert caplog.text.count("a newer firing is due") == 2
+
+
+def test_firing_older_than_the_retention_is_skipped(
+    fleet: Fleet, caplog: pytest.LogCaptureFixture
+) -> None:
+    fleet.app.conf.quorlock_beat_retention = HOUR
+    fleet.advance(HOUR, fleet.beat(crontab(minute=0)))
+    assert fleet.sent == []
+    assert "older than quorlock_beat_retention" in caplog.text
+
+
+def test_interval_longer_than_the_retention_is_sent(fleet: Fleet) -> None:
+    fleet.now -= 30 * DAY
+    fleet.advance(30 * DAY, fleet.beat(30 * DAY), fleet.beat(30 * DAY))
+    assert len(fleet.sent) == 1
+
+
+@pytest.mark.parametrize(
+    ("settings", "when", "field"),
+    [
+        ({"quorlock_client": None}, 1, "quorlock_client"),
+        ({"quorlock_client": "time:sleep"}, 1, "quorlock_client"),
+        ({"quorlock_beat_retention": 0}, 1, "quorlock_beat_retention"),
+        ({}, BaseSchedule(), "beat_schedule"),
+        ({}, 0, "beat_schedule"),
+    ],
+)
+def test_invalid_setting_is_rejected_at_startup(
+    fleet: Fleet, settings: dict[str, Any], when: Any, field: str
+) -> None:
+    fleet.app.conf.update(settings)
+    with pytest.raises(InvalidArgumentError) as raised:
+        fleet.beat(when)
+    assert raised.value.field == field
+
+
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "Europe/London"])
+@pytest.mark.parametrize("start", ["2026-03-28 21:00:01", "2026-10-24 21:00:01"])
+@pytest.mark.parametrize(
+    "when",
+    [
+        lambda: crontab(minute=30, hour=2),
+        lambda: crontab(minute=30, hour="0,1"),
+        lambda: crontab(minute="0,30"),
+        lambda: schedule(HOUR),
+        lambda: schedule(HOUR, relative=True),
+        lambda: schedule(DAY, relative=True),
+    ],
+)
+def test_clock_change_neither_merges_nor_adds_firings(zone: str, start: str, when: Any) -> None:
+    """Compares beats that start at every half hour with one beat that runs without interruption."""
+    fleet = Fleet(None, utc(start), zone)
+    entries: list[Any] = []
+    of_first: list[datetime] = []
+    of_all: set[datetime] = set()
+    for step in range(60):
+        if step < 12:
+            entries.append(beat.ScheduleEntry("report", "", schedule=when(), app=fleet.app))
+        fleet.now += 30 * MINUTE
+        for index, entry in enumerate(entries):
+            if entry.is_due().is_due:
+                due = due_of(entry, fleet.now)
+                assert due <= fleet.now
+                of_all.add(due)
+                if index == 0:
+                    of_first.append(due)
+                entries[index] = next(entry)
+    assert of_first
+    assert of_first == sorted(of_all)
+
+
+def test_crontab_catch_up_after_years_finds_the_latest_time() -> None:
+    fleet = Fleet(None, utc("2026-06-10 12:34:56"))
+    assert fleet.due(crontab(), fleet.now - 3000 * DAY) == utc("2026-06-10 12:34")
+    assert fleet.due(crontab(0, 3, day_of_month=1), fleet.now - 3000 * DAY) == utc("2026-06-01 03:00")
+
+
+def test_solar_firing_does_not_depend_on_the_beat() -> None:
+    fleet = Fleet(None, utc("2026-06-10 03:00"), "Europe/Berlin")
+    dues = set()
+    for hours in range(1, 100, 7):
+        fleet.now += timedelta(minutes=17, microseconds=1234)
+        dues.add(fleet.due(solar("sunrise", 52.5, 13.4), utc("2026-06-10 02:00") - hours * HOUR))
+    (due,) = dues
+    assert abs(due - utc("2026-06-10 02:44")) < 3 * MINUTE

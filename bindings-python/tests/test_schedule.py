@@ -1,0 +1,291 @@
+"""Schedules of both clients, on the in-memory node."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import threading
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from datetime import date, datetime, timedelta, timezone
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+from apscheduler.schedulers.background import BackgroundScheduler
+from celery import Celery
+from quorlock import (
+    AsyncClient,
+    AsyncGuard,
+    Client,
+    Guard,
+    InvalidArgumentError,
+    LeaseLostError,
+    LockContendedError,
+    QuorlockError,
+)
+from servers import eventually
+
+YEAR = timedelta(days=366)
+
+
+@pytest.fixture
+def due() -> datetime:
+    return datetime.now(timezone.utc).replace(microsecond=0)
+
+
+def nothing(guard: Guard, due: datetime) -> None:
+    pass
+
+
+async def nothing_async(guard: AsyncGuard, due: datetime) -> None:
+    pass
+
+
+def test_each_firing_runs_once_with_its_guard_and_due_time(client: Client, due: datetime) -> None:
+    runs: list[datetime] = []
+
+    def work(guard: Guard, at: datetime) -> None:
+        assert Guard.current() is guard
+        with guard.reenter() as inner:
+            assert guard.due == inner.due == at
+        runs.append(at)
+
+    schedule = client.schedule("report")
+    later = due + timedelta(milliseconds=1)
+    assert not schedule.is_done(due)
+    assert [schedule.run(work, at) for at in (due, due, later, later)] == [True, False, True, False]
+    assert not schedule.run(work, due.astimezone(ZoneInfo("Asia/Kolkata")))
+    assert schedule.is_done(due)
+    assert runs == [due, later]
+
+
+def test_decorator_keeps_the_signature_and_uses_the_window(client: Client) -> None:
+    def report(region: str, *, pages: int = 1) -> tuple[str, int, datetime | None]:
+        return region, pages, Guard.current().due
+
+    decorated = client.scheduled("report", window=timedelta(days=1), retention=YEAR)(report)
+    assert inspect.signature(decorated) == inspect.signature(report)
+    first = decorated("eu", pages=2)
+    assert first is not None
+    assert first[:2] == ("eu", 2)
+    assert first[2] is not None
+    assert first[2].timestamp() % 86400 == 0
+    # Midnight can fall between two calls, but not twice.
+    assert None in (decorated("us"), decorated("us"))
+
+
+def test_exception_counts_as_a_run(client: Client, due: datetime) -> None:
+    with pytest.raises(ZeroDivisionError):
+        client.schedule("report").run(lambda guard, due: 1 / 0, due)
+    assert not client.schedule("report").run(nothing, due)
+
+
+@pytest.mark.parametrize("takeover", [True, False])
+@pytest.mark.parametrize("shutdown", [KeyboardInterrupt, SystemExit])
+def test_shutdown_is_taken_over_unless_takeover_is_off(
+    client: Client, due: datetime, shutdown: type[BaseException], takeover: bool
+) -> None:
+    def work(guard: Guard, due: datetime) -> None:
+        raise shutdown
+
+    schedule = client.schedule("report", takeover=takeover)
+    with pytest.raises(shutdown):
+        schedule.run(work, due)
+    assert schedule.run(nothing, due) is takeover
+
+
+def test_abandoned_run_is_taken_over(client: Client, due: datetime) -> None:
+    schedule = client.schedule("report")
+    assert schedule.run(lambda guard, due: guard.abandon(), due)
+    assert schedule.run(nothing, due)
+
+
+def test_run_of_a_closed_client_is_taken_over(memory: list[str], client: Client, due: datetime) -> None:
+    closing = Client(memory)
+    with pytest.raises(QuorlockError):
+        closing.schedule("report").run(lambda guard, due: closing.close(), due)
+    assert client.schedule("report").run(nothing, due)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_run_that_lost_its_lock_is_not_recorded(client: Client, due: datetime, fails: bool) -> None:
+    def work(guard: Guard, due: datetime) -> None:
+        assert guard.lost.wait(30)
+        if fails:
+            raise OSError
+
+    schedule = client.schedule("report")
+    with pytest.raises(OSError if fails else LeaseLostError):
+        schedule.run(work, due, ttl=0.3, hold_max=0.3)
+    assert not schedule.is_done(due)
+
+
+def test_concurrent_firings_run_once_each_without_overlap(client: Client, due: datetime) -> None:
+    running = threading.Lock()
+    runs: list[datetime] = []
+
+    def work(guard: Guard, at: datetime) -> None:
+        assert running.acquire(blocking=False)
+        time.sleep(0.01)
+        runs.append(at)
+        running.release()
+
+    firings = [due + timedelta(seconds=n) for n in range(3)]
+    with ThreadPoolExecutor(12) as pool:
+        assert sum(pool.map(lambda at: client.schedule("report").run(work, at), firings * 4)) == 3
+    assert sorted(runs) == firings
+
+
+def test_returned_future_keeps_the_lock(client: Client, due: datetime) -> None:
+    schedule = client.schedule("report")
+    future: Future[None] = Future()
+    assert schedule.run(lambda guard, due: future, due)
+    with pytest.raises(LockContendedError):
+        schedule.run(nothing, due, wait=0)
+    future.set_result(None)
+    eventually(lambda: schedule.is_done(due))
+
+
+def clock_change(direction: int) -> datetime:
+    """Returns 02:30 on the next day on which Berlin's clocks go forward (1) or back (-1)."""
+    noon = datetime.now(ZoneInfo("Europe/Berlin")).replace(hour=12, minute=0, second=0, microsecond=0)
+    day = timedelta(days=1)
+    while noon.timestamp() - (noon - day).timestamp() != (24 - direction) * 3600:
+        noon += day
+    change = noon.replace(hour=2, minute=30)
+    # Two changes can be 53 weeks apart, which is more than the longest retention.
+    return change if change - datetime.now(timezone.utc) < YEAR - day else change - 371 * day
+
+
+def test_repeated_local_time_is_two_firings(client: Client) -> None:
+    first = clock_change(-1)
+    second = first.replace(fold=1)
+    assert first == second, "Python ignores fold when it compares times in one zone"
+    runs: list[datetime] = []
+    schedule = client.schedule("report", retention=YEAR)
+    for at in (first, second, first, second.astimezone(timezone.utc)):
+        schedule.run(lambda guard, due: runs.append(due), at)
+    assert [(run.hour, run.minute) for run in runs] == [(0, 30), (1, 30)]
+
+
+def test_skipped_local_time_is_the_firing_of_the_same_instant(client: Client) -> None:
+    skipped = clock_change(1)
+    schedule = client.schedule("report", retention=YEAR)
+    assert schedule.run(nothing, skipped)
+    assert not schedule.run(nothing, skipped.replace(hour=3))
+    assert schedule.run(nothing, skipped.replace(hour=1))
+
+
+def test_async_firing_runs_once(async_client: AsyncClient, due: datetime) -> None:
+    @async_client.scheduled("decorated")
+    async def report(region: str) -> tuple[str, bool]:
+        await asyncio.sleep(0)
+        return region, AsyncGuard.current().due is not None
+
+    async def fail(guard: AsyncGuard, at: datetime) -> None:
+        raise OSError(at)
+
+    async def main() -> None:
+        assert await report("eu") == ("eu", True)
+        schedule = async_client.schedule("report")
+        assert sum(await asyncio.gather(*(schedule.run(nothing_async, due) for _ in range(4)))) == 1
+        with pytest.raises(OSError) as raised:
+            await async_client.schedule("failing").run(fail, due)
+        assert raised.value.args == (due,)
+        assert await async_client.schedule("failing").is_done(due)
+
+    asyncio.run(main())
+
+
+def test_cancelled_run_is_taken_over(async_client: AsyncClient, due: datetime) -> None:
+    async def main() -> None:
+        started = asyncio.Event()
+
+        async def hang(guard: AsyncGuard, due: datetime) -> None:
+            started.set()
+            await asyncio.Event().wait()
+
+        schedule = async_client.schedule("report")
+        runner = asyncio.create_task(schedule.run(hang, due))
+        await started.wait()
+        waiter = asyncio.create_task(schedule.run(nothing_async, due))
+        runner.cancel()
+        assert await waiter
+        assert runner.cancelled()
+
+    asyncio.run(main())
+
+
+def generator() -> Any:
+    yield
+
+
+@pytest.mark.parametrize(
+    ("field", "call"),
+    [
+        ("window", lambda client: client.schedule("report", window=0)),
+        ("window", lambda client: client.scheduled("report", window=timedelta(0))),
+        ("retention", lambda client: client.scheduled("report", retention=0)),
+        ("takeover", lambda client: client.schedule("report", takeover="no")),
+        ("name", lambda client: client.scheduled(nothing)),
+        ("on_lost", lambda client: client.scheduled("report", on_lost=1)),
+        ("function", lambda client: client.scheduled("report")(generator)),
+        ("function", lambda client: client.scheduled("report")(None)),
+        ("work", lambda client: client.schedule("report").run(lambda: None)),
+        ("work", lambda client: client.schedule("report").run(None)),
+        ("due", lambda client: client.schedule("report").run(lambda *_: 0, datetime.now())),
+        ("due", lambda client: client.schedule("report").run(lambda *_: 0, date.today())),
+        ("due", lambda client: client.schedule("report").run(lambda *_: 0, time.time())),
+        ("due", lambda client: client.schedule("report").is_done(datetime.now(timezone.utc) - YEAR)),
+    ],
+)
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_invalid_argument_is_rejected_before_any_io(
+    memory: list[str], kind: Any, field: str, call: Any
+) -> None:
+    async def finish(result: Any) -> None:
+        await result
+
+    def attempt(action: Any) -> None:
+        result = action(client)
+        if inspect.isawaitable(result):
+            asyncio.run(finish(result))
+
+    # Any I/O of a closed client would raise ClientClosedError.
+    client = kind(memory)
+    attempt(kind.close)
+    with pytest.raises(InvalidArgumentError) as raised:
+        attempt(call)
+    assert raised.value.field == field
+
+
+def test_function_must_match_the_client(client: Client, async_client: AsyncClient) -> None:
+    plain: Any = nothing
+    with pytest.raises(InvalidArgumentError, match="Use AsyncClient"):
+        client.scheduled("report")(nothing_async)
+    with pytest.raises(InvalidArgumentError, match="async def"):
+        async_client.scheduled("report")(plain)
+
+
+def test_decorator_above_a_celery_task_is_rejected(client: Client) -> None:
+    with pytest.raises(InvalidArgumentError, match="Put `scheduled` below"):
+        client.scheduled("report")(Celery(set_as_current=False).task(nothing))
+
+
+@pytest.mark.parametrize("is_started", [False, True])
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_decorator_above_scheduled_job_is_rejected(
+    client: Client, is_started: bool, is_wrapped: bool
+) -> None:
+    scheduler = BackgroundScheduler(timezone="UTC")
+    if is_started:
+        scheduler.start(paused=True)
+    register = scheduler.scheduled_job("cron", hour=3)
+    register(client.scheduled("correct")(lambda: None))
+    job = register(lambda: None)
+    with pytest.raises(InvalidArgumentError, match="below `scheduled_job`"):
+        client.scheduled("report")(functools.wraps(job)(lambda: job()) if is_wrapped else job)
+    if is_started:
+        scheduler.shutdown()
