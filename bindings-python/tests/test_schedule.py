@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import io
+import struct
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -27,7 +29,7 @@ from quorlock import (
 )
 from servers import eventually
 
-YEAR = timedelta(days=366)
+MONTH = timedelta(days=31)
 
 
 @pytest.fixture
@@ -65,7 +67,7 @@ def test_decorator_keeps_the_signature_and_uses_the_window(client: Client) -> No
     def report(region: str, *, pages: int = 1) -> tuple[str, int, datetime | None]:
         return region, pages, Guard.current().due
 
-    decorated = client.scheduled("report", window=timedelta(days=1), retention=YEAR)(report)
+    decorated = client.scheduled("report", window=timedelta(days=1), retention=MONTH)(report)
     assert inspect.signature(decorated) == inspect.signature(report)
     first = decorated("eu", pages=2)
     assert first is not None
@@ -149,14 +151,18 @@ def test_returned_future_keeps_the_lock(client: Client, due: datetime) -> None:
 
 
 def clock_change(direction: int) -> datetime:
-    """Returns 02:30 on the next day on which Berlin's clocks go forward (1) or back (-1)."""
-    noon = datetime.now(ZoneInfo("Europe/Berlin")).replace(hour=12, minute=0, second=0, microsecond=0)
-    day = timedelta(days=1)
-    while noon.timestamp() - (noon - day).timestamp() != (24 - direction) * 3600:
-        noon += day
-    change = noon.replace(hour=2, minute=30)
-    # Two changes can be 53 weeks apart, which is more than the longest retention.
-    return change if change - datetime.now(timezone.utc) < YEAR - day else change - 371 * day
+    """Returns 02:30 on a day of this month on which the clocks go forward (1) or back (-1) over it.
+
+    The time zone is synthetic, because a real zone's change can be older than the longest retention.
+    """
+    today = datetime.now(timezone.utc)
+    start, end = (today.month, (today.month + 5) % 12 + 1)[::direction]
+    # A TZif file without transitions. Its last line sets the changes to the second Sunday of a month.
+    block = struct.pack(">5s15x6llBB4s", b"TZif2", 0, 0, 0, 0, 1, 4, 3600, 0, 0, b"CET")
+    rule = f"\nCET-1CEST,M{start}.2.0/2,M{end}.2.0/3\n".encode()
+    zone = ZoneInfo.from_file(io.BytesIO(block + block + rule))
+    week = (datetime(today.year, today.month, day, 2, 30, tzinfo=zone) for day in range(8, 15))
+    return next(each for each in week if each.isoweekday() == 7)
 
 
 def test_repeated_local_time_is_two_firings(client: Client) -> None:
@@ -164,7 +170,7 @@ def test_repeated_local_time_is_two_firings(client: Client) -> None:
     second = first.replace(fold=1)
     assert first == second, "Python ignores fold when it compares times in one zone"
     runs: list[datetime] = []
-    schedule = client.schedule("report", retention=YEAR)
+    schedule = client.schedule("report", retention=MONTH)
     for at in (first, second, first, second.astimezone(timezone.utc)):
         schedule.run(lambda guard, due: runs.append(due), at)
     assert [(run.hour, run.minute) for run in runs] == [(0, 30), (1, 30)]
@@ -172,7 +178,7 @@ def test_repeated_local_time_is_two_firings(client: Client) -> None:
 
 def test_skipped_local_time_is_the_firing_of_the_same_instant(client: Client) -> None:
     skipped = clock_change(1)
-    schedule = client.schedule("report", retention=YEAR)
+    schedule = client.schedule("report", retention=MONTH)
     assert schedule.run(nothing, skipped)
     assert not schedule.run(nothing, skipped.replace(hour=3))
     assert schedule.run(nothing, skipped.replace(hour=1))
@@ -184,16 +190,21 @@ def test_async_firing_runs_once(async_client: AsyncClient, due: datetime) -> Non
         await asyncio.sleep(0)
         return region, AsyncGuard.current().due is not None
 
+    async def abandon(guard: AsyncGuard, at: datetime) -> None:
+        guard.abandon()
+
     async def fail(guard: AsyncGuard, at: datetime) -> None:
-        raise OSError(at)
+        raise KeyError(at)
 
     async def main() -> None:
         assert await report("eu") == ("eu", True)
         schedule = async_client.schedule("report")
         assert sum(await asyncio.gather(*(schedule.run(nothing_async, due) for _ in range(4)))) == 1
-        with pytest.raises(OSError) as raised:
+        with pytest.raises(KeyError) as raised:
             await async_client.schedule("failing").run(fail, due)
         assert raised.value.args == (due,)
+        assert await async_client.schedule("abandoned").run(abandon, due)
+        assert await async_client.schedule("abandoned").run(nothing_async, due)
         assert await async_client.schedule("failing").is_done(due)
 
     asyncio.run(main())
@@ -225,10 +236,10 @@ def generator() -> Any:
 @pytest.mark.parametrize(
     ("field", "call"),
     [
-        ("window", lambda client: client.schedule("report", window=0)),
-        ("window", lambda client: client.scheduled("report", window=timedelta(0))),
-        ("retention", lambda client: client.scheduled("report", retention=0)),
-        ("takeover", lambda client: client.schedule("report", takeover="no")),
+        ("schedule.window_ms", lambda client: client.schedule("report", window=0)),
+        ("schedule.window_ms", lambda client: client.scheduled("report", window=timedelta(0))),
+        ("schedule.retention_ms", lambda client: client.scheduled("report", retention=0)),
+        ("schedule.takeover", lambda client: client.schedule("report", takeover="no")),
         ("name", lambda client: client.scheduled(nothing)),
         ("on_lost", lambda client: client.scheduled("report", on_lost=1)),
         ("function", lambda client: client.scheduled("report")(generator)),
@@ -238,7 +249,6 @@ def generator() -> Any:
         ("due", lambda client: client.schedule("report").run(lambda *_: 0, datetime.now())),
         ("due", lambda client: client.schedule("report").run(lambda *_: 0, date.today())),
         ("due", lambda client: client.schedule("report").run(lambda *_: 0, time.time())),
-        ("due", lambda client: client.schedule("report").is_done(datetime.now(timezone.utc) - YEAR)),
     ],
 )
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
@@ -259,6 +269,20 @@ def test_invalid_argument_is_rejected_before_any_io(
     with pytest.raises(InvalidArgumentError) as raised:
         attempt(call)
     assert raised.value.field == field
+
+
+def test_firing_older_than_the_retention_is_rejected(client: Client, due: datetime) -> None:
+    with pytest.raises(InvalidArgumentError, match="further in the past"):
+        client.schedule("report").run(nothing, due - MONTH)
+
+
+def test_timer_faster_than_the_window_is_logged(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    job = client.scheduled("report", window=MONTH)(lambda: None)
+    for _ in range(4):
+        job()
+    assert caplog.text.count("called twice within its window") == 1
 
 
 def test_function_must_match_the_client(client: Client, async_client: AsyncClient) -> None:

@@ -32,6 +32,7 @@ class Holding:
     _on_lost: Callable[[Self], object] | None = None
     _key: int | None = None
     _due: datetime | None = None
+    _is_abandoned = False
     _is_detached = False
     # The lock outlives this guard, because it belongs to an election or was re-entered.
     _is_shared = False

@@ -144,6 +144,7 @@ class AsyncGuard(Holding):
         raises an exception also abandons the lock, and waits for the release. This method does nothing
         if the guard was released or detached, or in a forked child.
         """
+        self._is_abandoned = True
         self._fail_kept_work()
         self._native.abandon()
         self._wake_waiters()

@@ -85,9 +85,11 @@ class AsyncSchedule:
                 finally:
                     _scopes.end(scope_token)
         except QuorlockError as error:
-            if failure is None:
-                raise
-            _firings.log_unrecorded(self._name, due, error)
+            # If `work` abandoned the guard, the missing record is intended.
+            if not guard._is_abandoned or guard.loss is not None:
+                if failure is None:
+                    raise
+                _firings.log_unrecorded(self._name, due, error)
         if failure is not None:
             raise failure
         return True

@@ -180,10 +180,11 @@ class Client(_Closable):
             name: The schedule's name, which is also the name of its mutex.
             window: The length in seconds of the clock windows that identify a firing if you pass no
                 `due`. Calls in one window are one firing. For an interval timer, use the interval.
-                Default: 60, which suits cron expressions.
+                From 10 ms to 31 days. Default: 60, which suits cron expressions.
             takeover: Whether another replica repeats a run that was interrupted, for example by a
                 crash. If `False`, a firing starts at most once. Default: `True`.
-            retention: How long the nodes remember that a firing has run, in seconds. Default: 24 hours.
+            retention: How long after its window a firing can still start, in seconds. The nodes
+                remember the firing for one hour longer. From 1 s to 100 days. Default: 24 hours.
 
         Raises:
             InvalidArgumentError: An argument is invalid. `field` names the argument.
@@ -449,8 +450,8 @@ class Client(_Closable):
                 returns a name or a lock.
             when_held: What a call does if the lock is held. `"wait"` waits, `"fail"` raises
                 `LockContendedError`, and `"skip"` returns `None`. `"skip"` only prevents overlapping
-                runs: a call that starts after another has finished still runs. To run a job only once,
-                use `once`.
+                runs: a call that starts after another has finished still runs. For a timer on several
+                replicas, use `scheduled`.
             wait: The maximum time to wait in seconds. Default: the client's `wait`, or 0 with
                 `"fail"` and `"skip"`.
             timeout: Deprecated alias of `wait`.

@@ -143,6 +143,7 @@ class Guard(Holding):
         an exception calls this method. It does nothing if the guard was released or detached, or in a
         forked child.
         """
+        self._is_abandoned = True
         self._fail_kept_work()
         try:
             self._run(self._native.abandon)

@@ -84,7 +84,8 @@ class Schedule:
             due: The time for which the scheduler planned this firing, with a time zone. It must be the
                 same on every replica. Default: the current time, rounded down to the window.
             wait: The maximum time in seconds to wait for another run. Default: until the firing is
-                older than the schedule's `retention`. The client's `wait` does not apply.
+                older than the schedule's `retention`, at most 7 days. The client's `wait` does not
+                apply.
             ttl: How long the lease lasts without renewal, in seconds. A takeover takes about this long.
             hold_max: The maximum duration of a run in seconds. Default: 24 hours.
             on_lost: Called with the guard if the lock is lost.
@@ -122,9 +123,11 @@ class Schedule:
                 finally:
                     _scopes.end(scope_token)
         except QuorlockError as error:
-            if failure is None:
-                raise
-            _firings.log_unrecorded(self._name, due, error)
+            # If `work` abandoned the guard, the missing record is intended.
+            if not guard._is_abandoned or guard.loss is not None:
+                if failure is None:
+                    raise
+                _firings.log_unrecorded(self._name, due, error)
         if failure is not None:
             raise failure
         return True

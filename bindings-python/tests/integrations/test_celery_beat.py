@@ -79,8 +79,10 @@ def test_beats_with_different_start_times_send_each_firing_once(fleet: Fleet, wh
 
 @pytest.mark.parametrize("has_peer", [False, True])
 def test_restarted_beat_catches_up_with_the_latest_firing(
-    fleet: Fleet, tmp_path: Path, has_peer: bool
+    fleet: Fleet, tmp_path: Path, has_peer: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # An entry that was loaded from the file uses the clock of the current application.
+    monkeypatch.setattr("celery._state._tls.current_app", fleet.app)
     options = {"kind": PersistentScheduler, "schedule_filename": str(tmp_path / "beat")}
     fleet.beat(crontab(minute=0), **options).close()
     peers = [fleet.beat(crontab(minute=0))] if has_peer else []
@@ -151,6 +153,7 @@ def test_interval_longer_than_the_retention_is_sent(fleet: Fleet) -> None:
         ({"quorlock_beat_retention": 0}, 1, "quorlock_beat_retention"),
         ({}, BaseSchedule(), "beat_schedule"),
         ({}, 0, "beat_schedule"),
+        ({}, 101 * DAY, "beat_schedule"),
     ],
 )
 def test_invalid_setting_is_rejected_at_startup(

@@ -36,6 +36,8 @@ PROCESSES.set_forkserver_preload(
 
 
 class Event(NamedTuple):
+    """One line of the log that all replicas append to."""
+
     kind: str
     pid: int
     firing: int

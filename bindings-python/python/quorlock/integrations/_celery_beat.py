@@ -9,7 +9,7 @@ import time
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from celery import beat, schedules
 from celery.utils.imports import symbol_by_name
@@ -24,13 +24,14 @@ from quorlock.errors import (
     QuorlockError,
     invalid,
 )
-from quorlock.guard import Guard
-from quorlock.integrations._celery_due import due_of, require_supported
+from quorlock.integrations._celery_due import RETENTION_MAX, due_of, require_supported
+
+if TYPE_CHECKING:
+    from quorlock.guard import Guard
 
 __all__: list[str] = []
 
 _DEFAULT_RETENTION = timedelta(days=1)
-_RETENTION_MAX = timedelta(days=366)
 # How often a beat checks a firing whose lock another beat holds.
 _POLL_SECONDS = 0.25
 # After an error, the delay before the next attempt doubles up to this limit.
@@ -68,7 +69,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     * `quorlock_client` is a `Client`, or its import path, such as `"tasks:client"`. Required.
     * `quorlock_beat_retention` is how long the nodes remember a sent firing, in seconds. An older
-      firing is skipped. Default: 24 hours. An interval entry uses at least twice its interval.
+      firing is skipped. Default: 24 hours. An interval entry uses at least twice its interval, up
+      to the maximum of 100 days.
 
     Raises:
         InvalidArgumentError: A setting is missing or invalid, or an entry's schedule is not a
@@ -138,7 +140,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         entry = firing.entry
         retention = self._retention
         if isinstance(entry.schedule, schedules.schedule):
-            retention = max(retention, min(2 * entry.schedule.run_every, _RETENTION_MAX))
+            retention = max(retention, min(2 * entry.schedule.run_every, RETENTION_MAX))
         if datetime.now(timezone.utc) - firing.due > retention:
             _log_skipped(
                 firing, "it is older than quorlock_beat_retention, so another beat may have sent it"

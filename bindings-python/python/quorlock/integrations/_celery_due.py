@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
+# The longest retention that the engine accepts for a schedule.
+RETENTION_MAX = timedelta(days=100)
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MINUTE, _HOUR, _DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
 
@@ -31,8 +34,14 @@ def require_supported(entry: Any) -> None:
             f"entry {entry.name!r} has a schedule of type {type(schedule).__name__}, whose firings "
             "cannot be identified. Use crontab, solar or an interval",
         )
-    if isinstance(schedule, schedules.schedule) and schedule.run_every <= timedelta(0):
-        raise invalid("beat_schedule", f"the interval of entry {entry.name!r} must be greater than 0")
+    if isinstance(schedule, schedules.schedule) and not (
+        timedelta(milliseconds=1) <= schedule.run_every <= RETENTION_MAX
+    ):
+        raise invalid(
+            "beat_schedule",
+            f"the interval of entry {entry.name!r} must be from 1 ms to 100 days. "
+            "For a longer period, use crontab",
+        )
 
 
 def due_of(entry: Any, now: datetime) -> datetime:
