@@ -329,6 +329,7 @@ class AsyncClient(_Closable):
         self,
         key: str | AsyncLock | Callable[..., str | AsyncLock],
         *,
+        limit: int | None = None,
         when_held: Literal["skip"],
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -344,6 +345,7 @@ class AsyncClient(_Closable):
         self,
         key: str | AsyncLock | Callable[..., str | AsyncLock],
         *,
+        limit: int | None = None,
         when_held: Literal["wait", "fail"] = "wait",
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -358,6 +360,7 @@ class AsyncClient(_Closable):
         self,
         key: str | AsyncLock | Callable[..., str | AsyncLock],
         *,
+        limit: int | None = None,
         when_held: WhenHeld = "wait",
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -380,7 +383,7 @@ class AsyncClient(_Closable):
             "hold_max": hold_max,
             "on_lost": on_lost,
         }
-        locking = Locking(self, AsyncLock, key, when_held, options, inspect_result)
+        locking = Locking(self, AsyncLock, key, when_held, options, inspect_result, limit)
         return locking.checked(sys._getframe(1)).coroutine
 
     def _ready(self) -> LoopBridge:

@@ -399,6 +399,7 @@ class Client(_Closable):
         self,
         key: str | Lock | Callable[..., str | Lock],
         *,
+        limit: int | None = None,
         when_held: Literal["skip"],
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -414,6 +415,7 @@ class Client(_Closable):
         self,
         key: str | Lock | Callable[..., str | Lock],
         *,
+        limit: int | None = None,
         when_held: Literal["wait", "fail"] = "wait",
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -428,6 +430,7 @@ class Client(_Closable):
         self,
         key: str | Lock | Callable[..., str | Lock],
         *,
+        limit: int | None = None,
         when_held: WhenHeld = "wait",
         wait: Span | None = None,
         timeout: Span | None = None,
@@ -448,6 +451,8 @@ class Client(_Closable):
                 use all of the function's arguments, including defaults and `self`. You can also pass
                 a lock of this client, or a callable that takes the same arguments as the function and
                 returns a name or a lock.
+            limit: The maximum number of concurrent calls for each key, from 1 to 1,000. The key then
+                names a semaphore instead of a mutex. See docs/guides/limits.md.
             when_held: What a call does if the lock is held. `"wait"` waits, `"fail"` raises
                 `LockContendedError`, and `"skip"` returns `None`. `"skip"` only prevents overlapping
                 runs: a call that starts after another has finished still runs. For a timer on several
@@ -495,7 +500,7 @@ class Client(_Closable):
             "hold_max": hold_max,
             "on_lost": on_lost,
         }
-        locking = Locking(self, Lock, key, when_held, options, inspect_result)
+        locking = Locking(self, Lock, key, when_held, options, inspect_result, limit)
         return locking.checked(sys._getframe(1)).function
 
     def _ready(self) -> None:

@@ -16,7 +16,7 @@ from quorlock._signature import signature_of
 from quorlock.async_lock import AsyncMulti, AsyncMutex
 from quorlock.errors import LockContendedError, LockTimeoutError, invalid
 from quorlock.lock import Multi, Mutex
-from quorlock.options import flag_of, named_twice
+from quorlock.options import check_key_limit, flag_of, named_twice
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,6 +40,8 @@ class Locking(NamedTuple):
     options: dict[str, Any]
     """The keyword arguments for `Lock.acquire`."""
     inspect_result: bool = True
+    limit: int | None = None
+    """The number of permits of the semaphore that `key` names. `None` if `key` names a mutex."""
 
     def checked(self, caller: FrameType) -> Locking:
         """Validates and returns the arguments.
@@ -51,6 +53,7 @@ class Locking(NamedTuple):
         flag_of("inspect_result", self.inspect_result)
         if _is_decorated_at(self.key, caller):
             raise invalid("key", f"is missing: write {_EXAMPLE}")
+        check_key_limit(self.limit, self.key)
         if self.options["wait"] is not None and self.options["timeout"] is not None:
             raise named_twice("timeout", "wait")
         if self.when_held == "wait" or self._wait is not None:
@@ -147,12 +150,12 @@ class Locking(NamedTuple):
 
     def _lock_of(self, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
         """Returns a function that maps a call's arguments to its lock."""
-        key, mutex = self.key, self.client.mutex
+        key = self.key
         if isinstance(key, self.kind):
             return lambda args, kwargs: key
         if isinstance(key, str):
             template = Template(key, function)
-            return lambda args, kwargs: mutex(template(args, kwargs))
+            return lambda args, kwargs: self._named(template(args, kwargs))
         if not callable(key):
             raise invalid(
                 "key", f"must be a template, a lock or a callable, but is a {type(key).__name__}"
@@ -160,9 +163,18 @@ class Locking(NamedTuple):
 
         def from_key_function(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
             lock = call_key_function(key, args, kwargs)
-            return lock if isinstance(lock, self.kind) else mutex(lock)
+            if not isinstance(lock, self.kind):
+                return self._named(lock)
+            check_key_limit(self.limit, lock)
+            return lock
 
         return from_key_function
+
+    def _named(self, name: str) -> Any:
+        """Returns the mutex `name`, or the semaphore `name` if there is a limit."""
+        if self.limit is None:
+            return self.client.mutex(name)
+        return self.client.semaphore(name, self.limit)
 
     def _skips_nested_call(self, lock: Any) -> bool:
         """Returns whether to skip the call because an enclosing call holds `lock`.

@@ -11,6 +11,7 @@ import inspect
 import re
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
+from quorlock._base_lock import Described
 from quorlock._option_types import CLIENT_ALIASES, ClientOptions, Span
 from quorlock.errors import invalid
 from quorlock.ticket import Ticket
@@ -30,6 +31,9 @@ _CALLBACKS = ("on_event", "credentials")
 
 # Names that other languages and libraries use for an option, in the form that `_normalize` returns.
 _SYNONYMS = {"silencemax": "hostsilencemax", "prefix": "keyprefix"}
+
+# The largest limit of a semaphore. The engine checks it only when a permit is acquired.
+_LIMIT_MAX = 1000
 
 # The unit that other languages put in the name of a duration.
 _UNIT = re.compile(r"(?:_ms|Ms|_seconds|Seconds)(?=[_A-Z]|$)")
@@ -72,6 +76,22 @@ def limit_of(permits: Any, limit: Any) -> Any:
     if permits is not None and limit is not None:
         raise named_twice("permits", "limit")
     return permits if limit is None else limit
+
+
+def check_key_limit(limit: Any, key: Any) -> None:
+    """Validates the ``limit`` option that belongs to the ``key`` of a locked function or job."""
+    if limit is None:
+        return
+    if isinstance(limit, bool) or not isinstance(limit, int) or not 1 <= limit <= _LIMIT_MAX:
+        raise invalid("limit", f"must be an integer from 1 to {_LIMIT_MAX}, but is {limit!r}")
+    if key is None:
+        raise invalid("limit", 'requires a key that names what is limited, such as "customer:{id}"')
+    if isinstance(key, Described):
+        raise invalid(
+            "limit",
+            f"requires a key that is a name, but the key is the lock {key!r}. Use the name as the "
+            "key, or remove limit",
+        )
 
 
 def named_twice(alias: str, name: str) -> InvalidArgumentError:

@@ -5,16 +5,13 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
-from unittest import mock
 
 import dramatiq
 import fakeredis
 import pytest
-from arq.worker import Retry
 from celery import Celery
 from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
-from dramatiq.middleware import SkipMessage
 from holders import held_elsewhere
 from quorlock import AsyncClient, AsyncGuard, Client, Guard, LockTimeoutError, NotHeldError
 from quorlock.integrations import arq, rq
@@ -122,16 +119,6 @@ def test_rq_recognizes_its_job_under_another_decorator(queue: Queue) -> None:
         Job.create(f"{__name__}.decorated", connection=queue.connection).perform()
 
 
-def test_rq_delays_grow(queue: Queue) -> None:
-    job = Job.create(debit, ("7",), connection=queue.connection)
-    with CLIENT.mutex("account:7"):
-        delays = [job.perform().intervals[0] for _ in range(6)]
-    assert delays[0] in (1, 2)
-    assert delays[-1] in (3, 4, 5)
-    assert job.perform() == ["account:7"]
-    assert "quorlock_ticket_requeues" not in job.meta
-
-
 @pytest.mark.parametrize("ctx", [None, {}, {"job_id": "1"}, "worker"])
 def test_arq_locks_direct_and_nested_calls(ctx: Any, memory: list[str]) -> None:
     async def main() -> None:
@@ -150,24 +137,6 @@ def test_arq_locks_direct_and_nested_calls(ctx: Any, memory: list[str]) -> None:
                 await work(context, "1", "2")
 
     asyncio.run(main())
-
-
-def test_arq_delays_grow(async_client: AsyncClient) -> None:
-    @arq.locked_job(async_client, key="a")
-    async def work(ctx: Any) -> None: ...
-
-    async def main() -> list[Any]:
-        ctx, delays = {"job_id": "1", "redis": fakeredis.FakeAsyncRedis()}, []
-        async with async_client.mutex("a"):
-            for _ in range(10):
-                with pytest.raises(Retry) as retry:
-                    await work(ctx)
-                delays.append(retry.value.defer_score)
-        return delays
-
-    delays = asyncio.run(main())
-    assert delays[0] <= 200
-    assert 2500 <= delays[-1] <= 5000
 
 
 @pytest.mark.parametrize("way", ["call", "fn", "class", "perform"])
@@ -208,22 +177,9 @@ def test_dramatiq_locks_the_arguments_whatever_the_ticket(ticket_key: str) -> No
         middleware.after_process_message(broker, message)
 
 
-def test_dramatiq_delays_grow() -> None:
-    middleware = QuorlockMiddleware(CLIENT)
-    broker = StubBroker(middleware=[middleware])
-    message = dramatiq.actor(broker=broker, actor_name="debit", lock_key="a")(print).message()
-    delays = []
-    with CLIENT.mutex("a"), mock.patch.object(broker, "enqueue") as enqueue:
-        for _ in range(10):
-            with pytest.raises(SkipMessage):
-                middleware.before_process_message(broker, MessageProxy(message))
-            (message,) = enqueue.call_args.args
-            delays.append(enqueue.call_args.kwargs["delay"])
-    assert delays[0] <= 200
-    assert 2500 <= delays[-1] <= 5000
-
-
-def test_only_the_default_delay_has_jitter() -> None:
+def test_only_the_default_delay_grows_and_has_jitter() -> None:
+    assert requeue_delay(BACKOFF, 0) <= 0.2
+    assert 2.5 <= requeue_delay(BACKOFF, 10) <= 5
     assert len({requeue_delay(BACKOFF, 10**9) for _ in range(20)}) == 20
     assert {requeue_delay(5.0, requeues) for requeues in range(20)} == {5}
     assert [requeue_count(stored) for stored in (None, "3", -1, 3)] == [0, 0, 0, 3]

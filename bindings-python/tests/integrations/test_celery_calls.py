@@ -13,7 +13,6 @@ import pytest
 from celery import Celery, Task, chord, group, shared_task
 from celery.backends.cache import CacheBackend
 from celery.contrib.testing.worker import start_worker
-from celery.exceptions import Ignore
 from holders import held_elsewhere
 from quorlock import Client, Guard, InvalidArgumentError, LockTimeoutError, NotHeldError
 from quorlock.integrations.celery import locked_task
@@ -388,25 +387,3 @@ def test_run_can_be_mocked(locks: Client) -> None:
         assert task(account="7") == "mocked"
         task.run.assert_called_once_with(account="7")
     assert task.run("7") == "account:7"
-
-
-@pytest.mark.parametrize("options", [{}, {"busy_delay": 5}], ids=["default", "explicit"])
-def test_the_requeue_delay_follows_the_count_in_the_message(options: Any, locks: Client) -> None:
-    task = new_app().task(debit, base=locked_task(locks, key=KEY, **options), shared=False, lazy=False)
-    sent: dict[str, Any] = {"headers": {"trace": "kept"}}
-    delays = []
-    with locks.mutex("account:7"), mock.patch.object(Task, "apply_async") as send:
-        for _ in range(12):
-            task.push_request(id="1", called_directly=False, args=("7",), headers=sent["headers"])
-            with pytest.raises(Ignore):
-                task("7")
-            task.pop_request()
-            sent = dict(send.call_args.kwargs)
-            delays.append(sent["countdown"])
-    assert (sent["retries"], sent["headers"]["trace"]) == (0, "kept")
-    if options:
-        assert set(delays) == {5}
-    else:
-        assert delays[0] <= 0.2
-        assert 2.5 <= delays[-1] <= 5
-        assert len(set(delays)) == len(delays)

@@ -26,7 +26,9 @@ All queues behave in the same way:
 | The job fails permanently | The lock is released. |
 | A completed job is redelivered | The job does nothing, and its result is kept. |
 | The lock is held at the start | `when_held` decides: `"retry"`, `"skip"`, `"wait"` or `"fail"`. |
-| The job is requeued | The delay has jitter and grows to 5 s, unless `busy_delay` sets a fixed delay. |
+| The job is requeued for its key | It returns when its turn is due, unless `busy_delay` is set. |
+| The job is requeued for another reason | The delay grows to 5 s, unless `busy_delay` is set. |
+| The job has a `limit` | It needs a permit of the semaphore `key`, in addition to any ticket. |
 | A function with a `key` is called directly | It acquires or re-enters the lock. `"retry"` waits. |
 | A function without a `key` is called directly | It runs without a lock. |
 | The ticket has expired | The `expired` option decides: `"relock"`, `"fail"` or `"skip"`. |

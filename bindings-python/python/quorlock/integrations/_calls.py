@@ -18,11 +18,13 @@ from quorlock.integrations._jobs import (
     acquire_for_job_async,
     job_scope,
 )
+from quorlock.integrations._permits import held_locks
 from quorlock.semaphore import Semaphore
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
+    from quorlock._quorlock import NativeGuard
     from quorlock.async_guard import AsyncGuard
     from quorlock.async_lock import AsyncLock
     from quorlock.guard import Guard
@@ -35,6 +37,10 @@ _MODE_STRENGTH = {"read": 1, "upgradeable": 2, "write": 3}
 
 def covers(guard: Holding, lock: Lock | AsyncLock) -> bool:
     """Returns True if holding `guard` excludes every caller that holding `lock` would exclude."""
+    return any(_covers(held, lock) for held in held_locks(guard))
+
+
+def _covers(guard: NativeGuard, lock: Lock | AsyncLock) -> bool:
     if not set(lock.names) <= set(guard.resources):
         return False
     mode = getattr(lock, "mode", None)

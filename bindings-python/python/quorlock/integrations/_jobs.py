@@ -26,6 +26,7 @@ from quorlock._option_types import (
 )
 from quorlock._quorlock import seconds_of
 from quorlock.async_client import AsyncClient
+from quorlock.async_guard import AsyncGuard
 from quorlock.async_lock import AsyncLock, AsyncMulti, AsyncMutex
 from quorlock.async_semaphore import AsyncSemaphore
 from quorlock.client import Client
@@ -38,17 +39,18 @@ from quorlock.errors import (
     QuorumUnavailableError,
     invalid,
 )
+from quorlock.guard import Guard
+from quorlock.integrations._requeue import Turn, takes_turns
 from quorlock.lock import Lock, Multi, Mutex
 from quorlock.locked import Locking
-from quorlock.options import flag_of
+from quorlock.options import check_key_limit, flag_of
 from quorlock.semaphore import Semaphore
 from quorlock.ticket import Ticket
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator
 
-    from quorlock.async_guard import AsyncGuard
-    from quorlock.guard import Guard
+    from quorlock._quorlock import NativeGuard
     from quorlock.options import Span
     from quorlock.reports import Inspection
 
@@ -66,6 +68,13 @@ TRIED = f"{FIELD}_tried"
 
 REQUEUES = f"{FIELD}_requeues"
 """The job field that counts how many times in a row the job was requeued."""
+
+TURN = f"{FIELD}_turn"
+"""The job field that contains a requeued job's number in the line for its key."""
+
+# A job whose turn is due waits in its worker. That wait counts towards the job's time limit.
+_TURN_WAIT_SECONDS = 2.0
+_TURN_WAIT_SHARE = 0.1
 
 # A job with a longer time limit could outlast the default `hold_max` of one hour.
 _LONG_SECONDS = 3500.0
@@ -90,6 +99,10 @@ class Policy:
     """Whether the job can be requeued."""
     inspect_result: bool = True
     """Whether unfinished work in the job's result keeps the lock."""
+    limit: int | None = None
+    """The maximum number of concurrent jobs for each key. `None` if the job has no limit."""
+    takes_turns: bool = False
+    """Whether a job that is requeued because its key is held gets a turn."""
 
     @staticmethod
     def of(
@@ -99,6 +112,8 @@ class Policy:
         unlocked: Unlocked | None = None,
         key: Any = None,
         inspect_result: bool = True,
+        limit: int | None = None,
+        busy_delay: float | None = None,
     ) -> Policy:
         """Validates an adapter's options. `busy` is a deprecated alias of `when_held`."""
         if busy is not None and when_held is not None:
@@ -118,7 +133,15 @@ class Policy:
                 "key",
                 'is required with unlocked="lock", and is not allowed with unlocked="fail" or "run"',
             )
-        return Policy(held, expired, unlocked, inspect_result=flag_of("inspect_result", inspect_result))
+        check_key_limit(limit, key)
+        return Policy(
+            held,
+            expired,
+            unlocked,
+            inspect_result=flag_of("inspect_result", inspect_result),
+            limit=limit,
+            takes_turns=held == "retry" and takes_turns(busy_delay),
+        )
 
     def after_attempts(self, tries: int) -> Policy:
         """Returns the policy after `tries` attempts. A started job always relocks an expired ticket."""
@@ -131,7 +154,7 @@ class Policy:
     def without_queue(self) -> Policy:
         """Returns the policy for a call that cannot be requeued. `"retry"` becomes `"wait"`."""
         when_held = "wait" if self.when_held == "retry" else self.when_held
-        return replace(self, when_held=when_held, has_queue=False)
+        return replace(self, when_held=when_held, has_queue=False, takes_turns=False)
 
     def check_unlocked(self, message: str) -> None:
         """Checks that a job without a ticket or key may run.
@@ -159,9 +182,15 @@ def check_client(client: Any, kind: type) -> None:
 class JobRejected(Exception):
     """The job must not run now. The adapter requeues it if `requeue` is true, or else drops it."""
 
-    def __init__(self, requeue: bool) -> None:
+    def __init__(self, requeue: bool, turn: Turn | None = None) -> None:
         super().__init__(requeue)
         self.requeue = requeue
+        self.turn = turn
+
+    @property
+    def turn_number(self) -> int | None:
+        """The number to store in the requeued job, and to pass in its next `Delivery`."""
+        return None if self.turn is None else self.turn.number
 
 
 class LockHeld(JobRejected):
@@ -284,6 +313,15 @@ class Delivery:
     """Seconds until the queue may redeliver the job, excluding the wait for a worker."""
     limit: float | None = None
     """The job's time limit in seconds, if it has one."""
+    soft_limit: float | None = None
+    """Seconds after which the job is interrupted, if that can be earlier than `limit`."""
+    turn: int | None = None
+    """The number of the turn that the job got when it was last requeued."""
+
+    def turn_options(self) -> dict[str, Any]:
+        """Returns the keyword arguments for acquiring the job's lock in turn."""
+        waits = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
+        return {**self.acquire_options(), "wait": min([_TURN_WAIT_SECONDS, *waits])}
 
     def acquire_options(self, ticket: Ticket | None = None) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""
@@ -296,7 +334,7 @@ class Delivery:
         return options
 
 
-def _decode_ticket(text: str, policy: Policy) -> Ticket:
+def decode_ticket(text: str, policy: Policy) -> Ticket:
     """Decodes a job's ticket. If the ticket is from a newer version, requests a requeue."""
     try:
         return Ticket.decode(text)
@@ -322,13 +360,13 @@ def adopt_ticket(
         JobRejected: The job must not run now.
         NotHeldError: The ticket has expired, and `policy` fails such jobs.
     """
-    ticket = _decode_ticket(text, policy)
+    ticket = decode_ticket(text, policy)
     options = delivery.acquire_options(ticket)
     if lock is None or ticket.resource not in (lock.name, *lock.names):
         lock = client.mutex(ticket.resource)
 
     def adopt() -> Guard:
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
             try:
                 return client.adopt(ticket, **options)
             except NotHeldError as error:
@@ -350,7 +388,7 @@ def adopt_ticket(
             if policy.when_held != "wait":
                 raise
         # After the wait, the ticket shows whether another delivery completed the job.
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
             lock.acquire().abandon()
         if not isinstance(lock, (Mutex, Multi)):
             # A shared lock can be available while the other delivery is still running.
@@ -361,12 +399,12 @@ async def adopt_ticket_async(
     client: AsyncClient, text: str, policy: Policy, delivery: Delivery = Delivery()
 ) -> AsyncGuard:
     """Adopts a job's ticket and returns its guard. Raises the same errors as `adopt_ticket`."""
-    ticket = _decode_ticket(text, policy)
+    ticket = decode_ticket(text, policy)
     options = delivery.acquire_options(ticket)
     lock = client.mutex(ticket.resource)
 
     async def adopt() -> AsyncGuard:
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
             try:
                 return await client.adopt(ticket, **options)
             except NotHeldError as error:
@@ -387,18 +425,20 @@ async def adopt_ticket_async(
         except LockHeld:
             if policy.when_held != "wait":
                 raise
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
             (await lock.acquire()).abandon()
 
 
-def lock_of(client: Any, key: Any, function: Any) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
+def lock_of(
+    client: Any, key: Any, function: Any, limit: int | None = None
+) -> Callable[[tuple[Any, ...], dict[str, Any]], Any]:
     """Returns a function that maps the arguments of `function` to the lock for `key`.
 
     Raises:
         InvalidArgumentError: `key` is invalid for `function`.
     """
     kind = Lock if isinstance(client, Client) else AsyncLock
-    return Locking(client, kind, key, "wait", {})._lock_of(function)
+    return Locking(client, kind, key, "wait", {}, limit=limit)._lock_of(function)
 
 
 def check_ticket(text: str, declared_lock: Callable[[], Lock | AsyncLock]) -> None:
@@ -439,7 +479,11 @@ def acquire_for_job(lock: Lock, policy: Policy, delivery: Delivery = Delivery())
     options = delivery.acquire_options()
 
     def acquire() -> Guard:
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
+            if policy.takes_turns:
+                begin = lock._native.acquire_in_turn
+                outcome = lock._client._run(begin, delivery.turn, **delivery.turn_options())
+                return Guard(lock._client, _acquired_in_turn(outcome))
             if policy.when_held == "wait":
                 return lock.acquire(**options)
             try:
@@ -457,7 +501,11 @@ async def acquire_for_job_async(
     options = delivery.acquire_options()
 
     async def acquire() -> AsyncGuard:
-        with _requeue_on_outage(policy):
+        with requeue_on_outage(policy):
+            if policy.takes_turns:
+                bridge = lock._client._ready()
+                call = lock._native.acquire_in_turn(delivery.turn, **delivery.turn_options())
+                return AsyncGuard(lock._client, _acquired_in_turn(await bridge.run(call)))
             if policy.when_held == "wait":
                 return await lock.acquire(**options)
             try:
@@ -466,6 +514,13 @@ async def acquire_for_job_async(
                 _reject_held(error, policy)
 
     return await _outlast_dead_worker_async(acquire, lock, policy)
+
+
+def _acquired_in_turn(outcome: NativeGuard | tuple[int, float]) -> NativeGuard:
+    """Returns the guard from `acquire_in_turn`, or requests a requeue until the job's turn."""
+    if isinstance(outcome, tuple):
+        raise LockHeld(requeue=True, turn=Turn(*outcome))
+    return outcome
 
 
 def inspect_returned(result: Any, guard: Guard | AsyncGuard, policy: Policy, function: Any) -> None:
@@ -530,7 +585,7 @@ def _reject_held(error: QuorlockError, policy: Policy) -> NoReturn:
 
 
 @contextlib.contextmanager
-def _requeue_on_outage(policy: Policy) -> Generator[None, None, None]:
+def requeue_on_outage(policy: Policy) -> Generator[None, None, None]:
     """Requests a requeue if there is no quorum. Otherwise an outage could fail the job permanently.
 
     Rejected credentials and ACL errors are treated alike, so that a mistake in a password rotation does

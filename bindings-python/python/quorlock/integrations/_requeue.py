@@ -1,9 +1,13 @@
-"""How long a job stays in its queue after it found its lock held."""
+"""How long a job stays in its queue after it could not acquire its lock.
+
+A job whose key is held gets a turn from the engine: a number in the key's line, and the delay until
+that number is due. The backoff is for the other causes, such as an outage or a ticket's held lock.
+"""
 
 from __future__ import annotations
 
 import random
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorlock._quorlock import seconds_of
 
@@ -12,12 +16,23 @@ _GROWTH = 1.5
 # Keeps the power finite. The delay reaches its maximum much earlier.
 _REQUEUES_MAX = 64
 
+# The engine's turn numbers are unsigned 64-bit integers.
+_TURN_END = 2**64
+
 # Forked workers and applications that seed `random` must not draw the same delays.
 _random = random.SystemRandom()
 
 
+class Turn(NamedTuple):
+    """A job's place in the line for its key."""
+
+    number: int
+    delay: float
+    """Seconds until the job should return to a worker."""
+
+
 class _Backoff:
-    """Marks the default `busy_delay`: the maximum of a growing delay, not a fixed delay."""
+    """Marks the default `busy_delay`: turns, or else a delay that grows up to this value."""
 
 
 class _FloatBackoff(_Backoff, float): ...
@@ -35,12 +50,16 @@ def check_delay(busy_delay: float) -> float:
     return busy_delay if isinstance(busy_delay, _Backoff) else seconds_of("busy_delay", busy_delay)
 
 
-def requeue_delay(busy_delay: float, requeues: int, first: float = _FIRST_SECONDS) -> float:
+def requeue_delay(
+    busy_delay: float, requeues: int, turn: Turn | None = None, first: float = _FIRST_SECONDS
+) -> float:
     """Returns the delay in seconds for a job that was already requeued `requeues` times.
 
-    An explicit `busy_delay` is returned unchanged. The default grows from `first` and has jitter,
-    so that jobs that were requeued together do not return together.
+    An explicit `busy_delay` is returned unchanged. Without a `turn`, the default grows from `first`
+    and has jitter, so that jobs that were requeued together do not return together.
     """
+    if turn is not None:
+        return turn.delay
     if not isinstance(busy_delay, _Backoff):
         return busy_delay
     longest = min(first * _GROWTH ** min(requeues, _REQUEUES_MAX), busy_delay)
@@ -50,3 +69,13 @@ def requeue_delay(busy_delay: float, requeues: int, first: float = _FIRST_SECOND
 def requeue_count(stored: Any) -> int:
     """Returns the count that is stored in a job, or 0 if it is missing or invalid."""
     return max(stored, 0) if isinstance(stored, int) else 0
+
+
+def takes_turns(busy_delay: float | None) -> bool:
+    """Returns whether `busy_delay` is the default, with which jobs wait for their key in turn."""
+    return isinstance(busy_delay, _Backoff)
+
+
+def stored_turn(stored: Any) -> int | None:
+    """Returns the turn that is stored in a job, or `None` if it is missing or invalid."""
+    return stored if type(stored) is int and 0 <= stored < _TURN_END else None

@@ -28,6 +28,7 @@ import itertools
 import math
 import sys
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from arq.constants import in_progress_key_prefix, job_key_prefix, retry_key_prefix
@@ -42,6 +43,7 @@ from quorlock.integrations._calls import acquire_for_call_async, explain_missing
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
+    TURN,
     Delivery,
     Expired,
     JobRejected,
@@ -60,7 +62,8 @@ from quorlock.integrations._jobs import (
     lock_of,
     publish_async,
 )
-from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay
+from quorlock.integrations._permits import adopt_with_permit_async
+from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
@@ -82,6 +85,9 @@ _KEPT_SECONDS = 88_400
 
 # A job's requeue count expires this long after its last requeue.
 _REQUEUES_SECONDS = 60
+
+# A job's turn expires this long after the job is due.
+_TURN_SECONDS = 3600
 
 _TEST_ADVICE = (
     "Publish the job with enqueue_locked(), or give locked_job() a key. "
@@ -109,8 +115,9 @@ async def enqueue_locked(
     Args:
         pool: The arq connection.
         client: Acquires the lock.
-        key: The resource to lock. If the function's `locked_job` decorator also has a `key`, both must
-            produce the same lock name for this job's arguments. Otherwise the job fails in the worker.
+        key: The resource to lock. If the function's `locked_job` decorator has a `key` and no `limit`,
+            both must produce the same lock name for this job's arguments. Otherwise the job fails in
+            the worker.
         function: The name of a function that is decorated with `locked_job`. An undecorated function
             fails in the worker on the unexpected argument `quorlock_ticket`. Its lock then stays held
             until the ticket expires or the same work is enqueued again.
@@ -223,6 +230,7 @@ def locked_job(
     client: AsyncClient,
     *,
     key: str | AsyncLock | Callable[..., str | AsyncLock] | None = None,
+    limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
@@ -238,6 +246,9 @@ def locked_job(
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
             call: a format string such as `"invoice:{invoice}"`, a lock or a callable, as for
             `AsyncClient.locked`.
+        limit: The maximum number of jobs that run concurrently for each key, from 1 to 1,000. The key
+            then names a semaphore instead of a mutex. A job with a ticket also needs a permit, and its
+            ticket can be for any lock name. See `docs/guides/limits.md`.
         when_held: What a job does if its lock is held. `"retry"` (default) requeues the job, `"skip"`
             drops it, `"wait"` waits in the worker for up to the client's `wait`, and `"fail"` fails it.
             If you call the function directly, outside a worker, `"retry"` waits for the lock instead.
@@ -247,8 +258,8 @@ def locked_job(
         unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds for requeued jobs. The default, `BACKOFF`, is a delay that
-            has jitter and grows with each requeue from 0.2 s to 5 s. Requeuing a job does not count
+        busy_delay: A fixed delay in seconds for requeued jobs. By default, a job whose key is held
+            returns at about the time when the key will be free for it. Requeuing a job does not count
             towards its retry limit. With `retry_jobs=False`, the job waits in the worker instead.
         retry_ttl: The maximum time in seconds that a job keeps its lock for a retry. The lock is kept
             for the retry's delay plus `busy_delay`. If the retry starts after that time, it acquires
@@ -259,24 +270,32 @@ def locked_job(
     check_client(client, AsyncClient)
     delay = check_delay(busy_delay)
     longest = seconds_of("retry_ttl", retry_ttl)
-    policy = Policy.of(when_held, busy, expired, unlocked, key, inspect_result)
+    policy = Policy.of(when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay)
 
     def decorated(
         function: Callable[..., Coroutine[Any, Any, Any]],
     ) -> Callable[..., Coroutine[Any, Any, Any]]:
         if _is_plain(function):
             raise invalid("function", "must be a coroutine function for arq. Make it `async def`")
-        lock = None if key is None else lock_of(client, key, function)
+        lock = None if key is None else lock_of(client, key, function, limit)
+        takes_turns = lock is not None and policy.takes_turns
 
-        async def acquire(ctx: dict[str, Any], first: str | None, call: Any) -> AsyncGuard:
+        async def acquire(
+            ctx: dict[str, Any], first: str | None, call: Any, turn: int | None
+        ) -> AsyncGuard:
             """Adopts the job's newest ticket, or acquires the job's key if it has no ticket."""
             # arq does not distinguish a redelivery from a retry.
             job_policy = policy.with_redelivery(ctx.get("job_try", 1) > 1)
+            delivery = await _delivery(ctx)
+            if takes_turns:
+                delivery = replace(delivery, soft_limit=_run_of(ctx).timeout, turn=turn)
             if first is None and lock is not None:
-                return await acquire_for_job_async(lock(*call), job_policy, await _delivery(ctx))
+                return await acquire_for_job_async(lock(*call), job_policy, delivery)
             ticket = await _newest_ticket(ctx, first or "")
             tried = job_policy.after_attempts(ctx["job_try"] - 1)
-            return await adopt_ticket_async(client, ticket, tried, await _delivery(ctx))
+            if lock is not None and limit is not None:
+                return await adopt_with_permit_async(ticket, lock(*call), tried, delivery)
+            return await adopt_ticket_async(client, ticket, tried, delivery)
 
         async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
             """Runs a call that is not a worker's job: a hook, a test, or a call from another job."""
@@ -303,7 +322,7 @@ def locked_job(
                     "or give locked_job() a key"
                 )
                 return await function(ctx, *args, **kwargs)
-            if first is not None and lock is not None:
+            if first is not None and lock is not None and limit is None:
                 declared_lock = functools.partial(lock, (ctx, *args), kwargs)
                 await _check_ticket(client, first, declared_lock)
             try:
@@ -318,19 +337,24 @@ def locked_job(
 
         async def run_locked(ctx: dict[str, Any], first: str | None, args: Any, kwargs: Any) -> Any:
             attempts = itertools.count()
+            turn = await _pop_turn(ctx) if takes_turns else None
             while True:
                 try:
-                    guard = await acquire(ctx, first, ((ctx, *args), kwargs))
+                    guard = await acquire(ctx, first, ((ctx, *args), kwargs), turn)
                     break
                 except JobRejected as rejection:
                     if not rejection.requeue:
                         return await _result_of(ctx)
+                    turn = rejection.turn_number
                     if _run_of(ctx).retries:
-                        defer = requeue_delay(delay, await _count_requeue(ctx))
+                        defer = requeue_delay(delay, await _count_requeue(ctx), rejection.turn)
+                        if turn is not None:
+                            await ctx["redis"].set(_turn_key(ctx), turn, ex=int(defer) + _TURN_SECONDS)
                         # A requeue must not consume the try that arq has counted.
                         await ctx["redis"].decr(retry_key_prefix + ctx["job_id"])
                         raise Retry(defer=defer) from None
-                await asyncio.sleep(requeue_delay(delay, next(attempts)))
+                    pause = requeue_delay(delay, next(attempts), rejection.turn)
+                await asyncio.sleep(pause)
             async with guard:
                 with job_scope(guard, ctx["job_id"]):
                     try:
@@ -367,6 +391,24 @@ async def _count_requeue(ctx: dict[str, Any]) -> int:
         pipe.expire(name, _REQUEUES_SECONDS)
         count, _ = await pipe.execute()
     return int(count) - 1
+
+
+def _turn_key(ctx: dict[str, Any]) -> str:
+    return f"arq:{TURN}:{ctx['job_id']}"
+
+
+async def _pop_turn(ctx: dict[str, Any]) -> int | None:
+    """Returns the job's turn and removes it, so that a retry does not inherit it."""
+    # A test's mock of the pool may not have `get`.
+    get = getattr(ctx["redis"], "get", None)
+    stored = await _cancellable(get(_turn_key(ctx))) if get else None
+    if not isinstance(stored, (bytes, str)):
+        return None
+    await _cancellable(ctx["redis"].delete(_turn_key(ctx)))
+    try:
+        return stored_turn(int(stored))
+    except ValueError:
+        return None
 
 
 def _retry_ticket_key(ctx: dict[str, Any], first: str) -> str:
@@ -425,7 +467,7 @@ async def _delivery(ctx: dict[str, Any]) -> Delivery:
 
 
 class _Run:
-    """The worker's retry settings for one attempt. arq does not expose them to the job."""
+    """The worker's settings for one attempt. arq does not expose them to the job."""
 
     def __init__(self, job_id: str, variables: dict[str, Any], task: asyncio.Task[Any] | None) -> None:
         self._job_id = job_id
@@ -433,6 +475,7 @@ class _Run:
         self._worker: Worker | None = variables.get("self")
         self._tries_max: float = variables.get("max_tries", math.inf)
         self._try: int = variables.get("job_try", 0)
+        self.timeout: float | None = variables.get("timeout_s")
 
     @property
     def retries(self) -> bool:

@@ -69,6 +69,7 @@ from quorlock.integrations._celery_calls import (
 from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
+    TURN,
     Delivery,
     Expired,
     JobRejected,
@@ -86,7 +87,14 @@ from quorlock.integrations._jobs import (
     lock_of,
     publish,
 )
-from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
+from quorlock.integrations._permits import adopt_with_permit, is_permit_ticket
+from quorlock.integrations._requeue import (
+    BACKOFF,
+    check_delay,
+    requeue_count,
+    requeue_delay,
+    stored_turn,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -161,7 +169,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         if self.quorlock_key is None:
             return None
         run = without_wrappers(self.run)
-        lock: Lock = lock_of(self.quorlock_client, self.quorlock_key, run)(tuple(args), kwargs)
+        lock_for = lock_of(self.quorlock_client, self.quorlock_key, run, self.quorlock_policy.limit)
+        lock: Lock = lock_for(tuple(args), kwargs)
         return lock
 
     def lock_and_apply(
@@ -176,8 +185,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Acquires the lock `key` and sends the task with its ticket.
 
         Args:
-            key: The resource to lock. If you also passed a `key` to `locked_task`, both must produce
-                the same lock name for this task's arguments.
+            key: The resource to lock. If you also passed a `key` without a `limit` to `locked_task`,
+                both must produce the same lock name for this task's arguments.
             args: The task's positional arguments.
             kwargs: The task's keyword arguments.
             ticket_ttl: How long the lock stays held while the task is queued, in seconds. Default: the
@@ -191,7 +200,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         Raises:
             InvalidArgumentError: `key` differs from the task's declared key.
         """
-        if (lock := self._lock_for(args or (), kwargs or {})) is not None:
+        lock = self._lock_for(args or (), kwargs or {})
+        if lock is not None and self.quorlock_policy.limit is None:
             check_key(key, lock)
 
         def send(ticket: str) -> AsyncResult:
@@ -277,11 +287,13 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         options = self.app.conf.broker_transport_options or {}
         poll_delay = float(options.get("unacked_restore_interval") or _RESTORE_INTERVAL_SECONDS)
         poll_delay *= float(options.get("unacked_restore_throttle") or _RESTORE_THROTTLE)
-        visibility_timeout = float(options.get("visibility_timeout") or _VISIBILITY_SECONDS)
         hard, soft = request.timelimit or (None, None)
-        return Delivery(
-            visibility_timeout + poll_delay, hard or self.time_limit or soft or self.soft_time_limit
-        )
+        soft = soft or self.soft_time_limit
+        return Delivery(self._visibility_timeout() + poll_delay, hard or self.time_limit or soft, soft)
+
+    def _visibility_timeout(self) -> float:
+        options = self.app.conf.broker_transport_options or {}
+        return float(options.get("visibility_timeout") or _VISIBILITY_SECONDS)
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Sends the task, like Celery's `apply_async`.
@@ -301,12 +313,12 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             **options: Passed to Celery's `apply`.
 
         Raises:
-            InvalidArgumentError: `lock_key` is given, but the task has its own key.
+            InvalidArgumentError: `lock_key` is given, but the task has its own key and no `limit`.
             LockTimeoutError: `lock_key` was held for longer than the client's `wait`.
         """
         if lock_key is None:
             return super().apply(*args, **options)
-        if self.quorlock_key is not None:
+        if self.quorlock_key is not None and self.quorlock_policy.limit is None:
             raise invalid(
                 "lock_key",
                 "is only for tasks without a key. This task already has a key from "
@@ -404,14 +416,16 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             return acquire_for_call(lock, self.quorlock_policy, self._delivery(self.request))
         # Requeueing a batch would repeat its completed items, so the item retries in the worker.
         policy = self.quorlock_policy.with_redelivery(_is_redelivered(batch))
-        attempts = itertools.count()
+        attempts, delivery = itertools.count(), self._delivery(batch)
         while True:
             try:
-                return acquire_for_job(lock, policy, self._delivery(batch))
+                return acquire_for_job(lock, policy, delivery)
             except JobRejected as rejection:
                 if not rejection.requeue:
                     return None
-            time.sleep(requeue_delay(self.quorlock_busy_delay, next(attempts)))
+                delivery = replace(delivery, turn=rejection.turn_number)
+                delay = requeue_delay(self.quorlock_busy_delay, next(attempts), rejection.turn)
+            time.sleep(delay)
 
     def _acquire_for_message(self, lock: Lock | None) -> Guard | None:
         """Returns the guard for the current request, or `None` to skip the task.
@@ -420,7 +434,10 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             Ignore: The task was requeued, or another delivery provides its result.
         """
         request, client = self.request, self.quorlock_client
-        ticket, delivery = _ticket_of(request), self._delivery(request)
+        ticket, delivery = (
+            _ticket_of(request),
+            replace(self._delivery(request), turn=_pop_turn(request)),
+        )
         requeues = requeue_count(_header(request, REQUEUES))
         # Neither a requeue nor `retry_on_worker_lost` keeps the broker's redelivery flag.
         was_resent = requeues > 0 or (request.retries and getattr(self, "retry_on_worker_lost", False))
@@ -429,8 +446,12 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             policy = policy.without_queue()
         else:
             policy = policy.with_redelivery(_is_redelivered(request) or bool(was_resent))
+        # A retry already has its permit if it was queued while the task's key was a semaphore object.
+        needs_permit = policy.limit is not None and not is_permit_ticket(ticket or "")
         while True:
             try:
+                if ticket is not None and lock is not None and needs_permit:
+                    return adopt_with_permit(ticket, lock, policy, delivery)
                 if ticket is not None:
                     guard = adopt_ticket(client, ticket, policy, delivery, lock)
                     if lock is None or covers(guard, lock):
@@ -445,9 +466,14 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                     if ticket is None and not _is_redelivered(request):
                         return None
                     raise Ignore from None
-            delay = requeue_delay(self.quorlock_busy_delay, requeues)
+                delivery = replace(delivery, turn=rejection.turn_number)
+                delay = requeue_delay(self.quorlock_busy_delay, requeues, rejection.turn)
+            if delivery.turn is not None:
+                # The broker would deliver a second copy of a task that is delayed for longer.
+                delay = min(delay, self._visibility_timeout() / 2)
             requeues += 1
-            if self._requeue(delay, _headers(request, {FIELD: ticket, REQUEUES: requeues})):
+            changes = {FIELD: ticket, REQUEUES: requeues, TURN: delivery.turn}
+            if self._requeue(delay, _headers(request, changes)):
                 raise Ignore
             time.sleep(delay)
 
@@ -468,6 +494,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         """Retries the task, and keeps the lock for the next attempt.
 
         If new `args` or `kwargs` change the task's key, the next attempt acquires its own lock.
+        A task with a `limit` does not keep its permit, so that other tasks can run in the meantime.
         """
         call, request = current_call(self), self.request
         guard = None if call is None else call.message_guard
@@ -490,6 +517,8 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
 
     def _keeps_key(self, guard: Guard, args: Any, kwargs: Any) -> bool:
         """Returns True if `guard` covers a retry with these arguments."""
+        if self.quorlock_policy.limit is not None:
+            return _ticket_of(self.request) is not None
         if args is None and kwargs is None:
             return True
         request = self.request
@@ -507,6 +536,7 @@ def locked_task(
     client: Client,
     *,
     key: str | Lock | Callable[..., str | Lock] | None = None,
+    limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
@@ -522,6 +552,9 @@ def locked_task(
         client: Acquires and adopts the locks.
         key: The lock that the task acquires whenever its body runs without a ticket: a format string
             such as `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
+        limit: The maximum number of tasks that run concurrently for each key, from 1 to 1,000. The key
+            then names a semaphore instead of a mutex. A task with a ticket also needs a permit, and its
+            ticket can be for any lock name. See `docs/guides/limits.md`.
         when_held: What a task does if its lock is held. `"retry"` (default) requeues the task, `"skip"`
             drops it, `"wait"` waits in the worker for up to the client's `wait`, and `"fail"` fails it.
             If you call the function directly, outside a worker, `"retry"` waits for the lock instead.
@@ -531,8 +564,8 @@ def locked_task(
         unlocked: What a task does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds for requeued tasks. The default, `BACKOFF`, is a delay that
-            has jitter and grows with each requeue from 0.2 s to 5 s.
+        busy_delay: A fixed delay in seconds for requeued tasks. By default, a task whose key is held
+            returns at about the time when the key will be free for it.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
             lock until it finishes. See `docs/guides/return-values.md`.
     """
@@ -540,7 +573,9 @@ def locked_task(
     settings = {
         "abstract": True,
         "quorlock_client": client,
-        "quorlock_policy": Policy.of(when_held, busy, expired, unlocked, key, inspect_result),
+        "quorlock_policy": Policy.of(
+            when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay
+        ),
         "quorlock_busy_delay": check_delay(busy_delay),
         # Without `staticmethod`, a function in a class would become a method.
         "quorlock_key": staticmethod(key) if callable(key) else key,
@@ -595,6 +630,12 @@ def _release_unrun(task: Any, ticket: str | None) -> None:
 def _ticket_of(request: Any) -> str | None:
     ticket: str | None = _header(request, FIELD)
     return ticket
+
+
+def _pop_turn(request: Any) -> int | None:
+    """Returns the task's turn and removes it, so that a retry or a copy does not inherit it."""
+    attribute = vars(request).pop(TURN, None)
+    return stored_turn((request.headers or {}).pop(TURN, attribute))
 
 
 def _header(request: Any, name: str) -> Any:

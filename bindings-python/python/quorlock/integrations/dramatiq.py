@@ -61,6 +61,7 @@ from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
     TRIED,
+    TURN,
     Delivery,
     Expired,
     JobRejected,
@@ -76,7 +77,14 @@ from quorlock.integrations._jobs import (
     lock_of,
     publish,
 )
-from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_count, requeue_delay
+from quorlock.integrations._permits import adopt_with_permit
+from quorlock.integrations._requeue import (
+    BACKOFF,
+    check_delay,
+    requeue_count,
+    requeue_delay,
+    stored_turn,
+)
 
 if TYPE_CHECKING:
     from contextvars import Token
@@ -118,8 +126,8 @@ def send_locked(
 
     Args:
         client: Acquires the lock.
-        key: The resource to lock. If the actor also has a `lock_key`, both must produce the same lock
-            name for this message's arguments.
+        key: The resource to lock. If the actor has a `lock_key` and no `limit`, both must produce the
+            same lock name for this message's arguments.
         message: The result of `actor.message(...)`.
         ticket_ttl: How long the lock stays held while the message is queued, in seconds. Default: the
             client's `ttl`. `delay` is added to this time, up to 24 h in total. If the message reaches
@@ -142,7 +150,7 @@ def send_locked(
             "Call broker.add_middleware(QuorlockMiddleware(client), after=Retries)",
         )
     actor = target.actors.get(message.actor_name)
-    if actor is not None and actor.options.get("lock_key") is not None:
+    if actor is not None and actor.options.get("lock_key") is not None and _key_limit(actor) is None:
         declared_lock = lock_of(client, actor.options["lock_key"], _body(actor))
         check_key(key, declared_lock(message.args, message.kwargs))
 
@@ -237,8 +245,8 @@ class QuorlockMiddleware(Middleware):
             busy: Deprecated alias of `when_held`.
             expired: What a message does if its ticket expired in the queue. `"relock"` acquires the
                 lock again, `"fail"` fails the message, and `"skip"` drops it.
-            busy_delay: A fixed delay in seconds for requeued messages. The default, `BACKOFF`, is a
-                delay that has jitter and grows with each requeue from 0.2 s to 5 s.
+            busy_delay: A fixed delay in seconds for requeued messages. By default, a message whose key
+                is held returns at about the time when the key will be free for it.
             retry_ttl: How long a failed message keeps its lock for the next attempt, in seconds, up to
                 24 h. If the retry starts after that time, it acquires the lock again.
             inspect_result: If true (default), unfinished work in an actor's result, such as a future,
@@ -258,12 +266,14 @@ class QuorlockMiddleware(Middleware):
 
         * `lock_key`: the lock that a message without a ticket acquires. It is a format string such as
           `"invoice:{invoice}"`, a lock or a callable, as for `Client.locked`.
+        * `limit`: the maximum number of messages that run concurrently for each `lock_key`, from 1 to
+          1,000. The key then names a semaphore instead of a mutex. See `docs/guides/limits.md`.
         * `unlocked`: what happens to a message without a ticket. `"lock"` acquires `lock_key`,
           `"fail"` raises `NotLockedError`, and `"run"` runs it without a lock. Default: `"lock"`
           with a `lock_key`, otherwise `"run"`.
         * `when_held` and `inspect_result`: override the middleware's options.
         """
-        return {"unlocked", "lock_key", "when_held", "inspect_result"}
+        return {"unlocked", "lock_key", "limit", "when_held", "inspect_result"}
 
     def before_declare_actor(self, broker: Broker, actor: Actor[..., Any]) -> None:
         """Checks the options of an actor."""
@@ -281,11 +291,14 @@ class QuorlockMiddleware(Middleware):
         _brokers.add(broker)
         if actor.options.get("lock_key") is not None:
             self._lock_body(actor)
+            if actor.options.get("limit") != _key_limit(actor):
+                text = "actor %s runs one message at a time for each lock_key, because its limit "
+                logger.warning(text + "option belongs to another middleware", actor.actor_name)
 
     def _lock_body(self, actor: Actor[..., Any]) -> None:
         """Wraps the actor's function, so that no call runs without the lock for its arguments."""
         body, policy = _body(actor), self._policy_of(actor)
-        lock_for = lock_of(self._client, actor.options["lock_key"], body)
+        lock_for = lock_of(self._client, actor.options["lock_key"], body, policy.limit)
 
         @functools.wraps(body)
         def locked_body(*args: Any, **kwargs: Any) -> Any:
@@ -323,7 +336,9 @@ class QuorlockMiddleware(Middleware):
                 if rejection.requeue:
                     requeues = requeue_count(message.options.get(REQUEUES))
                     message.options[REQUEUES] = requeues + 1
-                    delay = requeue_delay(self._busy_delay, requeues)
+                    if rejection.turn is not None:
+                        message.options[TURN] = rejection.turn.number
+                    delay = requeue_delay(self._busy_delay, requeues, rejection.turn)
                     if not self._requeue(broker, message, delay):
                         time.sleep(delay)
                         continue
@@ -344,19 +359,27 @@ class QuorlockMiddleware(Middleware):
         key, unlocked = actor.options.get("lock_key"), actor.options.get("unlocked")
         when_held = actor.options.get("when_held") or self._policy.when_held
         inspect_result = actor.options.get("inspect_result", self._policy.inspect_result)
-        return Policy.of(when_held, None, self._policy.expired, unlocked, key, inspect_result)
+        expired, limit = self._policy.expired, _key_limit(actor)
+        return Policy.of(
+            when_held, None, expired, unlocked, key, inspect_result, limit, self._busy_delay
+        )
 
     def _acquire(self, broker: Broker, message: MessageProxy, actor: Actor[..., Any] | None) -> Guard:
         # Only RabbitMQ flags a redelivery, and a requeue drops the flag. Redis redelivers after its
         # heartbeat timeout, when the dead worker's lease has normally expired.
         is_redelivery = getattr(message, "redelivered", False) or REQUEUES in message.options
         policy = self._policy_of(actor).with_redelivery(is_redelivery)
-        delivery = Delivery(_redelivery(broker), _limit_of(broker, message))
-        if FIELD not in message.options and actor is not None:
-            lock = lock_of(self._client, actor.options["lock_key"], _body(actor))
-            return acquire_for_job(lock(message.args, message.kwargs), policy, delivery)
         policy = policy.after_attempts(message.options.get(TRIED, 0))
-        return adopt_ticket(self._client, message.options[FIELD], policy, delivery)
+        # Remove the turn, so that a retry does not inherit it.
+        turn = stored_turn(message.options.pop(TURN, None))
+        delivery = Delivery(_redelivery(broker), _limit_of(broker, message), turn=turn)
+        if actor is None or (FIELD in message.options and policy.limit is None):
+            return adopt_ticket(self._client, message.options[FIELD], policy, delivery)
+        lock_for = lock_of(self._client, actor.options["lock_key"], _body(actor), policy.limit)
+        lock = lock_for(message.args, message.kwargs)
+        if FIELD in message.options:
+            return adopt_with_permit(message.options[FIELD], lock, policy, delivery)
+        return acquire_for_job(lock, policy, delivery)
 
     def _requeue(self, broker: Broker, message: MessageProxy, delay: float) -> bool:
         """Resends the message after `delay` seconds. Returns False if the broker fails."""
@@ -391,6 +414,8 @@ class QuorlockMiddleware(Middleware):
             ticket = detach_for_retry(guard, self._retry_seconds)
             if ticket is not None:
                 message.options[FIELD] = ticket
+            # Releases the permit of an actor with a `limit`. The detached lock stays held.
+            guard.abandon()
         else:
             guard.abandon()
 
@@ -445,6 +470,12 @@ def _body(actor: Actor[..., Any]) -> Any:
     original = getattr(function, _BODY, None)
     # A decorator on top of the wrapper copies the attribute, and must not be skipped.
     return original if getattr(function, "__globals__", None) is globals() else function
+
+
+def _key_limit(actor: Actor[..., Any]) -> Any:
+    """Returns the actor's `limit` option, unless another middleware defines an option of that name."""
+    others = (each for each in actor.broker.middleware if not isinstance(each, QuorlockMiddleware))
+    return None if any("limit" in each.actor_options for each in others) else actor.options.get("limit")
 
 
 def _check_unlocked(broker: Broker, name: str) -> None:

@@ -53,6 +53,7 @@ from quorlock.integrations._jobs import (
     FIELD,
     REQUEUES,
     TRIED,
+    TURN,
     Delivery,
     Expired,
     JobRejected,
@@ -72,11 +73,13 @@ from quorlock.integrations._jobs import (
     lock_of,
     publish,
 )
+from quorlock.integrations._permits import adopt_with_permit
 from quorlock.integrations._requeue import (
     BACKOFF_WHOLE_SECONDS,
     check_delay,
     requeue_count,
     requeue_delay,
+    stored_turn,
 )
 from quorlock.ticket import Ticket
 
@@ -87,6 +90,7 @@ if TYPE_CHECKING:
     from rq import Queue
 
     from quorlock.guard import Guard
+    from quorlock.integrations._requeue import Turn
     from quorlock.lock import Lock
     from quorlock.options import Span
 
@@ -98,7 +102,8 @@ R = TypeVar("R")
 # The attribute of a decorated function that holds the original function.
 _LOCKED = "quorlock_locked"
 
-# The attribute of a decorated function that maps arguments to its lock, or `None` without a key.
+# The attribute of a decorated function that maps arguments to the lock that its ticket must be for.
+# It is `None` if the ticket can be for any lock.
 _LOCK_FOR = "quorlock_own"
 
 # The `meta` field that saves a job's retry count while the job is requeued for its lock.
@@ -139,8 +144,8 @@ def enqueue_locked(
     Args:
         queue: The queue for the job.
         client: Acquires the lock.
-        key: The resource to lock. If the function's `locked_job` decorator also has a `key`, both must
-            produce the same lock name for this job's arguments.
+        key: The resource to lock. If the function's `locked_job` decorator has a `key` and no `limit`,
+            both must produce the same lock name for this job's arguments.
         function: A function that is decorated with `locked_job`.
         *args: Passed to the function.
         ticket_ttl: How long the lock stays held while the job is queued or waits for its dependencies,
@@ -239,6 +244,7 @@ def locked_job(
     client: Client,
     *,
     key: str | Lock | Callable[..., str | Lock] | None = None,
+    limit: int | None = None,
     when_held: WhenHeld | None = None,
     busy: WhenHeld | None = None,
     expired: Expired = "relock",
@@ -254,6 +260,9 @@ def locked_job(
         key: The lock that the function acquires whenever it runs without a ticket, also in a direct
             call or as a callback: a format string such as `"invoice:{invoice}"`, a lock or a callable,
             as for `Client.locked`.
+        limit: The maximum number of jobs that run concurrently for each key, from 1 to 1,000. The key
+            then names a semaphore instead of a mutex. A job with a ticket also needs a permit, and its
+            ticket can be for any lock name. See `docs/guides/limits.md`.
         when_held: What a job does if its lock is held. `"retry"` (default) requeues the job, which
             requires a worker with `--with-scheduler`. `"skip"` drops it, `"wait"` waits in the worker
             for up to the client's `wait`, and `"fail"` fails it. If you call the function directly,
@@ -264,9 +273,8 @@ def locked_job(
         unlocked: What a job does if it was published without a ticket. `"lock"` acquires `key`,
             `"fail"` raises `NotHeldError`, and `"run"` runs it without a lock. Default: `"lock"`
             with a `key`, otherwise `"fail"`. Without a `key`, a direct call runs without a lock.
-        busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. The default,
-            `BACKOFF_WHOLE_SECONDS`, is a delay that has jitter and grows with each requeue from 1 s to
-            5 s.
+        busy_delay: A fixed delay in seconds, rounded up, for requeued jobs. By default, a job whose key
+            is held returns at about the time when the key will be free for it.
         retry_ttl: How long a failed job keeps its lock for the next attempt, up to 24 h. If the retry
             starts after that time, it acquires the lock again.
         inspect_result: If true (default), unfinished work in the result, such as a future, keeps the
@@ -274,7 +282,7 @@ def locked_job(
     """
     check_client(client, Client)
     delay = check_delay(busy_delay)
-    declared = Policy.of(when_held, busy, expired, unlocked, key, inspect_result)
+    declared = Policy.of(when_held, busy, expired, unlocked, key, inspect_result, limit, busy_delay)
     retry_seconds = seconds_of("retry_ttl", retry_ttl)
 
     def keep(job: Job, guard: Guard, ticket: str) -> None:
@@ -290,7 +298,7 @@ def locked_job(
         job.save_meta()  # type: ignore[no-untyped-call]
 
     def decorated(function: Callable[P, R]) -> Callable[P, R | Retry | None]:
-        lock = None if key is None else lock_of(client, key, function)
+        lock = None if key is None else lock_of(client, key, function, limit)
 
         def call_directly(args: Any, kwargs: Any) -> Any:
             """Runs a call that is not the current job: a callback, or a call from other code."""
@@ -321,13 +329,16 @@ def locked_job(
             policy = declared.without_queue() if is_inline else declared
             policy = policy.with_redelivery(job.meta.get(_BEGUN, False))
             _restore_retry_count(job)
+            policy = policy.after_attempts(job.meta.get(TRIED, 0))
+            delivery = _delivery(job, _pop_turn(job))
             try:
-                if ticket is not None:
+                if ticket is not None and lock is not None and limit is not None:
+                    guard = adopt_with_permit(ticket, lock(args, kwargs), policy, delivery)
+                elif ticket is not None:
                     if lock is not None:
                         # A publisher that enqueues by name cannot check the key, so check it here.
                         _check_ticket(client, ticket, functools.partial(lock, args, kwargs))
-                    policy = policy.after_attempts(job.meta.get(TRIED, 0))
-                    guard = adopt_ticket(client, ticket, policy, _delivery(job))
+                    guard = adopt_ticket(client, ticket, policy, delivery)
                 elif lock is None:
                     policy.check_unlocked(
                         "this job has no lock: publish it with enqueue_locked(), not enqueue(), "
@@ -335,10 +346,10 @@ def locked_job(
                     )
                     return function(*args, **kwargs)
                 else:
-                    guard = acquire_for_job(lock(args, kwargs), policy, _delivery(job))
+                    guard = acquire_for_job(lock(args, kwargs), policy, delivery)
             except JobRejected as rejection:
                 if rejection.requeue:
-                    return _requeue(job, delay)
+                    return _requeue(job, delay, rejection.turn)
                 # RQ stores the return value, so keep the result of the delivery that completed the job.
                 done: R | None = job.return_value()
                 return done
@@ -368,7 +379,7 @@ def locked_job(
                 return result
 
         setattr(under_lock, _LOCKED, function)
-        setattr(under_lock, _LOCK_FOR, lock)
+        setattr(under_lock, _LOCK_FOR, lock if limit is None else None)
         return under_lock
 
     return decorated
@@ -413,19 +424,29 @@ def _final_result(result: R, guard: Guard, policy: Policy, function: Any) -> R:
     return result
 
 
-def _delivery(job: Job) -> Delivery:
+def _pop_turn(job: Job) -> int | None:
+    """Returns the job's turn and removes it, so that a retry does not inherit it."""
+    stored = job.meta.pop(TURN, None)
+    if stored is not None:
+        job.save_meta()  # type: ignore[no-untyped-call]
+    return stored_turn(stored)
+
+
+def _delivery(job: Job, turn: int | None) -> Delivery:
     """Returns the time within which RQ redelivers a dead worker's job, and the job's time limit."""
     # A test's mock of the job may not have these attributes.
     limit = max(getattr(job, "timeout", None) or 0, 0)
     intervals = getattr(job, "retry_intervals", None) or [0]
-    return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None)
+    return Delivery(limit + max(intervals) + _ABANDONED_SECONDS, limit or None, turn=turn)
 
 
-def _requeue(job: Job, busy_delay: float) -> Retry:
+def _requeue(job: Job, busy_delay: float, turn: Turn | None = None) -> Retry:
     """Requeues a job whose lock is held, without consuming one of the job's retries."""
     requeues = requeue_count(job.meta.get(REQUEUES))
     job.meta[REQUEUES] = requeues + 1
-    delay = math.ceil(requeue_delay(busy_delay, requeues, _FIRST_DELAY_SECONDS))
+    if turn is not None:
+        job.meta[TURN] = turn.number
+    delay = math.ceil(requeue_delay(busy_delay, requeues, turn, _FIRST_DELAY_SECONDS))
     text = "job %s was delayed by %s s because its lock could not be acquired"
     if job.connection.exists(RQScheduler.get_locking_key(job.origin)):
         logger.info(text, job.id, delay)

@@ -1,0 +1,175 @@
+"""Each adapter stores the engine's turn in a requeued job, and passes it at the next delivery."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest import mock
+
+import dramatiq
+import fakeredis
+import pytest
+from arq.worker import Retry as ArqRetry
+from celery import Celery, Task
+from celery.exceptions import Ignore
+from dramatiq.broker import MessageProxy
+from dramatiq.brokers.stub import StubBroker
+from dramatiq.middleware import SkipMessage
+from quorlock import AsyncClient, Client, QuorumUnavailableError
+from quorlock.integrations import _jobs, arq, rq
+from quorlock.integrations._jobs import TURN, Delivery
+from quorlock.integrations._requeue import Turn, stored_turn
+from quorlock.integrations.celery import locked_task
+from quorlock.integrations.dramatiq import QuorlockMiddleware
+from rq.job import Job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+# The queue libraries emit their own deprecation warnings.
+pytestmark = pytest.mark.filterwarnings("default")
+
+rq_job: Any = None
+
+
+class Queued(NamedTuple):
+    """A job with the key "a"."""
+
+    deliver: Callable[[], float | None]
+    """Delivers the job. Returns the delay in seconds if the job was requeued."""
+    has_turn: Callable[[], bool]
+
+
+def in_celery(nodes: list[str], **options: Any) -> Queued:
+    app = Celery(broker="memory://", set_as_current=False)
+    app.conf.broker_transport_options = {"visibility_timeout": 400}
+
+    @app.task(base=locked_task(Client(nodes), key="a", **options), shared=False, lazy=False)  # type: ignore[untyped-decorator]
+    def task() -> None: ...
+
+    headers = {"trace": "kept"}
+
+    def deliver() -> float | None:
+        nonlocal headers
+        task.push_request(id="1", called_directly=False, args=(), headers=headers)
+        with mock.patch.object(Task, "apply_async") as send:
+            try:
+                task()
+            except Ignore:
+                headers = send.call_args.kwargs["headers"]
+                assert (send.call_args.kwargs["retries"], headers["trace"]) == (0, "kept")
+                return float(send.call_args.kwargs["countdown"])
+            finally:
+                task.pop_request()
+        return None
+
+    return Queued(deliver, lambda: TURN in headers)
+
+
+def in_rq(nodes: list[str], **options: Any) -> Queued:
+    global rq_job
+
+    def body() -> None: ...
+
+    body.__name__ = body.__qualname__ = "rq_job"
+    rq_job = rq.locked_job(Client(nodes), key="a", **options)(body)
+    job: Any = Job.create(rq_job, connection=fakeredis.FakeRedis())
+    job.save()
+
+    def deliver() -> float | None:
+        job.refresh()
+        retry = job.perform()
+        return None if retry is None else float(retry.intervals[0])
+
+    return Queued(deliver, lambda: TURN in job.get_meta())
+
+
+def in_arq(nodes: list[str], **options: Any) -> Queued:
+    server = fakeredis.FakeServer()
+
+    @arq.locked_job(AsyncClient(nodes), key="a", **options)
+    async def job(ctx: Any) -> None: ...
+
+    def deliver() -> float | None:
+        try:
+            asyncio.run(job({"job_id": "1", "redis": fakeredis.FakeAsyncRedis(server=server)}))
+        except ArqRetry as retry:
+            return (retry.defer_score or 0) / 1000
+        return None
+
+    return Queued(deliver, lambda: bool(fakeredis.FakeRedis(server=server).exists(f"arq:{TURN}:1")))
+
+
+def in_dramatiq(nodes: list[str], **options: Any) -> Queued:
+    middleware = QuorlockMiddleware(Client(nodes), **options)
+    broker = StubBroker(middleware=[middleware])
+    message = dramatiq.actor(broker=broker, lock_key="a")(print).message()
+
+    def deliver() -> float | None:
+        nonlocal message
+        delivered = MessageProxy(message)
+        with mock.patch.object(broker, "enqueue") as enqueue:
+            try:
+                middleware.before_process_message(broker, delivered)
+            except SkipMessage:
+                message = dramatiq.Message.decode(enqueue.call_args.args[0].encode())
+                return float(enqueue.call_args.kwargs["delay"] / 1000)
+        middleware.after_process_message(broker, delivered)
+        return None
+
+    return Queued(deliver, lambda: TURN in message.options)
+
+
+QUEUES = {"celery": in_celery, "rq": in_rq, "arq": in_arq, "dramatiq": in_dramatiq}
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_a_job_keeps_its_turn_until_it_has_its_lock(queue: str, memory: list[str]) -> None:
+    job = QUEUES[queue](memory)
+    passed: list[int | None] = []
+    turns, turn_options = [Turn(40, 7.0), Turn(41, 240.0)], Delivery.turn_options
+
+    def record(delivery: Delivery) -> dict[str, Any]:
+        passed.append(delivery.turn)
+        return {**turn_options(delivery), "wait": 0}
+
+    with mock.patch.object(Delivery, "turn_options", record):
+        later = mock.patch.object(_jobs, "Turn", side_effect=turns)
+        with Client(memory) as client, client.mutex("a"), later:
+            # Celery's delay stays below the visibility timeout.
+            assert [job.deliver(), job.deliver()] == [7, 200 if queue == "celery" else 240]
+        assert job.has_turn()
+        assert job.deliver() is None
+    assert passed == [None, 40, 41]
+    assert not job.has_turn()
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_an_explicit_delay_uses_no_turns(queue: str, memory: list[str], client: Client) -> None:
+    job = QUEUES[queue](memory, busy_delay=5)
+    with client.mutex("a"):
+        assert [job.deliver(), job.deliver()] == [5, 5]
+    assert not job.has_turn()
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_the_delay_grows_during_an_outage(queue: str, memory: list[str]) -> None:
+    job = QUEUES[queue](memory)
+    with mock.patch.object(Delivery, "turn_options", side_effect=QuorumUnavailableError("no quorum")):
+        delays = [job.deliver() or 0 for _ in range(10)]
+    assert 0 < delays[0] <= (2 if queue == "rq" else 0.2)
+    assert 2.5 <= delays[-1] <= 5
+
+
+def test_a_damaged_turn_counts_as_none() -> None:
+    assert {stored_turn(stored) for stored in (None, "3", -1, 2**64, 1.0, True, [3])} == {None}
+
+
+def test_the_wait_in_the_worker_leaves_most_of_the_time_limit() -> None:
+    deliveries = (
+        Delivery(),
+        Delivery(limit=600),
+        Delivery(limit=5),
+        Delivery(limit=600, soft_limit=10),
+    )
+    assert [delivery.turn_options()["wait"] for delivery in deliveries] == [2, 2, 0.5, 1]
