@@ -370,6 +370,7 @@ import { Once } from './once.js';
 import { type AdoptOptions, type ClientOptions } from './options.js';
 import type { Health, Inspection, Stats } from './reports.js';
 import { RwLock } from './rwlock.js';
+import { Schedule, type ScheduleOptions } from './schedule.js';
 import { Semaphore } from './semaphore.js';
 import { Ticket } from './ticket.js';
 /** Options of {@link Client.changeNodes}. */
@@ -441,6 +442,12 @@ export declare class Client {
      * @throws {InvalidArgumentError} if an argument has the wrong type
      */
     once(name: string, retentionMs: number): Once;
+    /**
+     * Returns the schedule called `name`, which runs each firing of a timer on one replica. Does no I/O.
+     *
+     * @throws {InvalidArgumentError} if the name or an option is invalid, such as a `windowMs` of 0
+     */
+    schedule(name: string, options?: ScheduleOptions): Schedule;
     /**
      * Joins the leader election called `name`. Returns immediately, and campaigns in the background.
      *
@@ -1022,6 +1029,7 @@ export { Once } from './once.js';
 export type { AcquireOptions, AdoptOptions, ClientOptions, PermitOptions } from './options.js';
 export type { Fault, FaultClass, Health, HealthWarning, HeldSlot, Inspection, LockEvent, LossReason, Mode, NodeHealth, NodeOutcome, NodeStatus, NodeView, Released, Sharer, Stats, } from './reports.js';
 export { ModeLock, RwLock } from './rwlock.js';
+export { Schedule, type FiringOptions, type ScheduledWork, type ScheduleOptions, } from './schedule.js';
 export { Semaphore } from './semaphore.js';
 export { Ticket } from './ticket.js';
 
@@ -1045,7 +1053,7 @@ export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>;
  * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
  * `(work, options)`, because those options would be silently ignored.
  */
-export declare function workOf<O extends AcquireOptions, T>(field: string, first: O | Work<T> | undefined, second: Work<T> | undefined): [O | undefined, Work<T>];
+export declare function workOf<O extends AcquireOptions, W extends (...args: never[]) => unknown>(field: string, first: O | W | undefined, second: W | undefined): [O | undefined, W];
 /**
  * The base class of {@link Mutex}, {@link Multi}, {@link Semaphore} and {@link ModeLock}.
  *
@@ -1379,7 +1387,7 @@ export declare class QuorlockHealthIndicator {
 
 // nestjs/index.d.ts
 /**
- * Quorlock for NestJS: a module, a decorator, an exception filter and a health indicator.
+ * Quorlock for NestJS: a module, decorators, an exception filter and a health indicator.
  *
  * @packageDocumentation
  */
@@ -1390,6 +1398,7 @@ export { QuorlockHealthIndicator, type QuorlockHealthResult } from './health.js'
 export { Locked, type LockedOptions, type LockKey } from './locked.js';
 export { QuorlockModule } from './module.js';
 export type { QuorlockAsyncOptions, QuorlockNaming, QuorlockOptions, QuorlockOptionsFactory, } from './options.js';
+export { currentDue, Scheduled, type ScheduledOptions } from './scheduled.js';
 export { QuorlockTestingModule } from './testing.js';
 export { InjectQuorlock, quorlockToken } from './tokens.js';
 
@@ -1430,7 +1439,7 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<Acq
      * What to do if the lock is held: `'wait'` for it (default), or `'skip'` the method and resolve with `undefined`.
      *
      * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
-     * something once per period, use {@link Client.once}.
+     * each firing of a timer once, use {@link Scheduled}.
      *
      * With `'skip'`, a recursive call is skipped. A call from a different method that holds the same lock would be
      * skipped every time. If that method awaits the call, the call throws `InvalidArgumentError` instead.
@@ -1472,6 +1481,8 @@ type MethodOnly<Args extends readonly any[]> = <M extends Method<Args>>(target: 
  * @throws {InvalidArgumentError} when the class is defined, if an option is invalid
  */
 export declare function Locked<Args extends readonly any[]>(options: LockedOptions<Args> | string): MethodOnly<Args>;
+/** Copies the name, length and decorator metadata (such as routes and schedules) of `method` to `wrapper`. */
+export declare function copyMetadata(method: object, wrapper: object): void;
 export {};
 
 // nestjs/module.d.ts
@@ -1541,6 +1552,48 @@ export interface QuorlockAsyncOptions extends QuorlockNaming, Pick<ModuleMetadat
     /** A factory that an imported module already provides. */
     readonly useExisting?: Type<QuorlockOptionsFactory>;
 }
+
+// nestjs/scheduled.d.ts
+/** Implements the `@Scheduled()` method decorator, which runs each firing of a timer on one replica. */
+import type { InspectOptions } from '../lock.js';
+import { type AcquireOptions } from '../options.js';
+import { type ScheduleOptions } from '../schedule.js';
+/** Options of {@link Scheduled}. */
+export interface ScheduledOptions extends ScheduleOptions, InspectOptions, Omit<AcquireOptions, 'signal'> {
+    /** The name of the schedule. Give each method a different name. */
+    readonly key: string;
+    /** The name of the client to use. Default: the unnamed client. */
+    readonly client?: string | undefined;
+}
+/**
+ * Runs the decorated method on one replica for each firing of its timer. Put it below `@Cron()` or `@Interval()` from
+ * `@nestjs/schedule`. The other replicas wait, and one of them takes over if the runner dies. See {@link Schedule.run}.
+ *
+ * With `@Interval()`, the window is the interval. With `@Cron()`, the application fails to start if the expression
+ * fires more often than `windowMs`, which is one minute by default.
+ *
+ * The call resolves with the method's result on the replica that ran it. It resolves with `undefined` on the other
+ * replicas, and if the application starts to shut down while the call waits.
+ *
+ * ```ts
+ * @Cron('0 3 * * *')
+ * @Scheduled({ key: 'report' })
+ * async writeReport(): Promise<void> {
+ *   await this.reports.write(currentDue(), currentGuard().fencingToken)
+ * }
+ * ```
+ *
+ * @param options the options, or only the `key`
+ * @throws {InvalidArgumentError} when the class is defined, if an option is invalid or the decorator is above the timer
+ */
+export declare function Scheduled(options: ScheduledOptions | string): <M extends (...args: never[]) => unknown>(target: object, property: string | symbol, descriptor: TypedPropertyDescriptor<M>) => void;
+/**
+ * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the start of its window. A replica
+ * that takes over gets the same time, so you can use it as an idempotency key.
+ *
+ * @throws {NotHeldError} if called outside a `@Scheduled()` method
+ */
+export declare function currentDue(): Date;
 
 // nestjs/testing.d.ts
 /** Provides an in-memory client for tests of Nest applications. */
@@ -2499,6 +2552,95 @@ export declare class ModeLock extends Lock<AcquireOptions> {
     readonly name: string;
     /** The mode in which the lock is acquired. */
     readonly mode: Mode;
+}
+
+// schedule.d.ts
+/** Exposes schedules: jobs that every replica's timer starts, and that run on one replica for each firing. */
+import { type Guard } from './guard.js';
+import { type InspectOptions } from './lock.js';
+import { type AcquireOptions } from './options.js';
+/** Options of {@link Client.schedule}. Use the same values on every replica. */
+export interface ScheduleOptions {
+    /**
+     * Calls without `due` belong to the same firing if the clock is in the same window of this length, in milliseconds.
+     * For an interval timer, set it to the interval. For a cron timer, it must not exceed the shortest time between two
+     * firings. From 10 ms to 31 days. Default: 60,000.
+     */
+    readonly windowMs?: number | undefined;
+    /**
+     * Whether another replica runs a firing again if its runner dies. With `false`, a firing starts at most once.
+     * Default: `true`.
+     */
+    readonly takeover?: boolean | undefined;
+    /**
+     * How long after the end of its window a firing can still start, in milliseconds, from 1 s to 100 days. The nodes
+     * remember each firing for one hour longer. Default: 24 h.
+     */
+    readonly retentionMs?: number | undefined;
+}
+/**
+ * Options of one call of a {@link Schedule}. Two defaults differ from the client's: `waitMs` lasts until the firing is
+ * older than `retentionMs`, and `holdMaxMs` is 24 h.
+ */
+export interface FiringOptions extends AcquireOptions {
+    /**
+     * The time for which the scheduler planned this firing. Pass a `Date`, milliseconds since the Unix epoch, or an ISO
+     * 8601 string with `Z` or an offset. Every replica must pass the same time, so never pass the current time. Default:
+     * the start of the current window.
+     */
+    readonly due?: Date | number | string | undefined;
+}
+/** The work of one firing. `signal` is aborted if the lock is lost. `due` is the same on every replica. */
+export type ScheduledWork = (guard: Guard, signal: AbortSignal, due: Date) => unknown;
+/**
+ * A job that runs once for each firing of a timer, across all processes that use the same nodes and name. Create one
+ * with {@link Client.schedule}, and call {@link Schedule.run} from the timer on every replica.
+ *
+ * One replica runs the firing under the mutex with the schedule's name, so runs never overlap. The other replicas
+ * wait, and one of them takes over if the runner dies.
+ *
+ * ```ts
+ * const report = client.schedule('report')
+ * cron.schedule('0 3 * * *', ({ date }) => report.run({ due: date }, () => writeReport(date)))
+ * ```
+ */
+export declare class Schedule {
+    #private;
+    /** The name of the schedule, and of its mutex. */
+    readonly name: string;
+    /**
+     * Runs `work` unless the firing has already run. If another replica is running the schedule, waits for the outcome.
+     *
+     * The firing counts as run even if `work` throws, so that the replicas do not repeat the failure in turn. The error
+     * is passed through. Another replica can take over if `work` throws after `options.signal` was aborted or after it
+     * called `guard.abandon()`, or if the lock is lost or the client is closed.
+     *
+     * If `work` returns running work, such as a child process or a pipe, the run lasts until that work has finished.
+     *
+     * @returns `true` if this call ran the firing, and `false` if the firing had already run
+     * @throws {LeaseLostError} if the lock was lost before the firing was recorded
+     * @throws {QuorumUnavailableError} if too few nodes recorded the firing, so it may run again
+     * @throws the same errors as {@link Schedule.begin}
+     */
+    run(work: ScheduledWork): Promise<boolean>;
+    run(options: (FiringOptions & InspectOptions) | undefined, work: ScheduledWork): Promise<boolean>;
+    /**
+     * Acquires the schedule's lock for one firing, and returns its guard. Returns `null` if the firing has already run.
+     * If another replica is running the schedule, waits for the outcome.
+     *
+     * Call `guard.complete()` to record the firing, or `guard.abandon()` to let another replica take over.
+     *
+     * @throws {InvalidArgumentError} if `due` is invalid, has no time zone, or is more than `retentionMs` from now
+     * @throws {LockTimeoutError | LockContendedError} if another replica is still running the schedule after `waitMs`
+     * @throws {QuorumUnavailableError | AbortError | ConfigError | ClientClosedError}
+     */
+    begin(options?: FiringOptions): Promise<Guard | null>;
+    /**
+     * Returns whether the firing at `due` has run.
+     *
+     * @throws {QuorumUnavailableError | InvalidArgumentError | ClientClosedError}
+     */
+    isDone(due: Date | number | string): Promise<boolean>;
 }
 
 // semaphore.d.ts

@@ -30,6 +30,7 @@ import {
 } from './options.js'
 import type { Health, Inspection, LockEvent, Stats } from './reports.js'
 import { RwLock } from './rwlock.js'
+import { Schedule, SCHEDULE_OPTIONS, type ScheduleOptions } from './schedule.js'
 import { Semaphore } from './semaphore.js'
 import { Ticket } from './ticket.js'
 import { warnOfEmbedded } from './cluster-warning.js'
@@ -171,6 +172,24 @@ export class Client {
     const checked = nameOf('name', name)
     const retention = input.number('once.retention_ms', retentionMs)
     return new Once(this.#native, this, checked, retention)
+  }
+
+  /**
+   * Returns the schedule called `name`, which runs each firing of a timer on one replica. Does no I/O.
+   *
+   * @throws {InvalidArgumentError} if the name or an option is invalid, such as a `windowMs` of 0
+   */
+  schedule(name: string, options?: ScheduleOptions): Schedule {
+    const checked = nameOf('name', name)
+    const given = input.options('schedule', options, SCHEDULE_OPTIONS)
+    const made = this.#native.schedule(
+      checked,
+      input.optionalNumber('schedule.window_ms', given.windowMs),
+      input.optionalBoolean('schedule.takeover', given.takeover),
+      input.optionalNumber('schedule.retention_ms', given.retentionMs),
+    )
+    if ('code' in made) throw errorOf(made)
+    return new Schedule(made, this, checked, this.#warnings)
   }
 
   /**

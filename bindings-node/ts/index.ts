@@ -46,5 +46,11 @@ export type {
   Stats,
 } from './reports.js'
 export { ModeLock, RwLock } from './rwlock.js'
+export {
+  Schedule,
+  type FiringOptions,
+  type ScheduledWork,
+  type ScheduleOptions,
+} from './schedule.js'
 export { Semaphore } from './semaphore.js'
 export { Ticket } from './ticket.js'

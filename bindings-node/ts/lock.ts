@@ -39,11 +39,11 @@ export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
  * Returns the options and the function of a call with the arguments `(work)` or `(options, work)`. Throws for
  * `(work, options)`, because those options would be silently ignored.
  */
-export function workOf<O extends AcquireOptions, T>(
+export function workOf<O extends AcquireOptions, W extends (...args: never[]) => unknown>(
   field: string,
-  first: O | Work<T> | undefined,
-  second: Work<T> | undefined,
-): [O | undefined, Work<T>] {
+  first: O | W | undefined,
+  second: W | undefined,
+): [O | undefined, W] {
   if (typeof first !== 'function') return [first, input.callable(field, second)]
   if (second !== undefined)
     throw invalid(field, 'must be the last argument. Pass the options before it.')
@@ -135,7 +135,7 @@ export abstract class Lock<Options extends AcquireOptions> {
     first: (Options & InspectOptions) | Work<T> | undefined,
     second?: Work<T>,
   ): Promise<T> {
-    const [given, work] = workOf('using.work', first, second)
+    const [given, work] = workOf<Options & InspectOptions, Work<T>>('using.work', first, second)
     const [options, inspectResult] = splitInspectOption('using', given)
     const native = await this.#acquire('using', options)
     const guard = guardOf(native, this.#client, this.#resource)

@@ -72,7 +72,11 @@ export class Once {
     second?: Work<unknown>,
   ): Promise<boolean> {
     const field = 'run.work'
-    const [given, work] = workOf(field, first, second)
+    const [given, work] = workOf<AcquireOptions & InspectOptions, Work<unknown>>(
+      field,
+      first,
+      second,
+    )
     rejectGeneratorFunction(field, work)
     const [options, inspectResult] = splitInspectOption('run', given)
     const guard = await this.#begin(options)

@@ -23,6 +23,7 @@ import { logWarnings } from '../warnings.js'
 import { DefaultFilter } from './exception-filter.js'
 import type { QuorlockOptions } from './options.js'
 import { OverrideCheck } from './overrides.js'
+import { ScheduleCheck } from './schedule-check.js'
 import { SHUTDOWN_MS, shutdownOf } from './shutdown.js'
 
 /** The interval at which idle HTTP connections are closed after `shutdownMs` has elapsed. */
@@ -211,7 +212,10 @@ function workerOf(instance: unknown): { close(): Promise<void> } | undefined {
   return undefined
 }
 
-@Module({ providers: [ClientRegistry, DefaultFilter, OverrideCheck], exports: [ClientRegistry] })
+@Module({
+  providers: [ClientRegistry, DefaultFilter, OverrideCheck, ScheduleCheck],
+  exports: [ClientRegistry],
+})
 class ClientsModule {}
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Quorlock for NestJS: a module, a decorator, an exception filter and a health indicator.
+ * Quorlock for NestJS: a module, decorators, an exception filter and a health indicator.
  *
  * @packageDocumentation
  */
@@ -15,5 +15,6 @@ export type {
   QuorlockOptions,
   QuorlockOptionsFactory,
 } from './options.js'
+export { currentDue, Scheduled, type ScheduledOptions } from './scheduled.js'
 export { QuorlockTestingModule } from './testing.js'
 export { InjectQuorlock, quorlockToken } from './tokens.js'

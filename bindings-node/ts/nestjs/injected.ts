@@ -1,4 +1,4 @@
-/** Validates the target of `@Locked()`, and finds the client that Nest injected into its object. */
+/** Validates the target of `@Locked()` or `@Scheduled()`, and finds the client that Nest injected into its object. */
 
 import { types } from 'node:util'
 
@@ -6,10 +6,14 @@ import { Client } from '../client.js'
 import { ConfigError, invalid } from '../errors.js'
 import { findClientFor } from './application.js'
 
+type DecoratorName = 'Locked' | 'Scheduled'
+
 /** The prototype and name of a decorated method. */
 export interface MethodLocation {
   readonly target: object
   readonly property: string | symbol
+  /** Default: `Locked`. */
+  readonly decorator?: DecoratorName
 }
 
 /**
@@ -22,21 +26,23 @@ export function checkMethod<M>(
   target: object,
   property: string | symbol,
   descriptor: { readonly value?: M } | undefined,
+  decorator: DecoratorName = 'Locked',
 ): M {
+  const field = decorator.toLowerCase()
   // Standard decorators receive a context object instead of the property name.
   if (typeof property === 'object') {
-    const message =
-      '@Locked() does not support standard decorators. Set "experimentalDecorators": true in tsconfig.json'
-    throw new ConfigError(message, { code: 'QUORLOCK_INVALID_CONFIG', field: 'locked' })
+    const message = `@${decorator}() does not support standard decorators. Set "experimentalDecorators": true in tsconfig.json`
+    throw new ConfigError(message, { code: 'QUORLOCK_INVALID_CONFIG', field })
   }
   const method = descriptor?.value
   if (typeof target === 'function' || typeof method !== 'function') {
-    throw invalid(
-      'locked',
-      `can only decorate instance methods, and ${String(property)} is not one`,
-    )
+    throw invalid(field, `can only decorate instance methods, and ${String(property)} is not one`)
   }
-  if (types.isGeneratorFunction(method) && !types.isAsyncFunction(method)) {
+  if (
+    decorator === 'Locked' &&
+    types.isGeneratorFunction(method) &&
+    !types.isAsyncFunction(method)
+  ) {
     throw invalid(
       'locked',
       `cannot wait for a lock in the synchronous generator ${String(property)}(). Make it an async *method().`,
@@ -82,7 +88,13 @@ export function injectedClient(
 
 const TESTING_ADVICE = 'In tests, import QuorlockTestingModule.forRoot(), which needs no server.'
 
-function notInjected({ target, property }: MethodLocation, reason: string): ConfigError {
-  const message = `${target.constructor.name}.${String(property)} is @Locked(), but ${reason}`
-  return new ConfigError(message, { code: 'QUORLOCK_INVALID_CONFIG', field: 'locked.client' })
+function notInjected(
+  { target, property, decorator = 'Locked' }: MethodLocation,
+  reason: string,
+): ConfigError {
+  const message = `${target.constructor.name}.${String(property)} is @${decorator}(), but ${reason}`
+  return new ConfigError(message, {
+    code: 'QUORLOCK_INVALID_CONFIG',
+    field: `${decorator.toLowerCase()}.client`,
+  })
 }

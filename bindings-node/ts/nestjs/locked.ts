@@ -58,7 +58,7 @@ export interface LockedOptions<Args extends readonly unknown[]> extends Omit<
    * What to do if the lock is held: `'wait'` for it (default), or `'skip'` the method and resolve with `undefined`.
    *
    * `'skip'` only prevents overlapping runs. A call that arrives just after another has finished still runs. To run
-   * something once per period, use {@link Client.once}.
+   * each firing of a timer once, use {@link Scheduled}.
    *
    * With `'skip'`, a recursive call is skipped. A call from a different method that holds the same lock would be
    * skipped every time. If that method awaits the call, the call throws `InvalidArgumentError` instead.
@@ -228,7 +228,7 @@ function validateOptions<Args extends readonly unknown[]>(
 }
 
 /** Copies the name, length and decorator metadata (such as routes and schedules) of `method` to `wrapper`. */
-function copyMetadata(method: object, wrapper: object): void {
+export function copyMetadata(method: object, wrapper: object): void {
   for (const property of ['name', 'length']) {
     const value: unknown = Reflect.get(method, property)
     Object.defineProperty(wrapper, property, { value, configurable: true })

@@ -41,13 +41,18 @@ export class Shutdown {
   readonly #calls = new Set<Call>()
   /** Guards of calls that have returned unfinished work, such as a stream. */
   readonly #deferredGuards = new Set<Guard>()
-  #hasStarted = false
+  readonly #started = new AbortController()
   #timer: NodeJS.Timeout | undefined
   #closed: Promise<unknown> | undefined
   #onIdle: (() => void) | undefined
 
   constructor(client: Client) {
     this.#client = client
+  }
+
+  /** A signal that is aborted when the shutdown begins. */
+  get signal(): AbortSignal {
+    return this.#started.signal
   }
 
   /** Runs `work`, and makes a shutdown wait for it. */
@@ -69,8 +74,8 @@ export class Shutdown {
 
   /** Starts the shutdown timer. Later calls do nothing. */
   begin(): void {
-    if (this.#hasStarted) return
-    this.#hasStarted = true
+    if (this.signal.aborted) return
+    this.#started.abort()
     if (this.limitMs <= TIMER_MS_MAX) this.#after(this.limitMs, () => void this.#expire())
   }
 

@@ -18,7 +18,13 @@ import { Session, SessionBridge } from './session.js'
 import { EngineThread } from './thread.js'
 import type * as Threadless from './threadless.js'
 
-export { NativeAsked, NativeClient, NativeElection, NativeGuard } from './proxies.js'
+export {
+  NativeAsked,
+  NativeClient,
+  NativeElection,
+  NativeGuard,
+  NativeSchedule,
+} from './proxies.js'
 
 const MODULE = join(__dirname, '../../native/quorlock.wasm')
 // Fail at load time if the file is missing, so that the loader can report why the native addon did not load.

@@ -1,5 +1,5 @@
 /**
- * Defines JavaScript proxies for the clients, guards and elections inside the WebAssembly engine.
+ * Defines JavaScript proxies for the clients, guards, elections and schedules inside the WebAssembly engine.
  *
  * They have the same class names as in the native addon. Their methods are generated from the module's own description,
  * so they need not be declared twice.
@@ -28,12 +28,14 @@ export class Remote {
 export class NativeClient extends Remote {}
 export class NativeGuard extends Remote {}
 export class NativeElection extends Remote {}
+export class NativeSchedule extends Remote {}
 export class NativeAsked extends Remote {}
 
 export const CLASSES: Readonly<Record<string, typeof Remote>> = {
   NativeClient,
   NativeGuard,
   NativeElection,
+  NativeSchedule,
   NativeAsked,
 }
 

@@ -1,0 +1,163 @@
+/** Implements the `@Scheduled()` method decorator, which runs each firing of a timer on one replica. */
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+
+import { rejectGeneratorFunction } from '../deferred-results.js'
+import { AbortError, invalid, NotHeldError } from '../errors.js'
+import * as input from '../input.js'
+import type { InspectOptions } from '../lock.js'
+import { nameOf } from '../names.js'
+import { ACQUIRE_OPTIONS, acquireCall, type AcquireOptions } from '../options.js'
+import { SCHEDULE_OPTIONS, type Schedule, type ScheduleOptions } from '../schedule.js'
+import { Holder, holdersOf } from './current-guard.js'
+import { checkMethod, injectedClient } from './injected.js'
+import { copyMetadata } from './locked.js'
+import { checkAtStartup } from './schedule-check.js'
+import { shutdownOf } from './shutdown.js'
+import { hasTimer, windowOf } from './timers.js'
+import { InjectQuorlock } from './tokens.js'
+
+/** Options of {@link Scheduled}. */
+export interface ScheduledOptions
+  extends ScheduleOptions, InspectOptions, Omit<AcquireOptions, 'signal'> {
+  /** The name of the schedule. Give each method a different name. */
+  readonly key: string
+  /** The name of the client to use. Default: the unnamed client. */
+  readonly client?: string | undefined
+}
+
+const SCHEDULED_OPTIONS: ReadonlySet<string> = new Set(
+  ['key', 'client', 'inspectResult', ...SCHEDULE_OPTIONS, ...ACQUIRE_OPTIONS.names].filter(
+    (name) => name !== 'signal',
+  ),
+)
+
+const dueTimes = new AsyncLocalStorage<Date>()
+
+/**
+ * Runs the decorated method on one replica for each firing of its timer. Put it below `@Cron()` or `@Interval()` from
+ * `@nestjs/schedule`. The other replicas wait, and one of them takes over if the runner dies. See {@link Schedule.run}.
+ *
+ * With `@Interval()`, the window is the interval. With `@Cron()`, the application fails to start if the expression
+ * fires more often than `windowMs`, which is one minute by default.
+ *
+ * The call resolves with the method's result on the replica that ran it. It resolves with `undefined` on the other
+ * replicas, and if the application starts to shut down while the call waits.
+ *
+ * ```ts
+ * @Cron('0 3 * * *')
+ * @Scheduled({ key: 'report' })
+ * async writeReport(): Promise<void> {
+ *   await this.reports.write(currentDue(), currentGuard().fencingToken)
+ * }
+ * ```
+ *
+ * @param options the options, or only the `key`
+ * @throws {InvalidArgumentError} when the class is defined, if an option is invalid or the decorator is above the timer
+ */
+export function Scheduled(
+  options: ScheduledOptions | string,
+): <M extends (...args: never[]) => unknown>(
+  target: object,
+  property: string | symbol,
+  descriptor: TypedPropertyDescriptor<M>,
+) => void {
+  const given = input.options<ScheduledOptions>(
+    'scheduled',
+    typeof options === 'string' ? { key: options } : options,
+    SCHEDULED_OPTIONS,
+  )
+  const { key, client, windowMs, takeover, retentionMs, inspectResult, ...acquire } = given
+  const name = nameOf('scheduled.key', key)
+  if (/[{}]/.test(name)) {
+    throw invalid(
+      'scheduled.key',
+      'must be a fixed name. It cannot contain placeholders or braces.',
+    )
+  }
+  input.optionalString('scheduled.client', client)
+  input.optionalNumber('scheduled.window_ms', windowMs)
+  input.optionalBoolean('scheduled.inspect_result', inspectResult)
+  acquireCall(acquire)
+  const injected = Symbol.for(`quorlock.client:${client ?? ''}`)
+
+  return (target, property, descriptor) => {
+    const method = checkMethod(target, property, descriptor, 'Scheduled')
+    const label = `${target.constructor.name}.${String(property)}`
+    rejectGeneratorFunction(label, method)
+    if (hasTimer(method)) {
+      throw invalid(
+        'scheduled',
+        `@Scheduled() is above the timer decorator of ${label}. Move it below @Cron() or @Interval().`,
+      )
+    }
+    InjectQuorlock(client)(target, injected)
+
+    const location = { target, property, decorator: 'Scheduled' } as const
+    const schedules = new WeakMap<object, Schedule>()
+    const scheduleOf = (self: object): Schedule => {
+      let schedule = schedules.get(self)
+      if (schedule === undefined) {
+        // The timer's metadata is on the outermost wrapper, which another decorator may have created.
+        const outermost = Reflect.get(target, property) as object
+        schedule = injectedClient(self, injected, client, location).schedule(name, {
+          windowMs: windowOf(outermost, label, windowMs),
+          takeover,
+          retentionMs,
+        })
+        schedules.set(self, schedule)
+      }
+      return schedule
+    }
+
+    async function scheduled(this: object, ...args: never[]): Promise<unknown> {
+      const owner = injectedClient(this, injected, client, location)
+      if (holdersOf(owner, 'mutex', [name]).length > 0) {
+        throw invalid(
+          'scheduled.key',
+          `is held by the caller of ${label}, so waiting could deadlock. A schedule already locks its key.`,
+        )
+      }
+      const shutdown = shutdownOf(owner)
+      const { signal } = shutdown
+      if (signal.aborted) return undefined
+      const schedule = scheduleOf(this)
+      const call = { hasStarted: false, result: undefined as unknown }
+      try {
+        await shutdown.run(name, () =>
+          schedule.run({ ...acquire, inspectResult, signal }, (guard, _signal, due) => {
+            call.hasStarted = true
+            const holder = new Holder(guard, { self: this, property, method })
+            const work = holder.withFrameName(
+              async () => (call.result = await method.apply(this, args)),
+            )
+            return dueTimes.run(due, () => holder.within(work))
+          }),
+        )
+      } catch (error) {
+        // A shutdown cancels the wait. Nest would log that as a failure of the job.
+        if (call.hasStarted || !(error instanceof AbortError)) throw error
+      }
+      return call.result
+    }
+    copyMetadata(method, scheduled)
+    descriptor.value = scheduled as unknown as typeof method
+    // An outer decorator may read `target[property]` before TypeScript updates the prototype.
+    Object.defineProperty(target, property, descriptor)
+    checkAtStartup(target, { label, scheduleOf })
+  }
+}
+
+/**
+ * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the start of its window. A replica
+ * that takes over gets the same time, so you can use it as an idempotency key.
+ *
+ * @throws {NotHeldError} if called outside a `@Scheduled()` method
+ */
+export function currentDue(): Date {
+  const due = dueTimes.getStore()
+  if (due !== undefined) return new Date(due)
+  throw new NotHeldError('currentDue() found no firing. Call it inside a @Scheduled() method.', {
+    operation: 'current_due',
+  })
+}
