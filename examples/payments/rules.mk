@@ -23,7 +23,7 @@ $(PAYMENTS_C)/libhiredis.a: $(HIREDIS_READY)
 
 .PHONY: build-payments
 build-payments: build-python build-node library-c $(PAYMENTS_TOOLS) $(PAYMENTS_C)/libhiredis.a
-	$(CC) $(PAYMENTS_C_FLAGS) $(PAYMENTS)/c/*.c $(PAYMENTS_C)/libhiredis.a -o $(PAYMENTS_C)/settlement \
+	$(CC) $(PAYMENTS_C_FLAGS) $(PAYMENTS)/c/*.c $(PAYMENTS_C)/libhiredis.a -o $(PAYMENTS_C)/c-worker \
 		-L$(C_LIB) -lquorlock -lpthread -Wl,-rpath,'$$ORIGIN/../c/lib'
 	$(NPM) run --silent build --workspace quorlock-example-payments
 

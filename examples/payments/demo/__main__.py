@@ -1,11 +1,12 @@
 """Runs payments through real queues and workers in three languages, with and without locks.
 
-Starts five lock nodes, a queue server, a NestJS publisher and five workers (NestJS, Python and C).
-Sends the orders while injecting failures.
+Starts five lock nodes, a queue server, a NestJS publisher, five workers (NestJS, Python and C)
+and three replicas of a scheduled settlement job. Sends the orders while injecting failures.
 
 Exit codes:
-  0  With locks, every payment was charged exactly once.
-  1  A payment was not charged exactly once, or a server or worker failed.
+  0  With locks, every payment was charged exactly once, no customer had more than two
+     concurrent payments, and every firing of the settlement job was completed once.
+  1  One of these checks failed, or a server or worker failed.
   2  An argument or the orders file is invalid. Nothing was charged.
 """
 
@@ -19,7 +20,7 @@ import tempfile
 from pathlib import Path
 
 import report
-from cluster import WORKERS, Cluster, ClusterError
+from cluster import Cluster, ClusterError
 from generate import generate
 from orders import Order, OrdersError, read
 from run import Run, Runner
@@ -141,16 +142,18 @@ def demo(arguments: argparse.Namespace, orders: list[Order], folder: Path) -> in
     """Runs the orders with and without locks, prints the reports, and returns the exit code."""
     pace = QUICK_PACE if arguments.quick else 1.0
     locked = run_once("With Quorlock", arguments, orders, folder / "locked", pace, locks=True)
-    print(report.with_locks(locked.outcome, locked.journal, locked.retried))
-    arguments.out.mkdir(parents=True, exist_ok=True)
-    picture = arguments.out / "timeline.svg"
-    Timeline(locked.journal, WORKERS, locked.stories).write(picture)
-    print(f"\nLock timeline written to {picture}\n", flush=True)
+    audits = (locked.outcome, locked.limits, locked.settlements)
+    print(report.with_locks(*audits, locked.journal, locked.retried), end="\n\n", flush=True)
     # Send the same requests twice as fast, because this run never waits for a lock to expire.
     unlocked = run_once("Without locks", arguments, orders, folder / "unlocked", pace * 2, locks=False)
-    print(report.without_locks(unlocked.outcome))
-    print(report.verdict(locked.outcome))
-    return 0 if locked.outcome.is_exactly_once else 1
+    print(report.without_locks(unlocked.outcome, unlocked.limits, unlocked.settlements))
+    arguments.out.mkdir(parents=True, exist_ok=True)
+    picture = arguments.out / "timeline.svg"
+    Timeline(locked, unlocked).write(picture)
+    print(f"\nLock timeline written to {picture}")
+    verdict, exit_code = report.verdict(*audits)
+    print(verdict)
+    return exit_code
 
 
 def run_once(

@@ -1,4 +1,4 @@
-"""The processes of one run: ledger, publisher, and the workers in three languages."""
+"""The processes of one run: ledger, publisher, workers in three languages, and settlement replicas."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ import secrets
 import time
 from pathlib import Path
 
+from limits import LIMIT
 from process import Process
 from servers import Servers
+from settlements import PERIOD_SECONDS
 
 TTL_MS = 2_000
 TICKET_TTL_MS = 5_000
 START_SECONDS = 60.0
 WORKERS = ["nestjs-1", "nestjs-2", "python-1", "python-2", "c-1"]
+SETTLERS = ["settler-py-1", "settler-py-2", "settler-node"]
 
 
 class ClusterError(RuntimeError):
@@ -44,11 +47,13 @@ class Cluster:
             "PAYMENTS_LOCKS": "on" if locks else "off",
             "PAYMENTS_TTL_MS": str(TTL_MS),
             "PAYMENTS_TICKET_TTL_MS": str(TICKET_TTL_MS),
+            "PAYMENTS_LIMIT": str(LIMIT),
+            "PAYMENTS_PERIOD_SECONDS": str(PERIOD_SECONDS),
         }
         commands = {
             "nestjs": ["node", str(here / "nestjs/dist/processor.js")],
             "python": [python, str(here / "python/worker.py")],
-            "c": [str(root / "target/payments/settlement")],
+            "c": [str(root / "target/payments/c-worker")],
         }
         publisher = ["node", str(here / "nestjs/dist/publisher.js")]
         ledger_command = [python, str(here / "demo/ledger.py"), ledger]
@@ -56,19 +61,33 @@ class Cluster:
         self.ledger = self._process("ledger", ledger_command)
         self.publisher = self._process("publisher", publisher)
         self.workers = {name: self._process(name, commands[name.split("-")[0]]) for name in WORKERS}
+        settlers = {
+            "py": [python, str(here / "python/settler.py")],
+            "node": ["node", str(here / "nestjs/dist/settler.js")],
+        }
+        self.settlers = {name: self._process(name, settlers[name.split("-")[1]]) for name in SETTLERS}
+        self._started_settlers: list[Process] = []
 
     def _process(self, name: str, command: list[str]) -> Process:
         env = self._env | {"PAYMENTS_WORKER": name}
         return Process(name, command, self._folder / f"{name}.log", self.events, env)
 
     def start(self) -> None:
-        """Starts all processes and waits until they are ready."""
+        """Starts the processes that handle payments, and waits until they are ready."""
         self._start([self.ledger])
-        for process in (self.publisher, *self.workers.values()):
+        for process in (self.publisher, *self.workers.values(), *self.settlers.values()):
             process.add_env({"PAYMENTS_LEDGER": f"127.0.0.1:{self._ledger_port}"})
         # Start the publisher first, because it creates the stream that the workers read.
         self._start([self.publisher])
         self._start(list(self.workers.values()))
+
+    def start_settlers(self, first_firing: int, kill_firing: int) -> None:
+        """Starts the settlement replicas without waiting. The firings are in Unix seconds."""
+        env = {"PAYMENTS_FIRST_FIRING": str(first_firing), "PAYMENTS_KILL_FIRING": str(kill_firing)}
+        for process in self.settlers.values():
+            process.add_env(env)
+            process.start()
+            self._started_settlers.append(process)
 
     def _start(self, processes: list[Process]) -> None:
         for process in processes:
@@ -100,13 +119,13 @@ class Cluster:
 
     def check(self) -> None:
         """Raises ClusterError if a process exited without being killed by the demo."""
-        for process in (self.ledger, self.publisher, *self.workers.values()):
+        for process in (self.ledger, self.publisher, *self.workers.values(), *self._started_settlers):
             if not process.is_running and not process.killed:
                 raise ClusterError(f"{process.name} exited unexpectedly:\n{process.log_tail()}")
 
     def close(self) -> None:
         """Stops the workers, then the publisher (which clears the queues), then the ledger."""
-        workers = list(self.workers.values())
+        workers = [*self.workers.values(), *self.settlers.values()]
         for process in workers:
             process.terminate()
         for process in [*workers, self.publisher, self.ledger]:

@@ -16,6 +16,8 @@ DRILLS = [
     ("block", 0.60),
     ("freeze", 0.75),
 ]
+# The position of the settlement firing during which its replica is killed.
+SETTLEMENT_KILL = 0.55
 
 
 def drills(orders: list[Order], span_ms: int) -> dict[str, str]:

@@ -13,6 +13,9 @@ import sys
 SEED = 20261124
 ORDERS = 2000
 SPAN_MS = 45_000
+# Business customers pay many invoices at the same time, so they reach the limit per customer.
+BUSINESSES = 12
+INVOICES = 12
 
 CHANNELS = ["web"] * 5 + ["app"] * 3 + ["api"] * 2
 CURRENCIES = ["EUR"] * 6 + ["USD"] * 2 + ["GBP", "CHF", "SEK"]
@@ -27,10 +30,15 @@ def generate(seed: int = SEED, count: int = ORDERS, span_ms: int = SPAN_MS) -> l
         # A quarter of the orders arrive in batches, each within half a second.
         batch = rng.random() < 0.25
         at_ms = rng.choice(batches) + rng.randrange(500) if batch else rng.randrange(span_ms)
+        business, invoice = divmod(number - 1, INVOICES)
+        customer = rng.randrange(1, 400)
+        if business < BUSINESSES:
+            customer = 400 + business
+            at_ms = span_ms * (business + 1) // (BUSINESSES + 2) + invoice
         row = {
             "at_ms": at_ms,
             "id": f"ord-{number:06}",
-            "customer": f"cus-{rng.randrange(1, 400):04}",
+            "customer": f"cus-{customer:04}",
             "amount_cents": max(99, round(rng.lognormvariate(8.2, 0.9))),
             "currency": rng.choice(CURRENCIES),
             "channel": "batch" if batch else rng.choice(CHANNELS),

@@ -6,6 +6,9 @@ import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
+from limits import Call
+from settlements import Settlement
+
 
 @dataclass
 class Hold:
@@ -60,6 +63,8 @@ class Journal:
     losses: Counter = field(default_factory=Counter)
     outages: list[Outage] = field(default_factory=list)
     incidents: list[Incident] = field(default_factory=list)
+    calls: list[Call] = field(default_factory=list)
+    settlements: list[Settlement] = field(default_factory=list)
     _dead: set[str] = field(default_factory=set)
     _held: dict[tuple[str, str], Hold] = field(default_factory=dict)
 
@@ -104,6 +109,24 @@ class Journal:
         elif event == "charged":
             self.charged[order] += 1
             self.charges.append((at, worker, order))
+        elif event == "provider_call":
+            self.calls.append(Call(worker, order, message["from_ms"], message["to_ms"]))
+        elif event == "settlement_started":
+            self.settlements.append(Settlement(worker, message["due"], message["at_ms"]))
+        elif event == "settlement_finished":
+            run = self._settlement(worker, message["due"])
+            run.to_ms, run.finished = message["at_ms"], True
+        elif event == "settlement_failed":
+            self.interrupt_settlement(worker, message["due"], message["at_ms"], message["why"])
+
+    def interrupt_settlement(self, replica: str, due: int, at_ms: int, why: str) -> None:
+        """Marks a replica's run of a firing as interrupted. Does nothing if the run never started."""
+        run = self._settlement(replica, due)
+        if run:
+            run.to_ms, run.interrupted = run.to_ms or at_ms, why
+
+    def _settlement(self, replica: str, due: int) -> Settlement | None:
+        return next((run for run in self.settlements if (run.replica, run.due) == (replica, due)), None)
 
     def died(self, worker: str) -> None:
         """Marks all locks of a killed worker as lost."""

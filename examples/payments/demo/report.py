@@ -1,4 +1,4 @@
-"""The final report, based on the charges in the ledger."""
+"""The final report, based on the charges in the ledger and on the audits."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections import Counter
 from dataclasses import dataclass
 
 from journal import Journal, percentile
+from limits import LIMIT, LimitAudit
 from orders import Order
+from settlements import PERIOD_SECONDS, SettlementAudit
 
 LANGUAGES = [("nestjs", "NestJS"), ("python", "Python"), ("c", "C")]
 
@@ -50,7 +52,9 @@ class Outcome:
         return sum((times - 1) * amounts.get(order, 0) for order, times in self.charges.items())
 
 
-def with_locks(outcome: Outcome, journal: Journal, retried: int) -> str:
+def with_locks(
+    outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit, journal: Journal, retried: int
+) -> str:
     """Formats the report for the run with locks."""
     requests = len(outcome.orders)
     lines = [
@@ -72,9 +76,40 @@ def with_locks(outcome: Outcome, journal: Journal, retried: int) -> str:
     lines += [f"      {times:6,}  {why}" for why, times in journal.refusals.most_common()]
     lines.append(f"  locks lost                  {sum(journal.losses.values()):6,}")
     lines += [f"      {times:6,}  {how}" for how, times in journal.losses.most_common()]
+    lines += ["", *_limits(limits)]
+    lines.append(f"  requeued without a permit   {journal.total('limited'):6,}")
+    lines += ["", *_settlements(settlements)]
+    for first, second in settlements.takeovers:
+        delay = f"{(second.from_ms - first.to_ms) / 1000:.1f} s"
+        lines.append(
+            f"      {second.replica} took over from {first.replica} ({first.interrupted}) after {delay}"
+        )
     lines += ["", *_languages(journal), "", "Injected failures and their effects"]
     lines += [f"  {incident.at:6.1f} s  {incident}" for incident in journal.incidents]
     return "\n".join(lines)
+
+
+def _limits(audit: LimitAudit) -> list[str]:
+    reached = sum(peak >= LIMIT for peak in audit.peaks.values())
+    return [
+        f"Limit of {LIMIT} concurrent payments per customer",
+        f"  most concurrent payments    {audit.peak:6,}  (for one customer, across all workers)",
+        f"  payments over the limit     {audit.over_limit:6,}",
+        f"  customers at the limit      {reached:6,}  (of {len(audit.peaks):,})",
+    ]
+
+
+def _settlements(audit: SettlementAudit) -> list[str]:
+    firings = set(audit.firings) | {run.due for run in audit.completed}
+    return [
+        f"Settlement job, every {PERIOD_SECONDS} s on three replicas",
+        f"  firings                     {len(firings):6,}",
+        f"  completed runs              {len(audit.completed):6,}",
+        f"  firings repeated            {audit.repeated:6,}",
+        f"  firings missed              {audit.missed:6,}",
+        f"  overlapping runs            {audit.overlapping:6,}",
+        f"  runs interrupted            {sum(bool(run.interrupted) for run in audit.runs):6,}",
+    ]
 
 
 def _languages(journal: Journal) -> list[str]:
@@ -99,7 +134,7 @@ def _languages(journal: Journal) -> list[str]:
     return lines
 
 
-def without_locks(outcome: Outcome) -> str:
+def without_locks(outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit) -> str:
     """Formats the report for the run without locks."""
     too_much = f"{outcome.overcharged_cents / 100:,.2f}"
     return "\n".join(
@@ -111,13 +146,25 @@ def without_locks(outcome: Outcome) -> str:
             f"  charged three times or more {outcome.charged(3):6,}",
             f"  never charged               {outcome.charged(0):6,}",
             f"  double charges              {outcome.too_many:6,}  ({too_much} overcharged)",
+            f"  most concurrent payments    {limits.peak:6,}  (for one customer)",
+            f"  payments over the limit     {limits.over_limit:6,}",
+            f"  settlement firings repeated {settlements.repeated:6,}",
         ]
     )
 
 
-def verdict(outcome: Outcome) -> str:
-    """Formats the final pass or fail line."""
-    if outcome.is_exactly_once:
-        return f"\nAll {len(outcome.unique):,} payments were charged exactly once."
-    wrong = len(outcome.unique) - outcome.charged(1) + outcome.unknown
-    return f"\nFAILED: {wrong:,} payments were not charged exactly once."
+def verdict(outcome: Outcome, limits: LimitAudit, settlements: SettlementAudit) -> tuple[str, int]:
+    """Returns the final pass or fail lines, and the demo's exit code."""
+    failures = [*limits.failures, *settlements.failures]
+    if not outcome.is_exactly_once:
+        wrong = len(outcome.unique) - outcome.charged(1) + outcome.unknown
+        failures.insert(0, f"{wrong:,} payments were not charged exactly once.")
+    if failures:
+        return "".join(f"\nFAILED: {failure}" for failure in failures), 1
+    lines = [
+        "",
+        f"No customer had more than {LIMIT} concurrent payments.",
+        "Every firing of the settlement job was completed once.",
+        f"All {len(outcome.unique):,} payments were charged exactly once.",
+    ]
+    return "\n".join(lines), 0

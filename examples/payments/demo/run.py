@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import queue
 import signal
 import time
@@ -9,13 +10,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from cluster import TTL_MS, WORKERS, Cluster, ClusterError
-from faults import Faults, drills
+from faults import SETTLEMENT_KILL, Faults, drills
 from journal import Journal
+from limits import LimitAudit
 from orders import Order
 from progress import Progress
 from report import Outcome
 from sender import Sender
 from servers import Servers
+from settlements import PERIOD_SECONDS, SettlementAudit
 
 # Stop waiting after this long without a new charge. This exceeds the longest redelivery delay.
 DRAIN_SECONDS = 25.0
@@ -46,6 +49,8 @@ class Run:
     """The results of a run."""
 
     outcome: Outcome
+    limits: LimitAudit
+    settlements: SettlementAudit
     journal: Journal
     stories: dict[str, str]
     retried: int
@@ -68,16 +73,27 @@ class Runner:
         self._later: list[tuple[float, Callable[[], None]]] = []
         self._next_count = self._last_charge = 0.0
         self._charged = 0
+        self._span_seconds = span_seconds
+        self._first_firing = self._kill_firing = 0
 
     def run(self) -> Run:
         """Sends all orders, and waits until all are charged or progress stops."""
         self._journal.begun = time.time()
         self._sender.start()
         try:
+            # Start the replicas after the first payment, so that their startup does not delay it.
+            self._until(lambda: bool(self._journal.charges) or self._sender.is_done)
+            self._start_settlers()
             self._until(lambda: self._sender.is_done)
             self._until(self._is_drained)
             settled = time.monotonic() + SETTLE_SECONDS
+            last_firing = max(self._kill_firing, int(time.time()))
+            firings = range(self._first_firing, last_firing + 1, PERIOD_SECONDS)
+            settlements = SettlementAudit(self._journal.settlements, firings)
             self._until(lambda: time.monotonic() > settled)
+            self._until(lambda: not settlements.missed or time.monotonic() > settled + DRAIN_SECONDS)
+            charges = self._cluster.charges()
+            self._until(self._cluster.events.empty)
         finally:
             self._sender.stop()
         self._progress.show(self._journal, self._sender, self._servers.locks, last=True)
@@ -85,9 +101,20 @@ class Runner:
             raise ClusterError(
                 f"the publisher did not accept {self._sender.given_up} orders: {self._sender.last_error}"
             )
-        outcome = Outcome(self._orders, self._cluster.charges())
+        outcome = Outcome(self._orders, charges)
+        customers = {order.id: order.customer for order in self._orders}
+        limits = LimitAudit(self._journal.calls, customers, set(charges))
         stories = {order: STORIES[drill] for order, drill in self._drills.items()}
-        return Run(outcome, self._journal, stories, self._sender.retried)
+        return Run(outcome, limits, settlements, self._journal, stories, self._sender.retried)
+
+    def _start_settlers(self) -> None:
+        def firing_after(moment: float) -> int:
+            return math.ceil(moment / PERIOD_SECONDS) * PERIOD_SECONDS
+
+        self._first_firing = firing_after(time.time() + 0.5)
+        kill_at = self._journal.begun + self._span_seconds * SETTLEMENT_KILL
+        self._kill_firing = max(self._first_firing, firing_after(kill_at))
+        self._cluster.start_settlers(self._first_firing, self._kill_firing)
 
     def _is_drained(self) -> bool:
         """Returns whether the ledger shows that all payments are charged or that progress has stopped.
@@ -126,6 +153,8 @@ class Runner:
             self._freeze(worker, order)
         elif message["e"] == "awaiting_fault":
             self._kill(worker, order)
+        elif message["e"] == "settlement_awaiting_fault":
+            self._kill_settler(worker, message["due"])
         elif message["e"] == "blocking":
             what = f"blocked its event loop for {message['ms'] / 1000:.0f} s during payment {order}"
             self._journal.add_incident(f"{worker} {what} (TTL {TTL_MS / 1000:.0f} s)")
@@ -148,6 +177,11 @@ class Runner:
             self._journal.add_incident(f"{worker} was restarted", is_fault=False)
 
         self._do_after(RESTART_SECONDS, start)
+
+    def _kill_settler(self, replica: str, due: int) -> None:
+        self._cluster.settlers[replica].kill()
+        self._journal.interrupt_settlement(replica, due, int(time.time() * 1000), "killed")
+        self._journal.add_incident(f"{replica} was killed during a settlement")
 
     def _freeze(self, worker: str, order: str) -> None:
         self._cluster.workers[worker].signal(signal.SIGSTOP)

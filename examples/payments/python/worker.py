@@ -7,59 +7,28 @@ worker is still running it. The lock prevents a double charge.
 from __future__ import annotations
 
 import http.client
-import json
 import os
 import signal
 import sys
 import threading
 import time
-from urllib.parse import urlencode
 
 import redis
-from quorlock import Client, Guard, LeaseLostError, NotHeldError, QuorlockError, Ticket
+from quorlock import Client, Guard, LeaseLostError, LockTimeoutError, NotHeldError, QuorlockError, Ticket
+
+from events import emit, now_ms
+from ledger_client import Ledger
 
 NAME = os.environ["PAYMENTS_WORKER"]
 LOCKS = os.environ["PAYMENTS_LOCKS"] == "on"
 TTL_SECONDS = int(os.environ["PAYMENTS_TTL_MS"]) / 1000
 STREAM, GROUP = os.environ["PAYMENTS_STREAM"], "workers"
+LIMIT = int(os.environ["PAYMENTS_LIMIT"])
+PERMIT_WAIT_SECONDS = 1
 THREADS = 6
 REDELIVER_AFTER_MS = 3_000
 
 stop = threading.Event()
-output = threading.Lock()
-
-
-def emit(event: str, order: str = "", **more: object) -> None:
-    """Prints an event for the demo as one line of JSON."""
-    line = json.dumps({"t": time.time() * 1000, "e": event, "o": order, **more})
-    with output:
-        print(line, flush=True)
-
-
-class Ledger:
-    """A client for the ledger service. It reuses one connection."""
-
-    def __init__(self) -> None:
-        self._connection = http.client.HTTPConnection(os.environ["PAYMENTS_LEDGER"], timeout=10)
-
-    def begin(self, order: str, token: int) -> tuple[str, int]:
-        """Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count."""
-        state, begun = self._post("/begin", order=order, token=token).split()
-        return state, int(begun)
-
-    def charge(self, order: str, token: int, amount_cents: int) -> bool:
-        """Records the charge. Returns false if the fencing token is stale."""
-        values = {"order": order, "token": token, "amount_cents": amount_cents, "worker": NAME}
-        return self._post("/charge", **values) == "accepted"
-
-    def _post(self, path: str, **values: object) -> str:
-        try:
-            self._connection.request("POST", f"{path}?{urlencode(values)}")
-            return self._connection.getresponse().read().decode().strip()
-        except BaseException:
-            # A connection with a pending response rejects new requests. Close it so the next call reconnects.
-            self._connection.close()
-            raise
 
 
 class Payments:
@@ -71,15 +40,28 @@ class Payments:
 
     def pay(self, job: dict[str, str]) -> bool:
         """Processes a job. Returns false if the job must be redelivered."""
-        order = job["order"]
         if not LOCKS:
-            return self._charge(job, None)
+            return self._charge(job, None, None)
+        # The NestJS workers use the same semaphore through their `limit` option.
+        permits = self._client.semaphore(f"customer:{job['customer']}", LIMIT)
+        try:
+            permit = permits.acquire(wait=PERMIT_WAIT_SECONDS)
+        except LockTimeoutError:
+            emit("limited", job["order"])
+            return False
+        try:
+            return self._pay_with_permit(job, permit)
+        finally:
+            permit.release()
+
+    def _pay_with_permit(self, job: dict[str, str], permit: Guard) -> bool:
+        order = job["order"]
         guard = self._take(order, job["ticket"])
         if guard is None:
             emit("retry", order)
             return False
         try:
-            return self._charge(job, guard)
+            return self._charge(job, guard, permit)
         except LeaseLostError:
             emit("lost", order, how="detected by the lock check before the write")
             return False
@@ -101,7 +83,7 @@ class Payments:
             emit(event, order, wait_ms=(time.monotonic() - begun) * 1000)
         return guard
 
-    def _charge(self, job: dict[str, str], guard: Guard | None) -> bool:
+    def _charge(self, job: dict[str, str], guard: Guard | None, permit: Guard | None) -> bool:
         order, token = job["order"], (guard.fencing_token or 0) if guard else 0
         state, begun = self._ledger.begin(order, token)
         if state == "charged":
@@ -115,10 +97,14 @@ class Payments:
             emit("awaiting_fault", order)
             time.sleep(60 if job["drill"] == "kill" else 1)
         # Simulate the call to the payment provider.
+        from_ms = now_ms()
         time.sleep(int(job["provider_ms"]) / 1000)
-        if guard:
+        to_ms = now_ms()
+        if guard and permit:
             guard.check()
-        if not self._ledger.charge(order, token, int(job["amount_cents"])):
+            permit.check()
+        emit("provider_call", order, from_ms=from_ms, to_ms=to_ms)
+        if not self._ledger.charge(order, token, int(job["amount_cents"]), NAME):
             return self._report_stale_token(order)
         emit("charged", order)
         return True

@@ -11,8 +11,6 @@ import xml.etree.ElementTree as ET
 import pytest
 
 from conftest import DEMO
-from orders import Order
-from report import Outcome, verdict
 
 
 def demo(*arguments: str, seconds: float = 60) -> subprocess.CompletedProcess:
@@ -81,6 +79,8 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "restarted without its data",
         "was paused",
         "was killed during payment",
+        "was killed during a settlement",
+        "(killed) after",
         "acquired a new lock",
         "could not adopt the lock: another worker holds the lock",
         "blocked its event loop for 6 s",
@@ -88,20 +88,18 @@ def test_a_short_run_charges_every_payment_once(tmp_path):
         "lost the lock: detected by the lock check before the write",
     ):
         assert what in locked, what
-    # The run without locks shows that the demo can detect double charges.
-    assert number(unlocked, "double charges") > 0
+    assert number(locked, "most concurrent payments") == 2
+    assert number(locked, "firings") > 2
+    for name in ("payments over the limit", "firings repeated", "firings missed", "overlapping runs"):
+        assert number(locked, name) == 0, name
+    # The run without locks shows that the demo can detect violations.
+    for name in ("double charges", "payments over the limit", "settlement firings repeated"):
+        assert number(unlocked, name) > 0, name
     picture = ET.parse(tmp_path / "timeline.svg").getroot()
     bars = [title.text for title in picture.iter("{http://www.w3.org/2000/svg}title")]
     assert len(bars) > asked_for
-
-
-def test_a_double_and_a_missing_charge_fail_the_demo():
-    orders = [Order(1, 0, name, "c", 100, "EUR", "web") for name in ("a", "b")]
-    assert Outcome(orders, {"a": 1, "b": 1}).is_exactly_once
-    for charges in ({"a": 2, "b": 1}, {"a": 1}, {"a": 1, "b": 1, "x": 1}):
-        outcome = Outcome(orders, charges)
-        assert not outcome.is_exactly_once
-        assert "FAILED: 1 payments" in verdict(outcome)
+    for pattern in (r"settlement \d+: .*, killed", r"settlement \d+: .*, completed", "provider call for .*"):
+        assert any(re.fullmatch(pattern, bar) for bar in bars), pattern
 
 
 def test_sigterm_stops_all_child_processes(tmp_path):

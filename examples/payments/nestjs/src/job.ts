@@ -1,6 +1,7 @@
 /** The data of a payment job in the queue. */
 export interface PaymentJob {
   readonly order: string
+  readonly customer: string
   readonly amountCents: number
   /** The duration of the simulated call to the payment provider. */
   readonly providerMs: number

@@ -1,9 +1,6 @@
-import { Injectable } from '@nestjs/common'
-
 import { settings } from './settings.js'
 
-/** A client for the ledger service. */
-@Injectable()
+/** A client for the ledger service. It does not import NestJS, so `settler.ts` starts quickly. */
 export class Ledger {
   /** Begins a payment. Returns its state (`open`, `charged` or `stale`) and the attempt count. */
   async begin(order: string, token: number): Promise<{ state: string; begun: number }> {

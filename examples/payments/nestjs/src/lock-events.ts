@@ -4,6 +4,9 @@ import { emit } from './emit.js'
 
 const order = (resource: string): string => resource.replace('payment:', '')
 
+/** The orders whose payment lock was unavailable in their current delivery. */
+export const unavailable = new Set<string>()
+
 /** Reports the publisher's lock events to the demo. */
 export function emitPublisherEvent({ kind, resource, spanMs }: LockEvent): void {
   if (kind === 'acquired') emit('locked', order(resource), { wait_ms: spanMs })
@@ -18,8 +21,12 @@ export function processorEvents(): (event: LockEvent) => void {
   // If a ticket expired, the worker acquires a new lock, detaches it to the same job and adopts it.
   const reacquired = new Set<string>()
   return ({ kind, resource, detail, spanMs }) => {
+    // Ignore the events of the customers' permits.
+    if (!resource.startsWith('payment:')) return
     const of = order(resource)
-    if (kind === 'acquired') {
+    if (kind === 'failed' || kind === 'contended') {
+      unavailable.add(of)
+    } else if (kind === 'acquired') {
       reacquired.add(of)
       emit('refused', of, { why: 'the ticket expired' })
       emit('reacquired', of, { wait_ms: spanMs })

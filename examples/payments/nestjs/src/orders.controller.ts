@@ -5,6 +5,7 @@ import { Scheduler } from './scheduler.js'
 /** The body of an order request. */
 export interface OrderRequest {
   readonly id: string
+  readonly customer: string
   readonly amountCents: number
   readonly delayMs?: number
   readonly drill?: string
@@ -21,8 +22,10 @@ export class OrdersController {
     @Body() order: OrderRequest,
     @Res({ passthrough: true }) response: { status(code: number): unknown },
   ): Promise<{ scheduled: boolean }> {
-    if (typeof order?.id !== 'string' || !/^[\w-]{1,64}$/.test(order.id)) {
-      throw new BadRequestException('id must be 1 to 64 letters, digits, - or _')
+    for (const field of ['id', 'customer'] as const) {
+      if (typeof order?.[field] !== 'string' || !/^[\w-]{1,64}$/.test(order[field])) {
+        throw new BadRequestException(`${field} must be 1 to 64 letters, digits, - or _`)
+      }
     }
     if (!Number.isSafeInteger(order.amountCents) || order.amountCents < 1) {
       throw new BadRequestException('amountCents must be a positive integer')

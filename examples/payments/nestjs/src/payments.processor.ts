@@ -5,6 +5,7 @@ import type { Locked } from 'quorlock/bullmq'
 import { LockedWorkerHost } from 'quorlock/nestjs-bullmq'
 
 import type { PaymentJob } from './job.js'
+import { unavailable } from './lock-events.js'
 import { Payments } from './payments.js'
 import { settings } from './settings.js'
 import { emit } from './emit.js'
@@ -12,7 +13,8 @@ import { emit } from './emit.js'
 const OPTIONS = { concurrency: 8, lockDuration: 3_000, stalledInterval: 1_000, maxStalledCount: 10 }
 
 /**
- * Processes payments. The job's lock is adopted before `work` runs and is released afterwards.
+ * Processes payments. Before `work` runs, the worker acquires one of the customer's permits and
+ * adopts the job's lock. Both are released afterwards.
  *
  * BullMQ redelivers a job if its own job lock is not renewed in time. That happens after a crash,
  * but also when a blocked event loop is still running the job. Quorlock renews on a separate
@@ -24,11 +26,19 @@ export class PaymentsProcessor extends LockedWorkerHost<PaymentJob, string> {
     locks: Client,
     private readonly payments: Payments,
   ) {
-    super(locks, { busyMs: 500, acquire: { ttlMs: settings.ttlMs } })
+    super(locks, {
+      key: (job: Job<PaymentJob>) => `customer:${job.data.customer}`,
+      limit: settings.limit,
+      acquire: { ttlMs: settings.ttlMs },
+    })
   }
 
-  protected override async work(job: Job<Locked<PaymentJob>>, guard: Guard): Promise<string> {
-    await this.payments.pay(job.data, guard)
+  protected override async work(
+    job: Job<Locked<PaymentJob>>,
+    guard: Guard,
+    signal: AbortSignal,
+  ): Promise<string> {
+    await this.payments.pay(job.data, guard, signal)
     return 'done'
   }
 
@@ -44,11 +54,15 @@ export class PaymentsProcessor extends LockedWorkerHost<PaymentJob, string> {
         emit('refused', job.data.order, { why: 'the job was already completed' })
       return done
     } catch (error) {
-      if (error instanceof DelayedError) {
+      if (error instanceof DelayedError && unavailable.has(job.data.order)) {
         emit('refused', job.data.order, { why: 'another worker holds the lock' })
         emit('retry', job.data.order)
+      } else if (error instanceof DelayedError) {
+        emit('limited', job.data.order)
       }
       throw error
+    } finally {
+      unavailable.delete(job.data.order)
     }
   }
 

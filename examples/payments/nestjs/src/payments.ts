@@ -11,7 +11,7 @@ import { emit } from './emit.js'
 export class Payments {
   constructor(private readonly ledger: Ledger) {}
 
-  async pay(job: PaymentJob, guard: Guard | null): Promise<void> {
+  async pay(job: PaymentJob, guard: Guard | null, signal?: AbortSignal): Promise<void> {
     const { order, amountCents } = job
     const token = guard?.fencingToken ?? 0
     const { state, begun } = await this.ledger.begin(order, token)
@@ -28,8 +28,13 @@ export class Payments {
     }
     // Simulate the call to the payment provider. With a real provider, send the order ID as an
     // idempotency key: a worker can crash after paying but before it records the charge.
+    const fromMs = Date.now()
     await new Promise((resolve) => setTimeout(resolve, job.providerMs))
+    const toMs = Date.now()
     guard?.check()
+    // The signal also reports the loss of the customer's permit.
+    signal?.throwIfAborted()
+    emit('provider_call', order, { from_ms: fromMs, to_ms: toMs })
     if (!(await this.ledger.charge(order, token, amountCents))) throw this.#reportStaleToken(order)
     emit('charged', order)
   }

@@ -28,6 +28,7 @@ export class Scheduler {
     const number = this.#dispatched++
     const job: PaymentJob = {
       order: order.id,
+      customer: order.customer,
       amountCents: order.amountCents,
       providerMs: 30 + (number % 7) * 15,
       drill: order.drill ?? '',
@@ -82,6 +83,7 @@ export class Scheduler {
   async #addToStream(job: PaymentJob, ticket: string): Promise<void> {
     const fields = {
       order: job.order,
+      customer: job.customer,
       amount_cents: job.amountCents,
       ticket,
       provider_ms: job.providerMs,

@@ -1,5 +1,5 @@
 /** Reads a required environment variable, which the demo sets. */
-function setting(name: string): string {
+export function setting(name: string): string {
   const value = process.env[name]
   if (value === undefined) throw new Error(`${name} is not set`)
   return value
@@ -17,6 +17,8 @@ export const settings = {
   locks: setting('PAYMENTS_LOCKS') === 'on',
   ttlMs: Number(setting('PAYMENTS_TTL_MS')),
   ticketTtlMs: Number(setting('PAYMENTS_TICKET_TTL_MS')),
+  /** The maximum number of concurrent payments per customer. */
+  limit: Number(setting('PAYMENTS_LIMIT')),
 } as const
 
 /** The address of the queue server for BullMQ. */

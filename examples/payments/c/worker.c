@@ -1,5 +1,5 @@
-/* The settlement service: a payment worker in C. It reads jobs from the Redis stream with hiredis,
- * adopts each job's lock, and charges the payment while holding the lock. */
+/* A payment worker in C. It reads jobs from the Redis stream with hiredis. It charges each payment
+ * while holding one of the customer's permits and the job's lock. */
 
 #include <errno.h>
 #include <hiredis.h>
@@ -15,6 +15,7 @@
 
 #define GROUP "workers"
 #define REDELIVER_AFTER_MS "3000"
+#define PERMIT_WAIT_MS 1000
 #define NODES_MAX 31
 
 static volatile sig_atomic_t stopping;
@@ -25,14 +26,14 @@ static void stop(int number) {
 }
 
 typedef struct {
-    const char *id, *order, *amount_cents, *ticket, *drill;
+    const char *id, *order, *customer, *amount_cents, *ticket, *drill;
     long provider_ms;
 } job;
 
 typedef struct {
     const char *name, *stream;
     bool locks;
-    uint64_t ttl_ms;
+    uint64_t ttl_ms, limit;
     quorlock_client *client;
     redisContext *queue;
     ledger ledger;
@@ -60,7 +61,7 @@ static void emit(const char *event, const char *order, const char *more) {
 static const char *setting(const char *name) {
     const char *value = getenv(name);
     if (!value) {
-        fprintf(stderr, "settlement: %s is not set\n", name);
+        fprintf(stderr, "c-worker: %s is not set\n", name);
         exit(2);
     }
     return value;
@@ -110,9 +111,9 @@ static bool report_stale_token(const job *work) {
     return false;
 }
 
-/* Charges the payment. `guard` is NULL without locks. Returns false if the job must be
- * redelivered. */
-static bool charge(worker *self, const job *work, const quorlock_guard *guard) {
+/* Charges the payment. `guard` and `permit` are NULL without locks. Returns false if the job must
+ * be redelivered. */
+static bool charge(worker *self, const job *work, const quorlock_guard *guard, const quorlock_guard *permit) {
     uint64_t token = 0;
     long begun = 0;
     if (guard && quorlock_guard_fencing_token(guard, &token) != QUORLOCK_OK) return false;
@@ -131,11 +132,16 @@ static bool charge(worker *self, const job *work, const quorlock_guard *guard) {
     }
     /* Simulate the call to the payment provider. With a real provider, send the order ID as an
      * idempotency key: a worker can crash after paying but before it records the charge. */
+    int64_t from_ms = (int64_t)now_ms(CLOCK_REALTIME);
     pause_ms(work->provider_ms);
-    if (guard && quorlock_guard_check(guard) != QUORLOCK_OK) {
+    int64_t to_ms = (int64_t)now_ms(CLOCK_REALTIME);
+    if (guard && (quorlock_guard_check(guard) != QUORLOCK_OK || quorlock_guard_check(permit) != QUORLOCK_OK)) {
         emit("lost", work->order, ",\"how\":\"detected by the lock check before the write\"");
         return false;
     }
+    char times[96];
+    snprintf(times, sizeof times, ",\"from_ms\":%" PRId64 ",\"to_ms\":%" PRId64, from_ms, to_ms);
+    emit("provider_call", work->order, times);
     switch (ledger_charge(&self->ledger, work->order, token, self->name, work->amount_cents)) {
     case LEDGER_CHARGED: emit("charged", work->order, ""); return true;
     case LEDGER_STALE: return report_stale_token(work);
@@ -143,24 +149,46 @@ static bool charge(worker *self, const job *work, const quorlock_guard *guard) {
     }
 }
 
-/* Processes a job. Returns false if the job must be redelivered. */
-static bool pay(worker *self, const job *work) {
-    if (!self->locks) return charge(self, work, NULL);
+/* Reports the last error of the library. The job is redelivered. */
+static bool report_error(const worker *self, const job *work) {
+    fprintf(stderr, "%s: %s: %s\n", self->name, work->order, quorlock_last_error_message());
+    emit("failed", work->order, "");
+    return false;
+}
+
+static bool pay_with_permit(worker *self, const job *work, const quorlock_guard *permit) {
     quorlock_guard *guard = NULL;
     quorlock_status status = take(self, work, &guard);
     if (status == QUORLOCK_CONTENDED) {
         emit("retry", work->order, "");
         return false;
     }
-    if (status != QUORLOCK_OK) {
-        fprintf(stderr, "%s: %s: %s\n", self->name, work->order, quorlock_last_error_message());
-        emit("failed", work->order, "");
-        return false;
-    }
-    bool done = charge(self, work, guard);
+    if (status != QUORLOCK_OK) return report_error(self, work);
+    bool done = charge(self, work, guard, permit);
     quorlock_guard_release(guard, NULL);
     quorlock_guard_free(guard);
     emit("released", work->order, "");
+    return done;
+}
+
+/* Processes a job. Returns false if the job must be redelivered. */
+static bool pay(worker *self, const job *work) {
+    if (!self->locks) return charge(self, work, NULL, NULL);
+    /* The NestJS workers use the same semaphore through their `limit` option. */
+    char name[128];
+    snprintf(name, sizeof name, "customer:%s", work->customer);
+    quorlock_acquire_options options = QUORLOCK_ACQUIRE_OPTIONS_INIT;
+    options.wait_ms = PERMIT_WAIT_MS;
+    quorlock_guard *permit = NULL;
+    quorlock_status status = quorlock_semaphore_acquire(self->client, name, self->limit, &options, &permit);
+    if (status == QUORLOCK_TIMEOUT) {
+        emit("limited", work->order, "");
+        return false;
+    }
+    if (status != QUORLOCK_OK) return report_error(self, work);
+    bool done = pay_with_permit(self, work, permit);
+    quorlock_guard_release(permit, NULL);
+    quorlock_guard_free(permit);
     return done;
 }
 
@@ -173,12 +201,13 @@ static bool read_job(const redisReply *entry, job *work) {
     for (size_t index = 0; index + 1 < fields->elements; index += 2) {
         const char *name = fields->element[index]->str, *value = fields->element[index + 1]->str;
         if (strcmp(name, "order") == 0) work->order = value;
+        if (strcmp(name, "customer") == 0) work->customer = value;
         if (strcmp(name, "amount_cents") == 0) work->amount_cents = value;
         if (strcmp(name, "ticket") == 0) work->ticket = value;
         if (strcmp(name, "drill") == 0) work->drill = value;
         if (strcmp(name, "provider_ms") == 0) work->provider_ms = strtol(value, NULL, 10);
     }
-    return work->order && work->amount_cents;
+    return work->order && work->customer && work->amount_cents;
 }
 
 static void work_off(worker *self, const redisReply *entries) {
@@ -230,12 +259,12 @@ static redisContext *connect_queue(const char *url) {
     char host[128];
     int port = 0;
     if (sscanf(url, "redis://%127[^:]:%d", host, &port) != 2) {
-        fprintf(stderr, "settlement: PAYMENTS_QUEUE must be redis://host:port\n");
+        fprintf(stderr, "c-worker: PAYMENTS_QUEUE must be redis://host:port\n");
         exit(2);
     }
     redisContext *queue = redisConnect(host, port);
     if (!queue || queue->err) {
-        fprintf(stderr, "settlement: cannot connect to the queue at %s:%d\n", host, port);
+        fprintf(stderr, "c-worker: cannot connect to the queue at %s:%d\n", host, port);
         exit(1);
     }
     return queue;
@@ -249,6 +278,7 @@ int main(void) {
         .stream = setting("PAYMENTS_STREAM"),
         .locks = strcmp(setting("PAYMENTS_LOCKS"), "on") == 0,
         .ttl_ms = strtoull(setting("PAYMENTS_TTL_MS"), NULL, 10),
+        .limit = strtoull(setting("PAYMENTS_LIMIT"), NULL, 10),
         .queue = connect_queue(setting("PAYMENTS_QUEUE")),
         .ledger = {.address = setting("PAYMENTS_LEDGER"), .socket = -1},
     };

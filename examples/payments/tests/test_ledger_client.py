@@ -1,12 +1,11 @@
-"""Tests the Python worker against a ledger service that times out."""
+"""Tests the Python ledger client against a ledger service that times out."""
 
-import importlib.util
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from conftest import ROOT
+from ledger_client import Ledger
 
 
 class LateOnce(BaseHTTPRequestHandler):
@@ -32,14 +31,8 @@ class LateOnce(BaseHTTPRequestHandler):
 def ledger(monkeypatch):
     server = ThreadingHTTPServer(("127.0.0.1", 0), LateOnce)
     threading.Thread(target=server.serve_forever).start()
-    settings = {"WORKER": "w", "LOCKS": "on", "TTL_MS": "1000", "STREAM": "s"}
-    settings["LEDGER"] = f"127.0.0.1:{server.server_port}"
-    for name, value in settings.items():
-        monkeypatch.setenv(f"PAYMENTS_{name}", value)
-    spec = importlib.util.spec_from_file_location("worker", ROOT / "examples/payments/python/worker.py")
-    worker = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(worker)
-    yield worker.Ledger()
+    monkeypatch.setenv("PAYMENTS_LEDGER", f"127.0.0.1:{server.server_port}")
+    yield Ledger()
     LateOnce.go_on.set()
     server.shutdown()
     server.server_close()
