@@ -168,9 +168,10 @@ class Timeline:
         if not locked.calls:
             return top
 
-        def pressure(customer: str) -> tuple[int, int, int]:
+        def pressure(customer: str) -> tuple[int, ...]:
             languages = {call.worker.split("-")[0] for call in locked.calls[customer]}
-            return locked.peaks[customer], len(languages), unlocked.peaks.get(customer, 0)
+            peak = unlocked.peaks.get(customer, 0)
+            return peak > LIMIT, locked.peaks[customer], len(languages), peak
 
         customer = max(locked.calls, key=pressure)
         bursts = {
