@@ -169,14 +169,13 @@ void describe('limits per key', { concurrency: true, timeout: 120_000 }, () => {
       await assert.rejects(deliver(resourceOf), DelayedError)
       await permit.release()
     }
+    const retry: Work = async (running) => {
+      await running.moveToDelayed(Date.now() + 60_000, 'token')
+      throw new Error('retry')
+    }
     await requeueTwice()
-    await assert.rejects(
-      deliver(async (running) => {
-        await running.moveToDelayed(Date.now() + 60_000, 'token')
-        throw new Error('retry')
-      }),
-      /retry/,
-    )
+    await assert.rejects(deliver(retry), /retry/)
+    await assert.rejects(deliver(retry), /retry/)
     await requeueTwice()
     const lines = (await fleet.logs(job)).filter((line) => line.startsWith('quorlock'))
     const [first, second] = [lines[0], lines[2]].map((line) => line?.split(' ').at(-1))
