@@ -189,6 +189,7 @@ include bindings-python/rules.mk
 include bindings-node/rules.mk
 include bindings-c/rules.mk
 include tests/scenarios/rules.mk
+include tests/bench/rules.mk
 include tests/quick-start/rules.mk
 include examples/payments/rules.mk
 include scripts/release/rules.mk
@@ -228,7 +229,7 @@ demo-contention: | $(SERVERS) ## Rust processes contend for one lock while serve
 	$(CARGO) run --release --locked -p quorlock-examples --bin contention-demo
 
 .PHONY: bench
-bench: bench-engine bench-python bench-node bench-c ## Every benchmark; one alone: bench-engine, -python, -node, -c (ARGS="...")
+bench: bench-engine bench-python bench-node bench-c bench-limits ## Every benchmark; one alone: bench-engine, -python, -node, -c, -limits (ARGS="...")
 
 .PHONY: bench-engine
 bench-engine: | $(SERVERS)
