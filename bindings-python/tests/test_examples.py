@@ -26,6 +26,7 @@ ENDS = {
     "09-rwlock.py": "15 reads, 0 inconsistent",
     "10-once.py": "scheduler 3: already done",
     "11-leader.py": "second leads, fencing token increased: True",
+    "14-limits.py": "third import for acme: skipped, first import for globex: imported",
 }
 
 

@@ -17,7 +17,7 @@ from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
 from quorlock import AsyncClient, Client, QuorumUnavailableError
 from quorlock.integrations import _jobs, arq, rq
-from quorlock.integrations._jobs import TURN, Delivery
+from quorlock.integrations._jobs import Delivery
 from quorlock.integrations._requeue import Turn, stored_turn
 from quorlock.integrations.celery import locked_task
 from quorlock.integrations.dramatiq import QuorlockMiddleware
@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 # The queue libraries emit their own deprecation warnings.
 pytestmark = pytest.mark.filterwarnings("default")
+
+# Queued jobs contain this field, so its name must never change.
+TURN = "quorlock_ticket_turn"
 
 rq_job: Any = None
 

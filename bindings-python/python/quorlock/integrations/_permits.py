@@ -118,7 +118,7 @@ def _combine(adopted: Holding, permit: Holding) -> NativeGuard:
 class _NativePair:
     """A `NativeGuard` that is held only while both an adopted lock and a permit are held.
 
-    The name and the fencing token are those of the adopted lock. `detach` does not release the
+    The pair has the name and fencing token of the adopted lock. `detach` does not release the
     permit, because the job is still running.
     """
 
