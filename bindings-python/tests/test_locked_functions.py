@@ -199,7 +199,7 @@ class Task:
 
 @pytest.mark.parametrize("made", [Task(logged), logged(Task(logged))])
 def test_what_workers_call_without_the_lock_is_refused(made: Any, client: Client) -> None:
-    with pytest.raises(InvalidArgumentError, match="put `locked` below the decorator"):
+    with pytest.raises(InvalidArgumentError, match="Put `locked` below the decorator"):
         client.locked("a")(made)
 
 
