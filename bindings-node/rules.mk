@@ -39,6 +39,13 @@ stress-node: export QUORLOCK_EXITS ?= 50
 stress-node: build-node | $(SERVERS)
 	$(IN_NODE) $(NPM) run --silent test
 
+# The long form of the schedule tests. The other bindings add their prerequisites.
+.PHONY: test-schedules test-schedules-node
+test-schedules: test-schedules-node ## Run real schedulers on four replicas for 100 firings, with random kills
+test-schedules-node: build-node | $(SERVERS)
+	$(IN_NODE) $(NPM) run --silent build-tests
+	$(IN_NODE) QUORLOCK_FIRINGS=100 node --enable-source-maps --test build/test/schedule-fleet.test.js
+
 # The engine as WebAssembly, where the loader finds it. Not part of `test`: it needs the Rust
 # target wasm32-wasip1.
 .PHONY: wasm

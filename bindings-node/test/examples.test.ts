@@ -61,6 +61,12 @@ const SAYS: Record<string, readonly RegExp[]> = {
     /^first lost leadership: resigned$/,
     /^second leads, fencing token increased: true$/,
   ],
+  'node/13-schedule.mjs': [
+    /^replica \d runs firing 1$/,
+    /^replica \d runs firing 2$/,
+    /^replica \d runs firing 3$/,
+    /^9 calls, 3 runs$/,
+  ],
   'node/14-limits.mjs': [/^most concurrent jobs: acme [12], globex 1$/],
   'nestjs/build/06-decorator.js': [/^ann 50 bob 50$/, /^distinct fencing tokens: 10$/],
 }
