@@ -4,7 +4,7 @@
 //! and appends the default and the environment variable. The connection flags of all subcommands are in `nodes`.
 
 use std::ffi::OsString;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand};
 use quorlock::Fencing;
@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::help;
 use crate::input;
 use crate::nodes::Nodes;
+use crate::timestamp;
 
 /// Run commands under distributed locks on Redis or Valkey servers
 #[derive(Parser, Debug)]
@@ -68,7 +69,7 @@ pub(crate) struct LockArguments {
     #[arg(long, value_name = "TIME", env = "QUORLOCK_TTL", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) ttl: Option<Duration>,
     /// Maximum time to wait for the lock. 0 makes a single attempt. If this is not set, `run --once` waits for as long
-    /// as another process runs the job
+    /// as another process runs the job, and `run --scheduled` waits until the firing is older than --retention
     #[arg(long, value_name = "TIME", env = "QUORLOCK_WAIT", value_parser = duration::parse, help_heading = help::LOCK)]
     pub(crate) wait: Option<Duration>,
     /// Take over the lock of this ticket. Prefer the environment variable, because other users can see command lines
@@ -111,7 +112,14 @@ pub(crate) struct Run {
     /// Maximum total time to hold the lock. After this time, the command is terminated
     #[arg(long, value_name = "TIME", env = "QUORLOCK_HOLD_MAX", value_parser = duration::parse, default_value = "24h", help_heading = help::LOCK)]
     pub(crate) hold_max: Duration,
-    /// Skip the command and exit with 0 if a successful run with this lock and --once started within the last TIME
+    /// Let up to N commands with this KEY run concurrently. Acquires one permit of the semaphore KEY instead of the
+    /// mutex KEY, even if N is 1
+    #[arg(long, value_name = "N", conflicts_with = "detach", help_heading = help::LOCK)]
+    pub(crate) limit: Option<u32>,
+    #[command(flatten)]
+    pub(crate) schedule: ScheduleArguments,
+    /// Skip the command and exit with 0 if a successful run with this lock and --once started within the last TIME. For
+    /// a job that a timer starts, use --scheduled instead
     #[arg(long, value_name = "TIME", value_parser = duration::parse, conflicts_with_all = ["ticket", "detach"], help_heading = help::COMMAND)]
     pub(crate) once: Option<Duration>,
     /// Send SIGTERM this long before the lock would expire, and SIGKILL no later than its expiry. At most half of
@@ -144,6 +152,56 @@ pub(crate) struct Run {
     pub(crate) nodes: Nodes,
 }
 
+impl Run {
+    /// Fails if more than one of the flags that select the kind of lock is set.
+    pub(crate) fn check_lock_kind(&self) -> Result<(), Failure> {
+        let kinds = [
+            self.schedule
+                .scheduled
+                .map(|_| ("--scheduled", "runs each firing of a timer on one machine")),
+            self.limit
+                .map(|_| ("--limit", "lets several commands run concurrently")),
+            self.once
+                .map(|_| ("--once", "skips a job that has recently succeeded")),
+            self.lock.ticket.as_ref().map(|_| {
+                (
+                    "--ticket (QUORLOCK_TICKET)",
+                    "takes over a lock that is already held",
+                )
+            }),
+        ];
+        let mut set = kinds.into_iter().flatten();
+        let (Some((first, purpose)), Some((second, other_purpose))) = (set.next(), set.next())
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "{first} cannot be used with {second}. The first {purpose}, and the second {other_purpose}. Remove one of them"
+        );
+        Err(Failure::new(exit::USAGE, message))
+    }
+}
+
+/// The arguments of `run` for a job that a timer starts on every machine.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ScheduleArguments {
+    /// Run the command on only one machine each time a timer fires. Runs that start in the same WINDOW of the clock are
+    /// one firing. WINDOW must not be longer than the timer's period. Use 1h for a job that starts on the hour
+    /// [default: 1m]
+    #[arg(long, value_name = "WINDOW", require_equals = true, value_parser = duration::parse, conflicts_with = "detach", help_heading = help::SCHEDULES)]
+    pub(crate) scheduled: Option<Option<Duration>>,
+    /// Planned time of the firing, which replaces WINDOW. A time with a zone, such as 2027-01-31T03:00:00Z, or Unix
+    /// seconds
+    #[arg(long, value_name = "TIMESTAMP", requires = "scheduled", value_parser = timestamp::parse, help_heading = help::SCHEDULES)]
+    pub(crate) due: Option<SystemTime>,
+    /// Never start a firing twice, even if its command is interrupted or its machine crashes
+    #[arg(long, requires = "scheduled", help_heading = help::SCHEDULES)]
+    pub(crate) no_takeover: bool,
+    /// How long after the end of its window a firing can still start [default: 24h]
+    #[arg(long, value_name = "TIME", requires = "scheduled", value_parser = duration::parse, help_heading = help::SCHEDULES)]
+    pub(crate) retention: Option<Duration>,
+}
+
 /// Arguments of `ticket`.
 #[derive(Args, Debug)]
 #[command(after_help = help::TICKET_HELP)]
@@ -171,6 +229,8 @@ impl From<Ticket> for Run {
             nodes,
             detach: true,
             hold_max: Duration::from_secs(24 * 60 * 60),
+            limit: None,
+            schedule: ScheduleArguments::default(),
             once: None,
             end_before: Duration::ZERO,
             kill_after: Duration::ZERO,

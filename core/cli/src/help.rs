@@ -3,7 +3,7 @@
 //! The descriptions of the flags are doc comments in `arguments`, `nodes` and `certificates`. They are wrapped here to
 //! a fixed width, because clap's `wrap_help` feature would add dependencies for measuring the terminal.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
@@ -21,6 +21,7 @@ const INDENT: usize = 10;
 // Set a heading on each flag. clap's `next_help_heading` would also apply to the flags after a flattened struct.
 pub(crate) const LOCK: &str = "Lock";
 pub(crate) const COMMAND: &str = "Running the command";
+pub(crate) const SCHEDULES: &str = "Schedules";
 pub(crate) const TICKETS: &str = "Tickets";
 pub(crate) const NODES: &str = "Nodes";
 pub(crate) const TLS: &str = "TLS";
@@ -50,14 +51,19 @@ pub(crate) const RUN_HELP: &str = "\
 Examples:
   quorlock run deploy -- ./deploy.sh
   quorlock run report:7 --wait 0 -- make report     # exit with 75 if the lock is held
-  quorlock run backup --once 20h -- ./backup.sh     # in every machine's crontab; only one runs it
+  quorlock run backup --scheduled=1h -- ./backup    # in every machine's crontab; only one runs it
+  quorlock run customer:7 --limit 2 -- ./import     # at most two at a time
   ticket=$(quorlock ticket invoice:42)              # acquire the lock in one process
   QUORLOCK_TICKET=$ticket quorlock run -- ./pay 42  # and take it over in another
 
 TIME needs a unit, as in 250ms, 10s, 1m30s or 2h.
 
 The command gets the lock's name in QUORLOCK_RESOURCE. QUORLOCK_FENCING_TOKEN is a number that is
-larger than every earlier holder's token.
+larger than every earlier holder's token. With --scheduled, QUORLOCK_DUE is the time of the firing
+in UTC, such as 2027-01-31T03:00:00Z.
+
+With --scheduled, a command that exits with any code has run, and the other machines exit with 0.
+If the command is interrupted or its machine crashes, a waiting machine runs the command again.
 
 The command runs in a separate process group, to which quorlock forwards signals. If the lock is
 lost, the group receives SIGTERM and then SIGKILL. If the command exits on its own, its background
@@ -111,7 +117,7 @@ pub(crate) fn add_flock_tip(mut error: clap::Error, subcommand: Option<&OsStr>) 
             "to fail immediately if the lock is held, use '--wait 0'"
         }
         ("run" | "ticket", "--exclusive" | "-x" | "-e" | "--shared" | "-s") => {
-            "the lock is always exclusive"
+            "the lock is exclusive. To allow several holders, use 'run --limit <N>'"
         }
         ("run" | "ticket", "--conflict-exit-code" | "-E") => {
             "the exit code is always 75 if the lock is held"
@@ -126,6 +132,23 @@ pub(crate) fn add_flock_tip(mut error: clap::Error, subcommand: Option<&OsStr>) 
         ContextKind::Suggested,
         ContextValue::StyledStrs(vec![tip.into()]),
     );
+    error
+}
+
+/// Adds a tip if the unknown argument is a window that follows `--scheduled` without `=`.
+pub(crate) fn add_window_tip(mut error: clap::Error, argv: &[OsString]) -> clap::Error {
+    if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidArg)
+        && crate::duration::parse(value).is_ok()
+        && argv
+            .windows(2)
+            .any(|pair| pair[0] == "--scheduled" && pair[1] == **value)
+    {
+        let tip = format!("to set the window, write '--scheduled={value}'");
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
     error
 }
 

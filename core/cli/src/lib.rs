@@ -25,8 +25,10 @@ mod nodes_file;
 mod output;
 mod password_command;
 mod run;
+mod schedule;
 mod settings;
 mod summary;
+mod timestamp;
 mod watch;
 
 #[cfg_attr(unix, path = "unix/mod.rs")]

@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorlock::{Guard, Loss, NodeStatus};
 use tokio::time::Instant;
@@ -17,9 +17,14 @@ use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::os::signals::Signal;
 use crate::output;
+use crate::timestamp;
 
-/// Builds the command from `argv`, with the lock's name and fencing token in its environment.
-pub(crate) fn prepare(guard: &Guard, argv: &[OsString]) -> Result<Command, Failure> {
+/// Builds the command from `argv`, with the lock's name, the fencing token and the firing's time in its environment.
+pub(crate) fn prepare(
+    guard: &Guard,
+    argv: &[OsString],
+    due: Option<SystemTime>,
+) -> Result<Command, Failure> {
     let (program, arguments) = match argv {
         [program, arguments @ ..] => (program, arguments),
         [] => {
@@ -40,6 +45,9 @@ pub(crate) fn prepare(guard: &Guard, argv: &[OsString]) -> Result<Command, Failu
         // An inherited token belongs to the lock of an outer `quorlock run`.
         None => command.env_remove("QUORLOCK_FENCING_TOKEN"),
     };
+    if let Some(due) = due {
+        command.env("QUORLOCK_DUE", timestamp::format(due));
+    }
     Ok(command)
 }
 
@@ -58,6 +66,8 @@ pub(crate) fn spawn_failure(command: &Command, error: &io::Error) -> Failure {
 pub(crate) struct Outcome {
     /// The command's exit code, or a code from [`exit`].
     pub(crate) code: u8,
+    /// True if the command chose its exit code. False if a signal killed it, or if quorlock terminated it.
+    pub(crate) has_exited: bool,
     /// The signal that requested termination before the command exited, if any.
     pub(crate) interrupted_by: Option<Signal>,
     /// The signal of the key (Ctrl+C or Ctrl+\) that terminated the run. quorlock raises it on itself after cleanup.
@@ -65,10 +75,11 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Returns an outcome that involves no signal.
+    /// Returns an outcome with one of quorlock's own exit codes.
     pub(crate) fn from_code(code: u8) -> Outcome {
         Outcome {
             code,
+            has_exited: false,
             interrupted_by: None,
             key_signal: None,
         }
@@ -149,7 +160,8 @@ impl<'a> HeldLock<'a> {
 
     /// Returns true if exit code `code` would mark the job as completed, provided that the command was not interrupted.
     pub(crate) fn may_complete_job(&self, code: u8) -> bool {
-        code == exit::OK && release_marks_completion(self.guard)
+        let is_scheduled = self.arguments.schedule.scheduled.is_some();
+        is_scheduled || (code == exit::OK && release_marks_completion(self.guard))
     }
 }
 

@@ -1,8 +1,10 @@
 //! Implements `quorlock run` and `quorlock ticket`: acquires the lock, runs the command, and releases the lock.
 //!
-//! The lock is obtained in one of three ways:
+//! The lock is obtained in one of these ways:
 //!
 //! * By default, `run` acquires a mutex.
+//! * With `--limit`, it acquires one permit of a semaphore.
+//! * With `--scheduled`, it begins one firing of a schedule. The `schedule` module decides when a firing has run.
 //! * With `--once`, it begins a run-once job. The nodes record its completion, so that other machines skip the job.
 //! * With `--ticket`, it adopts a lock that another process acquired. A ticket is a secret string that transfers a held
 //!   lock. `quorlock ticket` prints one instead of running a command, which is called detaching.
@@ -18,7 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorlock::{
-    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Guard, Released, Ticket,
+    AcquireOptions, Client, Error, ErrorKind, Event, EventKind, Firing, Guard, Released, Ticket,
 };
 
 use crate::arguments::Run;
@@ -26,14 +28,16 @@ use crate::exit;
 use crate::failure::{Failure, with_flags};
 use crate::health::merge_warnings;
 use crate::input::unquote;
-use crate::locked_command::{Outcome, release_marks_completion};
+use crate::locked_command::{Outcome, prepare, release_marks_completion};
 use crate::nodes::default_duration;
 use crate::os::child::exit_code_for;
 use crate::os::signals::{Signals, reraise};
 use crate::os::supervisor::supervise;
 use crate::os::terminal::Terminal;
 use crate::output;
-use crate::summary::contention_reason;
+use crate::schedule;
+use crate::summary::{contention_reason, limit_reason};
+use crate::timestamp;
 
 /// The maximum time to wait for slow nodes before exiting. Any key that remains expires after its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -64,6 +68,7 @@ impl NodeWarnings {
 /// Runs the subcommand and returns the exit code.
 pub(crate) async fn run(arguments: Run) -> Result<u8, Failure> {
     let quiet = arguments.lock.quiet;
+    arguments.check_lock_kind()?;
     check_end_before(&arguments)?;
     let ticket = decode_ticket(&arguments)?;
     let warnings = Arc::default();
@@ -94,9 +99,12 @@ async fn run_locked(
     ticket: Option<Ticket>,
 ) -> Result<Outcome, Failure> {
     let started = Instant::now();
+    let firing = schedule::firing(client, arguments)?;
+    let due = firing.as_ref().map(Firing::due);
     let mut signals = Signals::listen().map_err(Failure::system)?;
     let guard = {
-        let acquiring = std::pin::pin!(acquire(client, arguments, ticket.as_ref()));
+        let acquiring =
+            std::pin::pin!(acquire(client, arguments, ticket.as_ref(), firing.as_ref()));
         tokio::select! {
             guard = acquiring => guard?,
             signal = signals.next_terminating() => {
@@ -108,7 +116,10 @@ async fn run_locked(
     let Some(guard) = guard else {
         // Print only on a terminal, because cron sends mail for any output.
         if !arguments.lock.quiet && io::stderr().is_terminal() {
-            output::log("skipped: the run-once job is already done");
+            output::log(&match due.map(timestamp::format) {
+                Some(due) => format!("skipped: the firing of {due} has already run"),
+                None => "skipped: the run-once job is already done".to_owned(),
+            });
         }
         return Ok(Outcome::from_code(exit::OK));
     };
@@ -116,12 +127,20 @@ async fn run_locked(
         let code = detach(client, &guard, arguments.ticket_ttl).await?;
         return Ok(Outcome::from_code(code));
     }
-    let outcome = supervise(&guard, arguments, &mut signals).await;
-    let had_expired = if release_marks_completion(&guard) && !has_completed(&outcome, arguments) {
+    let command = prepare(&guard, &arguments.command, due)?;
+    let outcome = supervise(command, &guard, arguments, &mut signals).await;
+    let is_unfinished = match firing {
+        Some(_) => !schedule::has_run(&outcome, arguments),
+        None => release_marks_completion(&guard) && !has_completed(&outcome, arguments),
+    };
+    let had_expired = if is_unfinished {
         // Free the lock without recording completion, so that the job can run again.
         let is_held = guard.is_held();
         guard.abandon();
         !is_held
+    } else if firing.is_some() {
+        guard.complete().await?;
+        false
     } else if let Some(once) = arguments.once {
         guard
             .complete_for(remaining_retention(once, started.elapsed()))
@@ -277,11 +296,12 @@ fn connect(arguments: &Run, warnings: &Arc<Mutex<NodeWarnings>>) -> Result<Clien
     })
 }
 
-/// Acquires or adopts the lock. Returns `None` if the `--once` job is already completed.
+/// Acquires or adopts the lock. Returns `None` if the firing or the `--once` job is already completed.
 async fn acquire(
     client: &Client,
     arguments: &Run,
     ticket: Option<&Ticket>,
+    firing: Option<&Firing>,
 ) -> Result<Option<Guard>, Failure> {
     if let Some(ticket) = ticket {
         let mut options = AcquireOptions::new();
@@ -291,8 +311,14 @@ async fn acquire(
         return Ok(Some(client.adopt_with(ticket, options).await?));
     }
     let key = arguments.lock.key.as_deref().unwrap_or_default();
-    let acquired = match arguments.once {
-        Some(retention) => {
+    let acquired = match (firing, arguments.once, arguments.limit) {
+        (Some(firing), ..) => {
+            if arguments.lock.wait.is_none() {
+                reject_permanent_data_key(client, key).await?;
+            }
+            firing.begin(schedule::options(arguments)).await
+        }
+        (_, Some(retention), _) => {
             let job = client.once(key, retention);
             match arguments.lock.wait {
                 Some(_) => job.begin(()).await,
@@ -302,7 +328,8 @@ async fn acquire(
                 }
             }
         }
-        None => client.mutex(key).acquire(()).await.map(Some),
+        (.., Some(limit)) => client.semaphore(key, limit).acquire(()).await.map(Some),
+        _ => client.mutex(key).acquire(()).await.map(Some),
     };
     match acquired {
         Ok(guard) => Ok(guard),
@@ -312,9 +339,17 @@ async fn acquire(
                 return Err(failure);
             }
             let reason = client.inspect_all(key).await;
-            let reason =
-                reason.map_or_else(|_| "it is in use".to_owned(), |all| contention_reason(&all));
+            let reason = match (reason, arguments.limit) {
+                (Ok(all), Some(_)) => limit_reason(&all),
+                (Ok(all), None) => contention_reason(&all),
+                (Err(_), _) => "it is in use".to_owned(),
+            };
             let message = match wait_limit(arguments) {
+                _ if firing.is_some() && arguments.lock.wait.is_none() => {
+                    format!(
+                        "the firing became older than --retention while waiting for lock {key:?}; {reason}"
+                    )
+                }
                 Duration::ZERO => format!("could not acquire lock {key:?}; {reason}"),
                 waited => {
                     let waited = humantime::format_duration(waited);
@@ -326,7 +361,8 @@ async fn acquire(
     }
 }
 
-/// Fails if `key` holds data of another type that never expires. `--once` would otherwise wait for it without a limit.
+/// Fails if `key` holds data of another type that never expires. `--once` and `--scheduled` would otherwise wait
+/// for it for hours.
 async fn reject_permanent_data_key(client: &Client, key: &str) -> Result<(), Failure> {
     let all = client.inspect_all(key).await?;
     let expires = all.lock.nodes.iter().any(|node| node.remaining.is_some());

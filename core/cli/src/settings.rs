@@ -26,8 +26,9 @@ const KEY_PREFIX: &str = "QUORLOCK_KEY_PREFIX";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
 
 /// Variables that are not settings of the command. The Node.js package reads the first, and `run` sets the others.
-const NOT_SETTINGS: [&str; 3] = [
+const NOT_SETTINGS: [&str; 4] = [
     "QUORLOCK_ENGINE",
+    "QUORLOCK_DUE",
     "QUORLOCK_FENCING_TOKEN",
     "QUORLOCK_RESOURCE",
 ];
@@ -64,8 +65,11 @@ impl Origins {
 /// Parses the arguments, the environment and the nodes file. Prints help and usage errors itself.
 pub(crate) fn load(mut argv: Vec<OsString>) -> Result<Settings, Failure> {
     let strict = without_empty(help::format(Arguments::command()));
-    let subcommand = argv.get(1).cloned();
-    let printed = |error| Failure::silent(usage(help::add_flock_tip(error, subcommand.as_deref())));
+    let typed = argv.clone();
+    let printed = |error| {
+        let error = help::add_flock_tip(error, typed.get(1).map(OsString::as_os_str));
+        Failure::silent(usage(help::add_window_tip(error, &typed)))
+    };
     // KEY is optional with a ticket, and the ticket may be in the file.
     let lenient = with_arg(strict.clone(), "key", |arg| {
         arg.required_unless_present(Resettable::Reset)

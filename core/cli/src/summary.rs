@@ -60,6 +60,17 @@ pub(crate) fn contention_reason(all: &FullInspection) -> String {
     }
 }
 
+/// Explains why no permit of the semaphore could be acquired.
+pub(crate) fn limit_reason(all: &FullInspection) -> String {
+    match semaphore(all) {
+        Some(holders) => format!("it has {holders}"),
+        None if all.semaphore.state() == LockState::Unknown => {
+            format!("its state is {}", unknown(&all.semaphore))
+        }
+        None => "its permits have been released since".to_owned(),
+    }
+}
+
 /// Returns the longest queue on any node, for the mutex and the read/write lock together.
 pub(crate) fn waiters(inspection: &Inspection) -> u64 {
     let nodes = inspection.nodes.iter();

@@ -4,7 +4,6 @@
 //! `waitpid` for any child, because it must also see stops, the watchdog's exit, and orphans that quorlock inherits as
 //! a subreaper or as PID 1.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, stderr, stdin, stdout};
 use std::os::fd::AsFd;
@@ -17,12 +16,11 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
-use quorlock::Guard;
 use tokio::time::{Instant, sleep};
 
 use crate::exit;
 use crate::failure::Failure;
-use crate::locked_command::{prepare, spawn_failure};
+use crate::locked_command::spawn_failure;
 use crate::os::signal_stream::{self, SignalStream};
 use crate::os::terminal::{Terminal, set_foreground};
 use crate::os::watchdog::Watchdog;
@@ -67,8 +65,7 @@ impl Child {
     /// Call this on the main thread. Linux kills the command when the spawning thread exits, so that the command cannot
     /// continue after renewal has stopped.
     pub(crate) fn start(
-        command: &[OsString],
-        guard: &Guard,
+        mut command: Command,
         terminal: &mut Terminal,
         watchdog: Option<&Watchdog>,
     ) -> Result<Child, Failure> {
@@ -77,7 +74,6 @@ impl Child {
         let _ = nix::sys::prctl::set_child_subreaper(true);
         // Subscribe before spawning, so that no SIGCHLD is missed.
         let sigchld = signal_stream::subscribe(Signal::SIGCHLD).map_err(Failure::system)?;
-        let mut command = prepare(guard, command)?;
         command.process_group(0);
         if let Some(watchdog) = watchdog {
             watchdog

@@ -14,6 +14,7 @@
 //! The watchdog is a helper shell that kills the group if quorlock is killed. Its death also reveals a signal that was
 //! sent to every process of the service, which must not be forwarded a second time.
 
+use std::process::Command;
 use std::time::Duration;
 
 use nix::unistd::Pid;
@@ -45,6 +46,7 @@ const RESUME_REPEAT_DELAY: Duration = Duration::from_millis(100);
 
 /// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn supervise(
+    command: Command,
     guard: &Guard,
     arguments: &Run,
     signals: &mut Signals,
@@ -54,7 +56,7 @@ pub(crate) async fn supervise(
     let mut terminal = Terminal::open();
     // Start the watchdog first, so that a broadcast signal that reaches the command also reaches the watchdog.
     let watchdog = Watchdog::start();
-    let child = Child::start(&arguments.command, guard, &mut terminal, watchdog.as_ref())?;
+    let child = Child::start(command, &mut terminal, watchdog.as_ref())?;
     let mut supervisor = Supervisor {
         lock,
         watchdog,
@@ -109,19 +111,19 @@ impl Supervisor<'_> {
     async fn run(&mut self, signals: &mut Signals) -> Result<Outcome, Failure> {
         let lost = self.lock.guard.lost();
         tokio::pin!(lost);
-        let code = loop {
+        let (code, has_exited) = loop {
             let deadline = self.next_deadline();
             tokio::select! {
                 loss = &mut lost, if !self.is_lost => self.on_lock_lost(loss),
                 change = self.child.changed() => match change? {
-                    Change::Exited(code) => break code,
+                    Change::Exited(code) => break (code, true),
                     Change::Killed(signal) => {
                         self.termination_requested |= requests_termination(signal);
                         self.key_signal = self.terminal.key_signal(signal);
                         if self.last_forwarded != Some(signal) {
                             self.terminal.propagate_key(signal);
                         }
-                        break exit_code_for(signal);
+                        break (exit_code_for(signal), false);
                     }
                     Change::Stopped(signal) => self.on_stopped(signal),
                     Change::Other(pid, signal) => self.on_other_exit(pid, signal),
@@ -149,6 +151,7 @@ impl Supervisor<'_> {
             Termination::NotStarted => {
                 return Ok(Outcome {
                     code,
+                    has_exited,
                     interrupted_by: self.interrupted_by,
                     key_signal: self.key_signal,
                 });

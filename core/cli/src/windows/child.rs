@@ -1,14 +1,13 @@
 //! Spawns the command of `quorlock run` in a Windows job object, and converts its exit status to an exit code.
 
-use std::ffi::OsString;
+use std::process::Command;
 
-use quorlock::Guard;
 use tokio::task::{JoinHandle, spawn_blocking};
 use windows_sys::Win32::Foundation::STATUS_CONTROL_C_EXIT;
 
 use crate::exit;
 use crate::failure::Failure;
-use crate::locked_command::{prepare, spawn_failure};
+use crate::locked_command::spawn_failure;
 use crate::os::job::Job;
 use crate::os::signals::Signal;
 
@@ -20,8 +19,7 @@ pub(crate) struct Child {
 
 impl Child {
     /// Spawns `command` in a new job object.
-    pub(crate) fn start(command: &[OsString], guard: &Guard) -> Result<Child, Failure> {
-        let mut command = prepare(guard, command)?;
+    pub(crate) fn start(mut command: Command) -> Result<Child, Failure> {
         let (mut process, job) =
             Job::start(&mut command).map_err(|error| spawn_failure(&command, &error))?;
         Ok(Child {

@@ -6,6 +6,7 @@
 //! The console sends Ctrl+C directly to the command, so nothing is forwarded. quorlock only records the event, and then
 //! holds the lock until every process of the job has exited.
 
+use std::process::Command;
 use std::time::Duration;
 
 use quorlock::Guard;
@@ -27,12 +28,13 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Spawns the command and supervises it until it exits. The caller releases the lock.
 pub(crate) async fn supervise(
+    command: Command,
     guard: &Guard,
     arguments: &Run,
     signals: &mut Signals,
 ) -> Result<Outcome, Failure> {
     let lock = HeldLock::new(guard, arguments);
-    let mut child = Child::start(&arguments.command, guard)?;
+    let mut child = Child::start(command)?;
     let lost = guard.lost();
     tokio::pin!(lost);
     let (mut code, mut interrupted_by) = (None, None);
@@ -49,6 +51,7 @@ pub(crate) async fn supervise(
                 child.job.detach();
                 return Ok(Outcome {
                     code,
+                    has_exited: true,
                     interrupted_by,
                     key_signal: None,
                 });

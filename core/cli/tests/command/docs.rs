@@ -21,12 +21,13 @@ const BASIC_TOOLS: [&str; 12] = [
 const NODES_FILES: [&str; 2] = ["/etc/quorlock/nodes", "/run/secrets/quorlock-nodes"];
 
 /// The directives that a systemd unit can use, with their sections.
-const SYSTEMD_DIRECTIVES: [(&str, &str); 3] = [
+const SYSTEMD_DIRECTIVES: [(&str, &str); 4] = [
     ("[Unit]", "After Description Wants"),
     (
         "[Service]",
-        "Environment ExecStart KillMode Restart RestartPreventExitStatus RestartSec TimeoutStopSec User",
+        "Environment ExecStart KillMode Restart RestartPreventExitStatus RestartSec TimeoutStopSec Type User",
     ),
+    ("[Timer]", "AccuracySec OnCalendar"),
     ("[Install]", "WantedBy"),
 ];
 

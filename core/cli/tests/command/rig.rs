@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use nix::sys::signal::{SigHandler, Signal};
-use quorlock_test_support::{ServerKind, Servers, holds_within};
+use quorlock_test_support::{ServerKind, Servers, eventually, holds_within};
 
 /// Longer than anything takes unless it hangs, on a busy machine too.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
@@ -180,4 +180,13 @@ pub(crate) fn steal(key: &str) {
 pub(crate) fn is_locked(key: &str) -> bool {
     let mut servers = servers().iter();
     servers.any(|server| server.command(&["EXISTS", key]).int() == Some(1))
+}
+
+/// Waits until a node has `count` clients in the queues of `key`.
+#[track_caller]
+pub(crate) fn wait_for_waiters(key: &str, count: u64) {
+    let expected = format!(", {count} waiting");
+    eventually(LONG, "the waiters", || {
+        run(&["watch", key, "--count", "1"]).out.contains(&expected)
+    });
 }

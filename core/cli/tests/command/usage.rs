@@ -186,7 +186,7 @@ fn flags_of_flock_get_a_tip_with_their_equivalent() {
         ("ticket k -w 5", "'--wait <TIME>'"),
         ("health --timeout 5s", "'--wait <TIME>'"),
         ("run k --nonblock -- true", "'--wait 0'"),
-        ("run k --shared -- true", "always exclusive"),
+        ("run k --shared -- true", "--limit <N>"),
         ("run k --conflict-exit-code 1 -- true", "always 75"),
         ("run k --command true", "sh -c"),
     ] {

@@ -1,0 +1,180 @@
+//! `run --scheduled` runs each firing on one machine, and another machine takes over an interrupted run.
+
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::rig::{Ran, Running, run, servers, wait_for_waiters};
+
+/// The planned time of the tests' firings, in Unix seconds.
+static DUE: LazyLock<u64> = LazyLock::new(|| UNIX_EPOCH.elapsed().expect("after 1970").as_secs());
+
+/// A script that runs until it is interrupted, and then exits with 0.
+const ENDLESS: &str = "trap 'exit 0' TERM; echo started; while :; do sleep 0.1; done";
+
+/// Starts `script` for the firing at `due`.
+fn start(key: &str, due: u64, flags: &[&str], script: &str) -> Running {
+    let due = format!("--due={due}");
+    let parts = [
+        &["run", key, "--scheduled", &due],
+        flags,
+        &["--", "sh", "-c", script],
+    ];
+    Running::start(&parts.concat())
+}
+
+#[track_caller]
+fn assert_ended(ran: &Ran, code: i32, out: &str) {
+    assert_eq!((ran.code, &*ran.out), (Some(code), out), "{ran:?}");
+}
+
+#[test]
+fn one_of_four_machines_runs_a_firing_even_if_the_command_fails() {
+    // 80 is also the code for a lost lock, which does not count as a run.
+    for code in [0, 1, 80] {
+        let script = format!("echo ran; exit {code}");
+        let machines = [(); 4].map(|()| start("timer:four", *DUE + code, &[], &script));
+        let mut results = machines.map(Running::end);
+        results.sort_by_key(|ran| ran.out.is_empty());
+        assert_ended(&results[0], code as i32, "ran\n");
+        for skipped in &results[1..] {
+            assert_ended(skipped, 0, "");
+            assert_eq!(skipped.err, "");
+        }
+    }
+}
+
+#[test]
+fn the_window_rounds_the_clock_and_the_command_gets_the_time() {
+    let before = SystemTime::now();
+    let script = "echo $QUORLOCK_DUE";
+    let first = run(&[
+        "run",
+        "timer:hour",
+        "--scheduled=1h",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
+    let due = first.out.trim();
+    assert!(due.ends_with(":00:00Z"), "{first:?}");
+    let time = humantime::parse_rfc3339(due).expect("RFC 3339");
+    assert!(time + Duration::from_secs(3600) > before, "{due}");
+    let again = run(&[
+        "run",
+        "timer:hour",
+        "--scheduled",
+        "--due",
+        due,
+        "--",
+        "echo",
+    ]);
+    assert_ended(&again, 0, "");
+}
+
+#[test]
+fn a_waiting_machine_takes_over_after_a_signal() {
+    for signal in ["TERM", "KILL"] {
+        let key = &format!("timer:{signal}");
+        let first = start(key, *DUE, &["--ttl=2s"], ENDLESS);
+        assert_eq!(first.line(), "started");
+        let second = start(key, *DUE, &[], "echo ran");
+        wait_for_waiters(key, 1);
+        first.signal(signal);
+        assert_ended(&second.end(), 0, "ran\n");
+        assert_ended(&start(key, *DUE, &[], "echo ran").end(), 0, "");
+    }
+}
+
+#[test]
+fn a_command_that_is_killed_or_missing_has_not_run() {
+    let key = "timer:unfinished";
+    let due = format!("--due={}", *DUE);
+    let missing = run(&["run", key, "--scheduled", &due, "--", "/no/such/program"]);
+    assert_ended(&missing, 127, "");
+    let killed = start(key, *DUE, &[], "kill -KILL $$").end();
+    assert_ended(&killed, 137, "");
+    assert!(killed.err.contains("another machine may run"), "{killed:?}");
+    let flags = ["--ttl=1s", "--hold-max=1s", "--end-before=500ms"];
+    assert_eq!(start(key, *DUE, &flags, ENDLESS).end().code, Some(80));
+    assert_ended(&start(key, *DUE, &[], "echo ran").end(), 0, "ran\n");
+}
+
+#[test]
+fn without_takeover_a_firing_never_starts_twice() {
+    let (key, flags) = ("timer:no-takeover", ["--no-takeover"]);
+    let first = start(key, *DUE, &flags, ENDLESS);
+    assert_eq!(first.line(), "started");
+    first.signal("TERM");
+    assert!(first.end().err.contains("does not run again"));
+    assert_ended(&start(key, *DUE, &flags, "echo ran").end(), 0, "");
+    assert_ended(&start(key, *DUE + 1, &flags, "echo ran").end(), 0, "ran\n");
+}
+
+#[test]
+fn the_next_firing_waits_for_the_running_one() {
+    let key = "timer:overlap";
+    let first = start(key, *DUE, &[], ENDLESS);
+    assert_eq!(first.line(), "started");
+    assert_ended(
+        &start(key, *DUE + 1, &["--wait=0"], "echo ran").end(),
+        75,
+        "",
+    );
+    let next = start(key, *DUE + 1, &[], "echo ran");
+    wait_for_waiters(key, 1);
+    first.signal("TERM");
+    assert_ended(&next.end(), 0, "ran\n");
+}
+
+#[test]
+fn a_permanent_key_of_another_type_fails_without_waiting() {
+    for server in servers() {
+        server.command(&["RPUSH", "timer:list", "data"]);
+    }
+    let ran = start("timer:list", *DUE, &[], "echo ran").end();
+    assert_ended(&ran, 75, "");
+    assert!(ran.err.contains("another type"), "{ran:?}");
+}
+
+#[test]
+fn invalid_flags_are_rejected_with_a_reason() {
+    for (flags, message) in [
+        (
+            "--scheduled --once=1h",
+            "--scheduled cannot be used with --once",
+        ),
+        (
+            "--scheduled --limit=2",
+            "--scheduled cannot be used with --limit",
+        ),
+        (
+            "--scheduled --ticket=t",
+            "--scheduled cannot be used with --ticket",
+        ),
+        ("--limit=2 --once=1h", "--limit cannot be used with --once"),
+        (
+            "--limit=2 --ticket=t",
+            "--limit cannot be used with --ticket",
+        ),
+        ("--limit=0", "quorlock: --limit"),
+        ("--limit=1001", "quorlock: --limit"),
+        ("--scheduled=0", "quorlock: --scheduled"),
+        ("--scheduled 1h", "write '--scheduled=1h'"),
+        ("--scheduled --retention=0", "quorlock: --retention"),
+        ("--scheduled --due=2027-01-31T03:00:00", "time zone"),
+        ("--scheduled --due=1", "quorlock: --due"),
+        (
+            "--scheduled=1h --due=1",
+            "--due cannot be used with a WINDOW",
+        ),
+        ("--due=1", "--scheduled"),
+        ("--no-takeover", "--scheduled"),
+        ("--retention=1h", "--scheduled"),
+    ] {
+        let line = format!("run timer:invalid {flags} -- echo");
+        let ran = run(&line.split(' ').collect::<Vec<_>>());
+        assert_ended(&ran, 2, "");
+        assert!(ran.err.contains(message), "{flags}: {ran:?}");
+    }
+}
