@@ -42,6 +42,7 @@ mod release;
 mod report_fields;
 mod report_structs;
 mod rwlock;
+mod schedule;
 mod semaphore;
 mod stats;
 mod status;

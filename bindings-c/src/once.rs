@@ -110,7 +110,8 @@ pub(crate) unsafe fn once(
 }
 
 /// Releases the lock like `quorlock_guard_release`, but returns an error unless a majority of nodes
-/// recorded the job as done. Use it for a guard from `quorlock_once_begin` or `quorlock_client_adopt`.
+/// recorded the job as done. Use it for a guard from `quorlock_once_begin`, `quorlock_schedule_begin`
+/// or `quorlock_client_adopt`.
 ///
 /// Blocks for up to `node_timeout_ms`. For a run-once job, if too few nodes respond, this call
 /// keeps waiting for them until the lock's TTL has passed.
@@ -135,7 +136,8 @@ pub extern "C" fn quorlock_guard_complete(guard: *const GuardHandle) -> Status {
 }
 
 /// Releases the lock without marking its job as done. Call it after failed work, so that a run-once job
-/// or a redelivered ticket can run again. Does nothing if the lock was already released.
+/// or a redelivered ticket can run again. For a schedule, call it on shutdown, so that another replica
+/// takes over. Does nothing if the lock was already released.
 ///
 /// Blocks for up to `node_timeout_ms`, so the process can exit right afterwards. Inside a callback it
 /// returns immediately and releases the lock in the background.

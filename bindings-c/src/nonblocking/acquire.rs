@@ -18,6 +18,7 @@ use crate::once::once;
 use crate::options::optional_span;
 use crate::options::{AcquireOptionsGiven, Given};
 use crate::rwlock::rwlock;
+use crate::schedule::{ScheduleHandle, schedule_of};
 use crate::semaphore::semaphore;
 use crate::status::Status;
 use crate::ticket::{TicketHandle, ticket_of};
@@ -252,6 +253,30 @@ pub unsafe extern "C" fn quorlock_once_begin_async(
         let client = client_of(client)?.client.clone();
         call.cancellable(canceller)?.start(
             || once.start_begin(options),
+            |guard| guard.map_or(Ok(Output::Nothing), acquired_by(client)),
+        )
+    })
+}
+
+/// Starts `quorlock_schedule_begin` without blocking.
+/// The result is in the completion's `guard` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorlock_schedule_begin_async(
+    schedule: *const ScheduleHandle,
+    due_ms: u64,
+    options: *const AcquireOptionsGiven,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let entry = schedule_of(schedule)?;
+        // SAFETY: the caller guarantees that `options` is NULL or valid.
+        let (options, canceller) = unsafe { AcquireOptionsGiven::read(options) }?;
+        let (firing, client) = (entry.firing(due_ms)?, entry.client.clone());
+        call.cancellable(canceller)?.start(
+            || firing.start_begin(options),
             |guard| guard.map_or(Ok(Output::Nothing), acquired_by(client)),
         )
     })

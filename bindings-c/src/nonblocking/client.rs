@@ -1,4 +1,4 @@
-//! The `_async` functions of clients and elections that do not acquire a lock. Each starts the same
+//! The `_async` functions of clients, schedules and elections that do not acquire a lock. Each starts the same
 //! engine call as its blocking counterpart, and delivers the result to a completion queue.
 
 use std::ffi::{c_char, c_void};
@@ -19,6 +19,7 @@ use crate::health::health_handle;
 use crate::inspection::inspection_handle;
 use crate::once::once;
 use crate::options::optional_span;
+use crate::schedule::{ScheduleHandle, schedule_of};
 use crate::semaphore::semaphore;
 use crate::status::Status;
 
@@ -150,15 +151,24 @@ pub unsafe extern "C" fn quorlock_once_is_done_async(
     submit(queue, user_data, |call| {
         // SAFETY: the caller guarantees that each pointer is NULL or valid.
         let once = unsafe { once(client, name, retention_ms) }?;
-        call.start(
-            || once.start_is_done(),
-            |done| {
-                Ok(Output::with(move |completion| {
-                    completion.done = done;
-                    Ok(())
-                }))
-            },
-        )
+        call.start(|| once.start_is_done(), checked)
+    })
+}
+
+/// Starts `quorlock_schedule_is_done` without blocking.
+/// The result is in the completion's `done` field.
+///
+/// Threads: you can call this function from any thread.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorlock_schedule_is_done_async(
+    schedule: *const ScheduleHandle,
+    due_ms: u64,
+    queue: *const QueueHandle,
+    user_data: *mut c_void,
+) -> Status {
+    submit(queue, user_data, |call| {
+        let firing = schedule_of(schedule)?.firing(due_ms)?;
+        call.start(|| firing.start_is_done(), checked)
     })
 }
 
@@ -223,6 +233,14 @@ pub extern "C" fn quorlock_election_resign_async(
 fn inspected(inspection: Inspection) -> CallResult {
     Ok(Output::with(move |completion| {
         completion.inspection = inspection_handle(inspection)?;
+        Ok(())
+    }))
+}
+
+/// Wraps the answer of an `_is_done` call as its result.
+fn checked(done: bool) -> CallResult {
+    Ok(Output::with(move |completion| {
+        completion.done = done;
         Ok(())
     }))
 }

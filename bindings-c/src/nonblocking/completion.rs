@@ -29,7 +29,7 @@ pub struct Completion {
     pub size: usize,
     /// The `user_data` that was passed to the call.
     pub user_data: *mut c_void,
-    /// The acquired lock. NULL from `quorlock_once_begin_async` if the job is already done.
+    /// The acquired lock. NULL from a `_begin_async` function if the job is already done.
     pub guard: *mut GuardHandle,
     /// The ticket from `quorlock_guard_detach_async`.
     pub ticket: *mut TicketHandle,
@@ -46,7 +46,7 @@ pub struct Completion {
     pub result: ReleaseResult,
     /// The reason for the loss, from `quorlock_guard_wait_lost_async`.
     pub loss: Loss,
-    /// Whether the job is done, from `quorlock_once_is_done_async`.
+    /// Whether the job is done, from an `_is_done_async` function.
     pub done: bool,
     /// Whether all calls and releases finished in time, from `quorlock_client_close_async`.
     pub finished: bool,

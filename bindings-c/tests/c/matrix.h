@@ -20,6 +20,7 @@ typedef struct {
     quorlock_inspection *slots;
     quorlock_health *health;
     quorlock_election *election;
+    quorlock_schedule *schedule;
     /* Contains one completion. */
     quorlock_queue *queue;
     const char *text;
@@ -49,6 +50,7 @@ static world make_world(void) {
     OK(quorlock_semaphore_inspect(made.client, "shared", 1, &made.slots));
     OK(quorlock_client_health(made.client, &made.health));
     OK(quorlock_client_elect(made.client, "led", NULL, &made.election));
+    OK(quorlock_client_schedule(made.client, "timed", NULL, &made.schedule));
     return made;
 }
 
@@ -64,6 +66,7 @@ static void end_world(world *made) {
     quorlock_inspection_free(made->slots);
     quorlock_health_free(made->health);
     quorlock_election_free(made->election);
+    quorlock_schedule_free(made->schedule);
     quorlock_client_free(made->client);
 }
 

@@ -6,7 +6,7 @@ use crate::program::run;
 
 /// What every client sees: the mutex, the other locks, and what stands on them.
 fn run_all(nodes: Option<&str>) {
-    for program in ["behaviour", "locks", "leaders", "nonblocking"] {
+    for program in ["behaviour", "locks", "leaders", "schedules", "nonblocking"] {
         run(program, nodes);
     }
 }

@@ -12,7 +12,7 @@ use quorlock_test_support::{Example, Reply, Server, ServerKind, Servers};
 use crate::program::{binding, compile, compile_with, succeed};
 
 /// The examples, and what each says when it went as it should.
-const EXAMPLES: [(&str, &str); 11] = [
+const EXAMPLES: [(&str, &str); 12] = [
     ("01-mutex", "balance 100 of 100"),
     (
         "02-auto-renew",
@@ -42,6 +42,10 @@ const EXAMPLES: [(&str, &str); 11] = [
         "first: resigned\nsecond leads, fencing token increased: true",
     ),
     ("12-event-loop", "balances: 340 330 330"),
+    (
+        "13-schedule",
+        "replica 1 is shutting down\nreplica 2 wrote the report\nreplica 3: the firing has already run",
+    ),
 ];
 
 fn folder() -> PathBuf {

@@ -17,9 +17,9 @@ const FAILS_ANYHOW: [&str; 4] = [
 /// Out-parameters that may be NULL.
 const OPTIONAL: [&str; 2] = ["finished_out", "result_out"];
 /// Structs that are read.
-const OPTIONS: [&str; 2] = ["client_options", "acquire_options"];
+const OPTIONS: [&str; 3] = ["client_options", "acquire_options", "schedule_options"];
 /// The handles, and the member of the world that is one.
-const HANDLES: [&str; 8] = [
+const HANDLES: [&str; 9] = [
     "client",
     "guard",
     "canceller",
@@ -27,6 +27,7 @@ const HANDLES: [&str; 8] = [
     "inspection",
     "health",
     "election",
+    "schedule",
     "queue",
 ];
 
@@ -97,6 +98,7 @@ fn good(function: &Function, parameter: &Parameter) -> String {
         Class::OptionsOut(options) => format!("&(quorlock_{options}){{ 0 }}"),
         Class::Buffer => "(char[4096]){ 0 }".to_owned(),
         Class::Number if name == "capacity" => "4096".to_owned(),
+        Class::Number if name == "due_ms" => "QUORLOCK_UNSET".to_owned(),
         Class::Number if name == "size" => {
             format!("sizeof({})", function.name.trim_end_matches("_init"))
         }
@@ -452,6 +454,7 @@ static const char *const *misaligned_nodes(const char *node) {
 
 ODD_OPTIONS(client_options, QUORLOCK_CLIENT_OPTIONS_INIT)
 ODD_OPTIONS(acquire_options, QUORLOCK_ACQUIRE_OPTIONS_INIT)
+ODD_OPTIONS(schedule_options, QUORLOCK_SCHEDULE_OPTIONS_INIT)
 "#;
 
 /// A C program with one test per function.
@@ -473,7 +476,7 @@ fn program(name: &str, body: impl Fn(&Function) -> String) -> String {
     for function in &functions {
         let _ = writeln!(source, "        {{ \"{0}\", of_{0} }},", function.name);
     }
-    source.push_str("    };\n    (void)on_loss;\n    (void)long_text;\n    (void)misaligned_nodes;\n    (void)misaligned_client_options;\n    (void)sized_client_options;\n    (void)misaligned_acquire_options;\n    (void)sized_acquire_options;\n    (void)check_out;\n    return RUN(tests);\n}\n");
+    source.push_str("    };\n    (void)on_loss;\n    (void)long_text;\n    (void)misaligned_nodes;\n    (void)misaligned_client_options;\n    (void)sized_client_options;\n    (void)misaligned_acquire_options;\n    (void)sized_acquire_options;\n    (void)misaligned_schedule_options;\n    (void)sized_schedule_options;\n    (void)check_out;\n    return RUN(tests);\n}\n");
     let path = folder(&format!("{name}-source")).join(format!("{name}.c"));
     std::fs::write(&path, source).expect("an empty folder");
     let said = succeed(&mut command(&compile(name, &path)));

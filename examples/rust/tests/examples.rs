@@ -5,7 +5,7 @@ use std::path::Path;
 use quorlock_test_support::Example;
 
 /// The examples, and what each says when it went as it should.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     (env!("CARGO_BIN_EXE_01-mutex"), "balance 100 of 100"),
     (
         env!("CARGO_BIN_EXE_02-auto-renew"),
@@ -39,6 +39,10 @@ const EXAMPLES: [(&str, &str); 10] = [
     (
         env!("CARGO_BIN_EXE_11-leader"),
         "second leads, fencing token increased: true",
+    ),
+    (
+        env!("CARGO_BIN_EXE_13-schedule"),
+        "3 replicas, 3 firings, 3 reports",
     ),
 ];
 

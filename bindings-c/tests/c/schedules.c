@@ -1,0 +1,151 @@
+/* Schedules, with blocking calls and with a completion queue. Runs on any nodes. */
+#include "harness.h"
+
+#define HOUR_MS (UINT64_C(60) * 60 * 1000)
+
+static uint64_t unix_ms(void) {
+    return (uint64_t)time(NULL) * 1000;
+}
+
+static void a_firing_runs_once_and_runs_do_not_overlap(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_acquire_options no_wait = QUORLOCK_ACQUIRE_OPTIONS_INIT;
+    quorlock_schedule *schedule;
+    quorlock_guard *guard, *none;
+    uint64_t due_ms = unix_ms();
+    bool done = true;
+    no_wait.wait_ms = 0;
+    OK(quorlock_client_schedule(client, "c:timed", NULL, &schedule));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    CHECK(quorlock_guard_is_held(guard));
+    EXPECT(QUORLOCK_CONTENDED, quorlock_schedule_begin(schedule, due_ms + 1, &no_wait, &none));
+
+    OK(quorlock_guard_abandon(guard));
+    OK(quorlock_guard_free(guard));
+    OK(quorlock_schedule_is_done(schedule, due_ms, &done));
+    CHECK(!done);
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    OK(quorlock_guard_complete(guard));
+    OK(quorlock_guard_free(guard));
+
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &none));
+    CHECK(none == NULL);
+    OK(quorlock_schedule_is_done(schedule, due_ms, &done));
+    CHECK(done);
+    OK(quorlock_schedule_is_done(schedule, due_ms + 1, &done));
+    CHECK(!done);
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void without_takeover_an_abandoned_firing_does_not_run_again(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule_options options;
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    uint64_t due_ms, before_ms = unix_ms();
+    OK(quorlock_schedule_options_init(&options, sizeof options));
+    options.takeover = 0;
+    options.window_ms = HOUR_MS;
+    OK(quorlock_client_schedule(client, "c:no-takeover", &options, &schedule));
+    OK(quorlock_schedule_due(schedule, &due_ms));
+    CHECK(due_ms % HOUR_MS == 0 && due_ms + HOUR_MS > before_ms);
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    OK(quorlock_guard_abandon(guard));
+    OK(quorlock_guard_free(guard));
+    OK(quorlock_schedule_begin(schedule, due_ms, NULL, &guard));
+    CHECK(guard == NULL);
+    OK(quorlock_guard_free(guard));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void a_queue_receives_the_guard_or_null(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_acquire_options cancellable = QUORLOCK_ACQUIRE_OPTIONS_INIT;
+    quorlock_completion first = QUORLOCK_COMPLETION_INIT, next = QUORLOCK_COMPLETION_INIT;
+    quorlock_canceller *canceller;
+    quorlock_schedule *schedule;
+    quorlock_queue *queue;
+    uint64_t due_ms = unix_ms();
+    OK(quorlock_queue_new(NULL, NULL, &queue));
+    OK(quorlock_canceller_new(&canceller));
+    cancellable.canceller = canceller;
+    OK(quorlock_client_schedule(client, "c:queued", NULL, &schedule));
+    OK(quorlock_schedule_begin_async(schedule, due_ms, NULL, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &first));
+    CHECK(quorlock_guard_is_held(first.guard));
+
+    OK(quorlock_schedule_begin_async(schedule, due_ms, NULL, queue, "waiter"));
+    OK(quorlock_schedule_begin_async(schedule, due_ms, &cancellable, queue, "cancelled"));
+    OK(quorlock_canceller_cancel(canceller));
+    OK(quorlock_queue_next(queue, 30000, &next));
+    CHECK(same(next.user_data, "cancelled") && next.status == QUORLOCK_CANCELLED);
+
+    OK(quorlock_guard_complete(first.guard));
+    OK(quorlock_queue_next(queue, 30000, &next));
+    CHECK(same(next.user_data, "waiter") && next.status == QUORLOCK_OK && next.guard == NULL);
+    OK(quorlock_schedule_is_done_async(schedule, due_ms, queue, NULL));
+    OK(quorlock_queue_next(queue, 30000, &next));
+    CHECK(next.done);
+    OK(quorlock_guard_free(first.guard));
+    OK(quorlock_canceller_free(canceller));
+    OK(quorlock_queue_free(queue));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void a_timer_that_is_faster_than_the_window_gets_one_warning(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule *schedule;
+    const char *warning;
+    uint64_t due_ms;
+    OK(quorlock_client_schedule(client, "c:fast", NULL, &schedule));
+    OK(quorlock_schedule_warning(schedule, &warning));
+    CHECK(warning == NULL);
+    for (int tick = 0; tick < 100 && warning == NULL; tick++) {
+        OK(quorlock_schedule_due(schedule, &due_ms));
+        OK(quorlock_schedule_warning(schedule, &warning));
+        sleep_ms(50);
+    }
+    CHECK(warning != NULL && strstr(warning, "window") != NULL);
+    OK(quorlock_schedule_due(schedule, &due_ms));
+    OK(quorlock_schedule_warning(schedule, &warning));
+    CHECK(warning == NULL);
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+static void invalid_options_and_times_are_rejected(void) {
+    quorlock_client *client = connect_with(NULL);
+    quorlock_schedule_options options = QUORLOCK_SCHEDULE_OPTIONS_INIT;
+    quorlock_schedule_options zeroed = { .size = sizeof zeroed, .window_ms = HOUR_MS };
+    quorlock_schedule *schedule;
+    quorlock_guard *guard;
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_schedule(client, "c:invalid", &zeroed, &schedule));
+    CHECK(strstr(last_error().message, "QUORLOCK_SCHEDULE_OPTIONS_INIT") != NULL);
+    options.window_ms = 0;
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_schedule(client, "c:invalid", &options, &schedule));
+    CHECK(same(last_error().field, "schedule.window_ms"));
+    options.window_ms = QUORLOCK_UNSET;
+    options.takeover = 2;
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_client_schedule(client, "c:invalid", &options, &schedule));
+    options.takeover = 1;
+    options.retention_ms = HOUR_MS;
+    OK(quorlock_client_schedule(client, "c:invalid", &options, &schedule));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_begin(schedule, unix_ms() - 2 * HOUR_MS, NULL, &guard));
+    EXPECT(QUORLOCK_INVALID_ARGUMENT, quorlock_schedule_begin(schedule, 0, NULL, &guard));
+    OK(quorlock_schedule_free(schedule));
+    OK(quorlock_client_free(client));
+}
+
+int main(int argc, char **argv) {
+    static const test tests[] = {
+        TEST(a_firing_runs_once_and_runs_do_not_overlap),
+        TEST(without_takeover_an_abandoned_firing_does_not_run_again),
+        TEST(a_queue_receives_the_guard_or_null),
+        TEST(a_timer_that_is_faster_than_the_window_gets_one_warning),
+        TEST(invalid_options_and_times_are_rejected),
+    };
+    return RUN(tests);
+}

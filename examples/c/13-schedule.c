@@ -1,0 +1,39 @@
+/* Schedule: the timers of three replicas fire, and only one replica writes the report. */
+#include <unistd.h>
+
+#include "example.h"
+
+int main(void) {
+    /* Use a unique name so that you can rerun this example. In production, use a fixed name. */
+    char name[64];
+    snprintf(name, sizeof name, "example:report:%ld", (long)getpid());
+    /* The time for which the timer was set. If your timer does not provide it, pass QUORLOCK_UNSET
+     * to use the current minute. */
+    uint64_t due_ms = (uint64_t)time(NULL) * 1000;
+
+    for (int replica = 1; replica <= 3; replica++) {
+        /* Use a separate client to simulate a separate machine. */
+        quorlock_client *client = connect_client(NULL);
+        quorlock_schedule *report;
+        quorlock_guard *guard;
+        must(quorlock_client_schedule(client, name, NULL, &report));
+
+        /* Make this call each time the timer fires. */
+        must(quorlock_schedule_begin(report, due_ms, NULL, &guard));
+        if (guard == NULL) {
+            printf("replica %d: the firing has already run\n", replica);
+        } else if (replica == 1) {
+            printf("replica 1 is shutting down\n");
+            /* The firing is not recorded, so another replica takes over. */
+            must(quorlock_guard_abandon(guard));
+        } else {
+            printf("replica %d wrote the report\n", replica);
+            /* Record the firing even if the work failed, or every replica repeats the failure. */
+            must(quorlock_guard_complete(guard));
+        }
+        quorlock_guard_free(guard);
+        quorlock_schedule_free(report);
+        quorlock_client_free(client);
+    }
+    return 0;
+}
