@@ -1,5 +1,7 @@
 //! What a scenario need not say: a request gets it here.
 
+use std::time::UNIX_EPOCH;
+
 use serde_json::{Map, Value, json};
 
 /// How long a done job is remembered where a scenario does not care.
@@ -8,6 +10,12 @@ const RETENTION_MS: u64 = 60_000;
 /// How long nodes have for an answer where a scenario does not care.
 const NODE_TIMEOUT_MS: u64 = 1000;
 
+/// Returns the value of `$past_ms`: a Unix time two hours ago that is not a whole second.
+pub(crate) fn past_ms() -> u64 {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_secs().saturating_sub(2 * 60 * 60) * 1000 + 123
+}
+
 /// Adds to the request `call` what it lacks.
 pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<String>) {
     let several = fields.get("kind").is_some_and(|kind| kind == "multi");
@@ -15,7 +23,9 @@ pub(crate) fn complete(call: &str, fields: &mut Map<String, Value>, nodes: Vec<S
         "connect" | "health" | "stats" | "close" => &["client"],
         "ticket" | "block" | "exit" | "cancel" => &[],
         "acquire" | "try_acquire" if several => &["client", "guard"],
-        "acquire" | "try_acquire" | "begin_once" => &["client", "resource", "guard"],
+        "acquire" | "try_acquire" | "begin_once" | "begin_firing" | "begin_limited" => {
+            &["client", "resource", "guard"]
+        }
         "adopt" => &["client", "guard"],
         "inspect" | "is_done" => &["client", "resource"],
         "elect" => &["client", "resource", "election"],

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::cast::Run;
 use crate::counting::Counting;
-use crate::defaults::complete;
+use crate::defaults::{complete, past_ms};
 use crate::driver::{Call, Driver, PATIENCE, Reply};
 use crate::matcher::differences;
 use crate::secrets::leaks;
@@ -134,6 +134,9 @@ impl Stage<'_> {
         for (name, value) in self.world.addresses() {
             self.variables.set(name, value);
         }
+        let past_ms = past_ms();
+        self.variables.set("past_ms", past_ms.into());
+        self.variables.set("other_past_ms", (past_ms + 1).into());
         let case = &self.run.case;
         for (actor, player) in case.actors.iter().zip(&self.run.cast) {
             let driver = troupe.hire(actor, player, &self.transcript)?;

@@ -133,7 +133,7 @@ pub(crate) enum Nodes {
 }
 
 /// Fields of a request that a scenario may set; what else stands in a step is a mistake.
-const REQUEST_FIELDS: [&str; 17] = [
+const REQUEST_FIELDS: [&str; 20] = [
     "client",
     "nodes",
     "options",
@@ -142,6 +142,9 @@ const REQUEST_FIELDS: [&str; 17] = [
     "resources",
     "permits",
     "retention_ms",
+    "due_ms",
+    "window_ms",
+    "takeover",
     "guard",
     "as",
     "election",

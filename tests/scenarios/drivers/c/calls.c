@@ -187,7 +187,8 @@ quorlock_status call(const json *request, quorlock_canceller *canceller, buffer 
         { "complete", complete },       { "abandon", abandon },         { "elect", elect },
         { "won", won },                 { "is_leader", is_leader },     { "leader", leader },
         { "resign", resign },           { "close", close_client },      { "block", block },
-        { "exit", leave },
+        { "exit", leave },              { "begin_firing", begin_firing },
+        { "end_work", complete },       { "begin_limited", begin_limited },
     };
     call_of now = { request, canceller, out, false };
     const char *name = string_of(request, "do", &now.wrong);

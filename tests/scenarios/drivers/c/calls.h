@@ -36,6 +36,8 @@ quorlock_status upgrade(call_of *call);
 quorlock_status downgrade(call_of *call);
 quorlock_status begin_once(call_of *call);
 quorlock_status is_done(call_of *call);
+quorlock_status begin_firing(call_of *call);
+quorlock_status begin_limited(call_of *call);
 
 /* Leaders (elections.c). */
 quorlock_status elect(call_of *call);

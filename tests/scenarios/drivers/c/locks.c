@@ -133,3 +133,49 @@ quorlock_status is_done(call_of *call) {
     put_bool(call->out, done);
     return status;
 }
+
+quorlock_status begin_firing(call_of *call) {
+    quorlock_acquire_options options = acquire_options(json_member(call->fields, "options"), &call->wrong);
+    quorlock_schedule_options settings = QUORLOCK_SCHEDULE_OPTIONS_INIT;
+    settings.window_ms = number_of(call->fields, "window_ms", &call->wrong);
+    settings.takeover = flag_of(call->fields, "takeover", &call->wrong);
+    const char *name = string_of(call->fields, "resource", &call->wrong);
+    uint64_t due_ms = number_of(call->fields, "due_ms", &call->wrong);
+    quorlock_schedule *schedule;
+    quorlock_guard *guard = NULL;
+    if (call->wrong) {
+        return CANNOT_SAY;
+    }
+    options.canceller = call->canceller;
+    quorlock_status status = quorlock_client_schedule(client_of(call), name, &settings, &schedule);
+    if (status == QUORLOCK_OK && due_ms == QUORLOCK_UNSET) {
+        status = quorlock_schedule_due(schedule, &due_ms);
+    }
+    if (status == QUORLOCK_OK) {
+        status = quorlock_schedule_begin(schedule, due_ms, &options, &guard);
+    }
+    quorlock_schedule_free(schedule);
+    if (guard == NULL) {
+        put(call->out, "null");
+        return status;
+    }
+    put(call->out, "{\"due_ms\":");
+    put_number(call->out, due_ms);
+    put(call->out, ",\"guard\":");
+    status = keep_guard(call, guard_name(call), guard);
+    put(call->out, "}");
+    return status;
+}
+
+quorlock_status begin_limited(call_of *call) {
+    quorlock_acquire_options options = acquire_options(json_member(call->fields, "options"), &call->wrong);
+    const char *name = string_of(call->fields, "resource", &call->wrong);
+    uint64_t limit = number_of(call->fields, "permits", &call->wrong);
+    quorlock_guard *guard;
+    if (call->wrong) {
+        return CANNOT_SAY;
+    }
+    options.canceller = call->canceller;
+    quorlock_status status = quorlock_semaphore_acquire(client_of(call), name, limit, &options, &guard);
+    return status == QUORLOCK_OK ? keep_guard(call, guard_name(call), guard) : status;
+}

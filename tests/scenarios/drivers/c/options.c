@@ -44,7 +44,7 @@ uint64_t number_of(const json *object, const char *key, bool *wrong) {
     return member->number <= -9.2e18 ? UINT64_MAX : (uint64_t)(int64_t)member->number;
 }
 
-static int32_t flag_of(const json *object, const char *key, bool *wrong) {
+int32_t flag_of(const json *object, const char *key, bool *wrong) {
     const json *member = json_member(object, key);
     if (member == NULL) {
         return QUORLOCK_UNSET_FLAG;

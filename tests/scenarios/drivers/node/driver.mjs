@@ -17,6 +17,8 @@ import {
 const clients = new Map()
 const guards = new Map()
 const elections = new Map()
+/** The functions that end running work, by the name of its guard. */
+const endings = new Map()
 /** How to give up what is under way, by the request's id. */
 const calls = new Map()
 
@@ -64,6 +66,22 @@ function keep(name, guard) {
   if (guard === null) return null
   guards.set(name, guard)
   return guardOf(guard)
+}
+
+/** Starts `call(work)`. Resolves to the argument of `work`, which waits for `end_work`, or to null if it is skipped. */
+function beginWork(name, call) {
+  return new Promise((started, failed) => {
+    const work = (reply) =>
+      new Promise((end) => {
+        endings.set(name, () => {
+          end()
+          return returned
+        })
+        started(reply)
+      })
+    const returned = call(work).then(() => null)
+    returned.then(started, failed)
+  })
 }
 
 /** The loss of `guard` once it is signalled, `null` after `ms`. */
@@ -147,6 +165,22 @@ const requests = {
     return keep(request.guard, await onceOf(request).begin({ ...optionsOf(request), signal }))
   },
   is_done: (request) => onceOf(request).isDone(),
+  begin_firing(request, signal) {
+    const { resource, window_ms: windowMs, takeover, due_ms: due } = request
+    const schedule = clientOf(request).schedule(resource, { windowMs, takeover })
+    return beginWork(request.guard, (work) =>
+      schedule.run({ ...optionsOf(request), due, signal }, (guard, _signal, time) =>
+        work({ due_ms: time.getTime(), guard: guardOf(guard) }),
+      ),
+    )
+  },
+  begin_limited(request, signal) {
+    const semaphore = kinds.semaphore(clientOf(request), request)
+    return beginWork(request.guard, (work) =>
+      semaphore.using({ ...optionsOf(request), signal }, (guard) => work(guardOf(guard))),
+    )
+  },
+  end_work: (request) => found(endings, request.guard, 'work')(),
   complete: async (request) => (await heldBy(request).complete()) ?? null,
   abandon: (request) => heldBy(request).abandon() ?? null,
   elect(request) {

@@ -7,10 +7,15 @@ import json
 import sys
 import threading
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import wire
 from quorlock import AsyncClient, AsyncElection, AsyncGuard, AsyncOnce, Ticket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    Work = Callable[[Any], Coroutine[Any, Any, None]]
 
 
 class AsyncActor:
@@ -20,6 +25,7 @@ class AsyncActor:
         self._clients: dict[str, AsyncClient] = {}
         self._guards: dict[str, AsyncGuard] = {}
         self._elections: dict[str, AsyncElection] = {}
+        self._work: dict[str, tuple[asyncio.Event, asyncio.Task[None]]] = {}
         self._under_way: dict[Any, asyncio.Task[None]] = {}
 
     def serve(self) -> None:
@@ -112,6 +118,42 @@ class AsyncActor:
     def _once(self, request: dict[str, Any]) -> AsyncOnce:
         client = self._clients[request["client"]]
         return client.once(request["resource"], wire.seconds(request["retention_ms"]))
+
+    async def _do_begin_firing(self, request: dict[str, Any]) -> Any:
+        schedule = wire.schedule(self._clients[request["client"]], request)
+
+        async def call(work: Work) -> None:
+            await schedule.run(lambda *given: work(wire.firing(*given)), **wire.options_of_run(request))
+
+        return await self._begin_work(request, call)
+
+    async def _do_begin_limited(self, request: dict[str, Any]) -> Any:
+        client, chosen = self._clients[request["client"]], wire.options(request.get("options"))
+
+        @client.locked(request["resource"], limit=request["permits"], **chosen)
+        async def call(work: Work) -> None:
+            await work(wire.guard(AsyncGuard.current()))
+
+        return await self._begin_work(request, call)
+
+    async def _begin_work(self, request: dict[str, Any], call: Work) -> Any:
+        """Runs `call(work)` in a task. Returns the argument of `work`, which waits for `end_work`."""
+        started: asyncio.Future[Any] = asyncio.Future()
+        may_end = asyncio.Event()
+
+        async def work(reply: Any) -> None:
+            self._work[request["guard"]] = may_end, returned
+            started.set_result(reply)
+            await may_end.wait()
+
+        returned = asyncio.create_task(call(work))
+        await asyncio.wait([started, returned], return_when=asyncio.FIRST_COMPLETED)
+        return (started if started.done() else returned).result()
+
+    async def _do_end_work(self, request: dict[str, Any]) -> None:
+        may_end, returned = self._work.pop(request["guard"])
+        may_end.set()
+        await returned
 
     async def _do_complete(self, request: dict[str, Any]) -> None:
         await self._guards[request["guard"]].complete()

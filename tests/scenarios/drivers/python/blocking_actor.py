@@ -6,10 +6,14 @@ import ctypes
 import json
 import sys
 import threading
-from typing import Any
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from typing import TYPE_CHECKING, Any
 
 import wire
 from quorlock import Client, Election, Guard, Once, Ticket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 _interpreter = ctypes.PyDLL(None)
 
@@ -25,6 +29,7 @@ class BlockingActor:
         self._clients: dict[str, Client] = {}
         self._guards: dict[str, Guard] = {}
         self._elections: dict[str, Election] = {}
+        self._work: dict[str, tuple[threading.Event, Future[Any]]] = {}
         self._under_way: dict[Any, threading.Thread] = {}
         self._changing = threading.Lock()
 
@@ -115,6 +120,50 @@ class BlockingActor:
     def _once(self, request: dict[str, Any]) -> Once:
         client = self._clients[request["client"]]
         return client.once(request["resource"], wire.seconds(request["retention_ms"]))
+
+    def _do_begin_firing(self, request: dict[str, Any]) -> Any:
+        schedule = wire.schedule(self._clients[request["client"]], request)
+
+        def call(work: Callable[[Any], None]) -> None:
+            schedule.run(lambda *given: work(wire.firing(*given)), **wire.options_of_run(request))
+
+        return self._begin_work(request, call)
+
+    def _do_begin_limited(self, request: dict[str, Any]) -> Any:
+        client, chosen = self._clients[request["client"]], wire.options(request.get("options"))
+
+        @client.locked(request["resource"], limit=request["permits"], **chosen)
+        def call(work: Callable[[Any], None]) -> None:
+            work(wire.guard(Guard.current()))
+
+        return self._begin_work(request, call)
+
+    def _begin_work(self, request: dict[str, Any], call: Callable[[Any], None]) -> Any:
+        """Runs `call(work)` in a thread. Returns what `work` gets. `end_work` ends `work`."""
+        started: Future[Any] = Future()
+        returned: Future[Any] = Future()
+        may_end = threading.Event()
+
+        def work(reply: Any) -> None:
+            self._work[request["guard"]] = may_end, returned
+            started.set_result(reply)
+            may_end.wait()
+
+        def run() -> None:
+            try:
+                call(work)
+                returned.set_result(None)
+            except Exception as raised:
+                returned.set_exception(raised)
+
+        threading.Thread(target=run, daemon=True).start()
+        wait([started, returned], return_when=FIRST_COMPLETED)
+        return (started if started.done() else returned).result()
+
+    def _do_end_work(self, request: dict[str, Any]) -> None:
+        may_end, returned = self._work.pop(request["guard"])
+        may_end.set()
+        returned.result()
 
     def _do_complete(self, request: dict[str, Any]) -> None:
         self._guards[request["guard"]].complete()

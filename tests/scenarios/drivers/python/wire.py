@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import threading
+from datetime import datetime, timezone
 from typing import Any
 
 from quorlock import (
@@ -71,6 +72,26 @@ def lock(client: Any, request: dict[str, Json]) -> Any:
             return getattr(client.rwlock(request["resource"]), mode)()
         case kind:
             raise LookupError(f"there is no lock of the kind {kind!r}")
+
+
+def schedule(client: Any, request: dict[str, Json]) -> Any:
+    """Returns the schedule of a `begin_firing` request, for either client."""
+    window = seconds(request.get("window_ms"))
+    return client.schedule(request["resource"], window=window, takeover=request.get("takeover"))
+
+
+def options_of_run(request: dict[str, Json]) -> dict[str, Any]:
+    """Returns the keyword arguments of `Schedule.run`, which has no deprecated `timeout`."""
+    chosen = options(request.get("options"))
+    chosen["wait"] = chosen.pop("timeout", None)
+    if "due_ms" in request:
+        chosen["due"] = datetime.fromtimestamp(seconds(request["due_ms"]), timezone.utc)
+    return chosen
+
+
+def firing(held: Guard | AsyncGuard, due: datetime) -> Json:
+    """Returns the reply to `begin_firing`."""
+    return {"due_ms": round(due.timestamp() * 1000), "guard": guard(held)}
 
 
 def seconds(ms: Json) -> Any:

@@ -1,6 +1,7 @@
 //! What the driver says.
 
 use std::io::Write;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorlock::{
     Error, ErrorKind, FencingToken, Health, Inspection, Mode, NodeStatus, Released, Stats, Ticket,
@@ -157,4 +158,13 @@ pub(crate) fn stats(stats: &Stats) -> Value {
 
 pub(crate) fn ms(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the reply to `begin_firing`, which is null if `guard` is null.
+pub(crate) fn with_due(guard: Value, due: SystemTime) -> Value {
+    if guard.is_null() {
+        return guard;
+    }
+    let due = due.duration_since(UNIX_EPOCH).unwrap_or_default();
+    json!({ "due_ms": ms(due), "guard": guard })
 }

@@ -143,7 +143,33 @@ impl Actor {
                 self.keep_any(request, begun)
             }
             "is_done" => Ok(json!(self.once(request)?.is_done().await?)),
-            "complete" => Ok(self
+            "begin_firing" => {
+                let given = request.firing()?;
+                let mut schedule = self.client(request)?.schedule(request.text("resource")?);
+                if let Some(window) = given.window {
+                    schedule = schedule.window(window);
+                }
+                if let Some(takeover) = given.takeover {
+                    schedule = schedule.takeover(takeover);
+                }
+                let firing = schedule.firing(given.due)?;
+                let begun = firing.begin(request.acquire_options()?).await?;
+                Ok(answer::with_due(
+                    self.keep_any(request, begun)?,
+                    firing.due(),
+                ))
+            }
+            "begin_limited" => {
+                let limit = request.permits()?.unwrap_or_default();
+                let semaphore = self
+                    .client(request)?
+                    .semaphore(request.text("resource")?, limit);
+                self.keep(
+                    request,
+                    semaphore.acquire(request.acquire_options()?).await?,
+                )
+            }
+            "complete" | "end_work" => Ok(self
                 .guard(request)?
                 .complete()
                 .await

@@ -115,7 +115,31 @@ impl Actor {
                 self.keep_any(request, begun)
             }
             "is_done" => Ok(json!(self.once(request)?.is_done()?)),
-            "complete" => Ok(self.guard(request)?.complete().map(|()| Value::Null)?),
+            "begin_firing" => {
+                let given = request.firing()?;
+                let mut schedule = self.client(request)?.schedule(request.text("resource")?);
+                if let Some(window) = given.window {
+                    schedule = schedule.window(window);
+                }
+                if let Some(takeover) = given.takeover {
+                    schedule = schedule.takeover(takeover);
+                }
+                let firing = schedule.firing(given.due)?;
+                let begun = firing.begin(request.acquire_options()?)?;
+                let guard = self.keep_any(request, begun)?;
+                Ok(answer::with_due(guard, firing.due()))
+            }
+            "begin_limited" => {
+                let limit = request.permits()?.unwrap_or_default();
+                let semaphore = self
+                    .client(request)?
+                    .semaphore(request.text("resource")?, limit);
+                self.keep(
+                    request,
+                    Box::new(semaphore.acquire(request.acquire_options()?)?),
+                )
+            }
+            "complete" | "end_work" => Ok(self.guard(request)?.complete().map(|()| Value::Null)?),
             "abandon" => {
                 self.guard(request)?.abandon();
                 Ok(Value::Null)

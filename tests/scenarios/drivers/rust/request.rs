@@ -1,6 +1,6 @@
 //! What the supervisor asks for.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorlock::{AcquireOptions, Client, ClientBuilder, Error, Mode, Ticket};
 use serde_json::{Map, Value};
@@ -13,6 +13,13 @@ pub(crate) struct Request {
     pub(crate) id: u64,
     pub(crate) call: String,
     fields: Map<String, Value>,
+}
+
+/// The optional fields of `begin_firing`.
+pub(crate) struct FiringRequest {
+    pub(crate) window: Option<Duration>,
+    pub(crate) takeover: Option<bool>,
+    pub(crate) due: Option<SystemTime>,
 }
 
 impl Request {
@@ -82,6 +89,16 @@ impl Request {
             "write" => Lock::Shared(name()?, Mode::Write),
             "upgradeable" => Lock::Shared(name()?, Mode::Upgradeable),
             other => return Err(Failure::of_driver(format!("{other:?}: no such kind"))),
+        })
+    }
+
+    /// The settings of the schedule that `begin_firing` describes.
+    pub(crate) fn firing(&self) -> Result<FiringRequest, Failure> {
+        let takeover = self.fields.get("takeover");
+        Ok(FiringRequest {
+            window: self.span("window_ms")?,
+            takeover: takeover.map(|value| flag("takeover", value)).transpose()?,
+            due: self.span("due_ms")?.map(|due| UNIX_EPOCH + due),
         })
     }
 
