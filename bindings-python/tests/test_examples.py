@@ -27,6 +27,7 @@ ENDS = {
     "10-once.py": "scheduler 3: already done",
     "11-leader.py": "second leads, fencing token increased: True",
     "14-limits.py": "third import for acme: skipped, first import for globex: imported",
+    "13-schedule.py": "9 calls, 3 runs",
 }
 
 

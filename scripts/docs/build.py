@@ -25,7 +25,7 @@ LINKED_PYTHON = SOURCE / "python"
 
 # The pages for the names in `quorlock.__all__`: file, title, and a pattern for the defining modules.
 PYTHON_PAGES = [
-    ("blocking", "Blocking API", r"client|guard|lock|semaphore|rwlock|once|election"),
+    ("blocking", "Blocking API", r"client|guard|lock|semaphore|rwlock|once|schedule|election"),
     ("asyncio", "asyncio API", r"async_\w+"),
     ("types", "Options, tickets and reports", r"options|ticket|credentials|reports"),
     ("errors", "Exceptions", r"errors"),

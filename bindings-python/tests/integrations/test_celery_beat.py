@@ -139,6 +139,13 @@ def test_firing_older_than_the_retention_is_skipped(
     assert "older than quorlock_beat_retention" in caplog.text
 
 
+def test_django_settings_can_name_the_client(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("servers.client", client, raising=False)
+    app = Celery(set_as_current=False)
+    app.config_from_object({"CELERY_QUORLOCK_CLIENT": "servers:client"}, namespace="CELERY")
+    assert Scheduler(app)._client is client
+
+
 def test_interval_longer_than_the_retention_is_sent(fleet: Fleet) -> None:
     fleet.now -= 30 * DAY
     fleet.advance(30 * DAY, fleet.beat(30 * DAY), fleet.beat(30 * DAY))
