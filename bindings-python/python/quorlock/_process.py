@@ -99,6 +99,9 @@ class Inbox:
 
 # Keyed by process ID, because some forks, such as uWSGI's, do not run Python's fork hooks.
 _inboxes: dict[int, Inbox] = {}
+# A forked child keeps its ancestors' inboxes. Dropping an inbox closes its file descriptor. If the
+# child has closed all descriptors, as `celery worker --beat` does, that number may be in use again.
+_inherited: list[Inbox] = []
 _clients: WeakSet[_Closable] = WeakSet()
 
 
@@ -129,6 +132,7 @@ def inbox() -> Inbox:
 
 
 def _after_fork() -> None:
+    _inherited.extend(_inboxes.values())
     _inboxes.clear()
     _quorlock.after_fork()
 
