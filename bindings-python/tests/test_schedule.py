@@ -171,9 +171,9 @@ def test_repeated_local_time_is_two_firings(client: Client) -> None:
     assert first == second, "Python ignores fold when it compares times in one zone"
     runs: list[datetime] = []
     schedule = client.schedule("report", retention=MONTH)
-    for at in (first, second, first, second.astimezone(timezone.utc)):
+    for at in (second, first, first, second.astimezone(timezone.utc)):
         schedule.run(lambda guard, due: runs.append(due), at)
-    assert [(run.hour, run.minute) for run in runs] == [(0, 30), (1, 30)]
+    assert [(run.hour, run.minute) for run in runs] == [(1, 30), (0, 30)]
 
 
 def test_skipped_local_time_is_the_firing_of_the_same_instant(client: Client) -> None:

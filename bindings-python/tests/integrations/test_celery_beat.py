@@ -12,7 +12,7 @@ from celery import Celery, beat
 from celery.schedules import BaseSchedule, crontab, schedule, solar
 from quorlock import Client, InvalidArgumentError
 from quorlock.integrations import _celery_beat
-from quorlock.integrations._celery_due import due_of
+from quorlock.integrations._celery_due import aligned, due_of
 from quorlock.integrations.celery import PersistentScheduler, Scheduler
 from servers import eventually
 
@@ -75,6 +75,14 @@ def test_beats_with_different_start_times_send_each_firing_once(fleet: Fleet, wh
         if minute in (2, 6):
             beats.append(fleet.beat(when))
     assert [sent.minute for sent in fleet.sent] == [10, 20, 30, 40, 50]
+
+
+def test_late_ticks_do_not_shift_an_interval(fleet: Fleet) -> None:
+    fleet.advance(7 * MINUTE)
+    scheduler = fleet.beat(600)
+    for _ in range(8):
+        fleet.advance(6 * MINUTE, scheduler)
+    assert [sent.minute for sent in fleet.sent] == [13, 25, 31, 43, 55]
 
 
 @pytest.mark.parametrize("has_peer", [False, True])
@@ -182,6 +190,7 @@ def test_invalid_setting_is_rejected_at_startup(
         lambda: crontab(minute="0,30"),
         lambda: schedule(HOUR),
         lambda: schedule(HOUR, relative=True),
+        lambda: schedule(2 * HOUR, relative=True),
         lambda: schedule(DAY, relative=True),
     ],
 )
@@ -196,6 +205,7 @@ def test_clock_change_neither_merges_nor_adds_firings(zone: str, start: str, whe
             entries.append(beat.ScheduleEntry("report", "", schedule=when(), app=fleet.app))
         fleet.now += 30 * MINUTE
         for index, entry in enumerate(entries):
+            entry.last_run_at = aligned(entry.schedule, entry.last_run_at)
             if entry.is_due().is_due:
                 due = due_of(entry, fleet.now)
                 assert due <= fleet.now
@@ -210,6 +220,7 @@ def test_clock_change_neither_merges_nor_adds_firings(zone: str, start: str, whe
 def test_crontab_catch_up_after_years_finds_the_latest_time() -> None:
     fleet = Fleet(None, utc("2026-06-10 12:34:56"))
     assert fleet.due(crontab(), fleet.now - 3000 * DAY) == utc("2026-06-10 12:34")
+    assert fleet.due(crontab("0,1,2"), fleet.now - DAY) == utc("2026-06-10 12:02")
     assert fleet.due(crontab(0, 3, day_of_month=1), fleet.now - 3000 * DAY) == utc("2026-06-01 03:00")
 
 

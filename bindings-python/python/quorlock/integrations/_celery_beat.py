@@ -24,7 +24,7 @@ from quorlock.errors import (
     QuorlockError,
     invalid,
 )
-from quorlock.integrations._celery_due import RETENTION_MAX, due_of, require_supported
+from quorlock.integrations._celery_due import RETENTION_MAX, aligned, due_of, require_supported
 
 if TYPE_CHECKING:
     from quorlock.guard import Guard
@@ -90,10 +90,29 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             require_supported(entry)
             self._client.schedule(self._name_of(entry))
 
+    def populate_heap(self, *args: Any, **kwargs: Any) -> None:
+        """Plans the first firing of each entry. An interval fires at multiples of its length."""
+        for entry in self.schedule.values():
+            entry.last_run_at = aligned(entry.schedule, entry.last_run_at)
+        super().populate_heap(*args, **kwargs)
+
+    def is_due(self, entry: Any) -> tuple[bool, float]:
+        """Returns whether `entry` is due, and the seconds until its next firing."""
+        is_due, delay = super().is_due(entry)
+        if is_due and isinstance(entry.schedule, schedules.schedule):
+            start = aligned(entry.schedule, entry.default_now())
+            delay = max(0.0, entry.schedule.remaining_estimate(start).total_seconds())
+        return is_due, delay
+
+    def reserve(self, entry: Any) -> Any:
+        """Stores and returns the entry for the next firing."""
+        following = super().reserve(entry)
+        following.last_run_at = aligned(following.schedule, following.last_run_at)
+        return following
+
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
         """Sends the entry's task unless another beat has sent it. Never waits for another beat."""
-        # `tick` has just stored the current time. It counts the next interval from that time, so two
-        # firings of one beat never fall into one window.
+        # Use the time that `reserve` has just stored. The clock may have reached the next firing since.
         stored = self.schedule.get(entry.name, entry)
         now = entry.default_now() if stored is entry else stored.last_run_at
         try:

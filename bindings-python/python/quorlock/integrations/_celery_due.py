@@ -57,16 +57,26 @@ def due_of(entry: Any, now: datetime) -> datetime:
     return _interval_due(schedule, now)
 
 
+def aligned(schedule: Any, time: datetime) -> datetime:
+    """Returns the start of the interval that contains `time`, or `time` for other types of schedule.
+
+    Celery counts an interval from the last run, so each beat fires at a different time and drifts.
+    Counting from this time instead makes all beats fire together.
+    """
+    if not isinstance(schedule, schedules.schedule) or schedule.run_every <= timedelta(0):
+        return time
+    time = schedule.maybe_make_aware(time).astimezone(timezone.utc)
+    return _interval_due(schedule, time).astimezone(schedule.tz)
+
+
 def _crontab_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
     def planned_after(start: datetime) -> datetime:
         local, step, _ = schedule.remaining_delta(start)
+        # As in Celery, the sum is the first occurrence of a local time that a clock change repeats.
         planned: datetime = local + step
         return planned.astimezone(timezone.utc)
 
-    # When the clocks go back, Celery fires a repeated local time once. It picks the second occurrence
-    # if beat was started during the repeated hour, so both occurrences must be the same firing.
-    local = _latest(planned_after, last_run, now).astimezone(schedule.tz)
-    return local.replace(fold=0).astimezone(timezone.utc)
+    return _latest(planned_after, last_run, now)
 
 
 def _solar_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
@@ -87,7 +97,7 @@ def _solar_due(schedule: Any, last_run: datetime, now: datetime) -> datetime:
 
 
 def _interval_due(schedule: Any, now: datetime) -> datetime:
-    """Each beat counts an interval from its own start, so the firing is a window of the clock."""
+    """Returns `now`, rounded down to a multiple of the interval."""
     period = schedule.run_every
     if not schedule.relative or period < _MINUTE:
         return _floor(now, period)
