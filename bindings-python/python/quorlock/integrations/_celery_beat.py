@@ -77,6 +77,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             `crontab`, a `solar` event or an interval.
     """
 
+    schedule: Any
+
     def __init__(self, app: Any, *args: Any, **kwargs: Any) -> None:
         self._client = _client_of(app)
         self._retention = _retention_of(app, self._client)
