@@ -26,8 +26,8 @@ ENDS = {
     "09-rwlock.py": "15 reads, 0 inconsistent",
     "10-once.py": "scheduler 3: already done",
     "11-leader.py": "second leads, fencing token increased: True",
-    "14-limits.py": "third import for acme: skipped, first import for globex: imported",
     "13-schedule.py": "9 calls, 3 runs",
+    "14-limits.py": "third import for acme: skipped, first import for globex: imported",
 }
 
 
