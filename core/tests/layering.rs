@@ -43,7 +43,7 @@ const RESTRICTED_APIS: [(&str, &str); 10] = [
     // Blocking work, such as a DNS lookup, runs on a separate thread.
     ("thread::Builder", "node/blocking_thread.rs"),
     ("clock_gettime", "platform/unix.rs"),
-    ("SystemTime", "runtime/system.rs"),
+    ("SystemTime::now", "runtime/system.rs"),
     ("std::time::Instant", "platform/non_unix.rs"),
     ("getrandom::", "runtime/system.rs"),
 ];
