@@ -10,8 +10,11 @@
 -- lock, and `seen` is when a job at the front of the line last appeared.
 local ABSENT_MS, KEEP_MS, SAMPLES_MAX = 15000, 300000, 32
 local action, number, limit = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+local stored = redis.call('GET', KEYS[1]) or ''
+-- A number with 16 digits may be inexact as a double, here and in the bindings. Such a value is damaged.
+if string.match(stored, '%d%d%d%d%d%d%d%d%d%d%d%d%d%d%d%d') then stored = '' end
 local issued, started, dropped, samples, mean, ended, seen =
-  string.match(redis.call('GET', KEYS[1]) or '', '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)')
+  string.match(stored, '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)')
 -- A lock that no job has waited for stores nothing.
 if not issued and action ~= 'ask' then return {} end
 local time = redis.call('TIME')
