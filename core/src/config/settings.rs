@@ -187,7 +187,9 @@ impl AcquireOptions {
     /// Applies the defaults of a schedule. A replica must keep waiting in order to take over. A long job must keep its
     /// lock, or a waiting replica would start the job again.
     pub(crate) fn for_schedule(mut self, settings: &Settings) -> Self {
-        if settings.hold_max == Settings::default().hold_max {
+        // A client without an explicit `hold_max` has raised the default to its TTL.
+        let default = Settings::default().hold_max.max(settings.ttl.as_duration());
+        if settings.hold_max == default {
             self.hold_max.get_or_insert(SCHEDULE_HOLD_MAX);
         }
         self.with_default_wait(SCHEDULE_WAIT)
