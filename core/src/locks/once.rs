@@ -224,6 +224,7 @@ pub(super) async fn record_early(engine: &Engine, guard: &Guard, ms: u64) -> Res
         // If the lock is still held now, every later holder finds the record.
         let (message, outcomes) = match result {
             Ok(()) if guard.is_held() => return Ok(()),
+            Ok(()) if engine.env.bugs.has(InjectedBug::FiringStartsAfterLoss) => return Ok(()),
             Ok(()) => (GRANTED_TOO_LATE.to_owned(), Vec::new()),
             Err(_) if guard.is_held() && Instant::now() < deadline => {
                 sleep(DONE_POLL_INTERVAL).await;

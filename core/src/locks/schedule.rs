@@ -16,7 +16,7 @@ use crate::guard::Guard;
 use crate::locks::lock::{Mutex, while_held};
 use crate::locks::once;
 use crate::runtime::Pending;
-use crate::types::Keys;
+use crate::types::{InjectedBug, Keys, Ttl};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -96,7 +96,7 @@ impl Schedule {
     }
 
     /// Sets how long after the end of its window a firing can still start, from 1 s to 100 days. The nodes remember
-    /// each firing for one hour longer. Default: 24 hours.
+    /// each firing for at least one hour longer. Default: 24 hours.
     #[must_use]
     pub fn retention(self, retention: Duration) -> Self {
         Schedule { retention, ..self }
@@ -126,7 +126,8 @@ impl Schedule {
     /// planned time, pass `None` to get the firing of the current [window](Schedule::window). Does no I/O.
     ///
     /// # Errors
-    /// * `InvalidArgument` if a setting is invalid, or `due` is more than the retention in the past or in the future.
+    /// * `InvalidArgument` if a setting is invalid, `due` is more than the retention in the future, or the window
+    ///   that starts at `due` ended more than the retention ago.
     /// * `Closed` if the client is closed.
     pub fn firing(&self, due: Option<SystemTime>) -> Result<Firing> {
         let annotate = |error: Error| error.with_operation("schedule").with_resource(self.name());
@@ -252,7 +253,8 @@ impl Firing {
     /// progress, waits for that run to end.
     ///
     /// After the job, call [`Guard::complete`] to record the firing, even if the job failed. Abandoning or dropping the
-    /// guard lets another replica take over, unless takeover is off.
+    /// guard lets another replica take over, unless takeover is off. Do not call [`Guard::complete_for`] with a short
+    /// retention: a late replica could then run the firing again.
     ///
     /// The client's `wait` does not apply. Unless `options` has a `wait`, the call waits for as long as the firing can
     /// start, up to 7 days. The default `hold_max` is 24 hours, unless the client has another value than 1 hour.
@@ -267,11 +269,15 @@ impl Firing {
     /// Starts [`Firing::begin`] and returns its [`Pending`] result.
     pub fn start_begin(&self, options: AcquireOptions) -> Pending<Option<Guard>> {
         let call = ("begin", Some(self.schedule.name()));
-        let (deadline_ms, takeover) = (self.deadline_ms(), self.schedule.takeover);
+        let timing = Timing {
+            deadline_ms: self.deadline_ms(),
+            window: self.schedule.window,
+            takeover: self.schedule.takeover,
+        };
         let client = &self.schedule.mutex.client;
         client.start_call(call, self.request(options), |engine, (keys, options)| {
             let calls = Arc::clone(&engine.calls);
-            calls.run(begin(engine, keys, options, deadline_ms, takeover))
+            calls.run(begin(engine, keys, options, timing))
         })
     }
 
@@ -307,17 +313,37 @@ impl Firing {
     }
 }
 
+/// The settings of a firing that `begin` needs.
+struct Timing {
+    deadline_ms: u64,
+    window: Duration,
+    takeover: bool,
+}
+
 async fn begin(
     engine: Arc<Engine>,
-    keys: Keys,
+    mut keys: Keys,
     mut options: LeaseOptions,
-    deadline_ms: u64,
-    takeover: bool,
+    timing: Timing,
 ) -> Result<Option<Guard>> {
+    let (bugs, deadline_ms) = (&engine.env.bugs, timing.deadline_ms);
     let time_left = Duration::from_millis(deadline_ms.saturating_sub(unix_ms(&engine)));
-    let record_ms = millis(time_left + CLOCK_MARGIN);
+    let record_ms = match bugs.has(InjectedBug::FiringMarkExpiresEarly) {
+        true => millis(timing.window),
+        // A server's clock may run 1 % fast, which is more than the margin if the retention is long.
+        false => millis(time_left + time_left / 100 + CLOCK_MARGIN),
+    };
     options.wait = options.wait.min(time_left);
     options.once_retention_ms = Some(record_ms);
+    if bugs.has(InjectedBug::OneMarkForAllFirings) {
+        options.firing_ms = Some(0);
+    }
+    if bugs.has(InjectedBug::LockPerFiring) {
+        keys = Keys::new("", &format!("{}:{deadline_ms}", keys.name()))?;
+    }
+    if bugs.has(InjectedBug::ScheduleIgnoresTtl) {
+        options.ttl = Ttl::from_millis(millis(options.ttl.as_duration() * 10))?;
+    }
     let Some(guard) = once::begin(Arc::clone(&engine), keys.clone(), options).await? else {
         return Ok(None);
     };
@@ -328,7 +354,11 @@ async fn begin(
         let error = Error::new(ErrorKind::Timeout, message).with_operation("begin");
         return Err(error.with_resource(keys.name()));
     }
-    if !takeover {
+    let records_first = match timing.takeover {
+        true => bugs.has(InjectedBug::MarkBeforeEveryStart),
+        false => !bugs.has(InjectedBug::NoMarkBeforeStart),
+    };
+    if records_first {
         once::record_early(&engine, &guard, record_ms).await?;
     }
     Ok(Some(guard))

@@ -12,6 +12,7 @@ use crate::locks::lock::Lock;
 use crate::protocol::TurnAction;
 use crate::quorum::{ask_for_turn, report_turn};
 use crate::runtime::Pending;
+use crate::types::{InjectedBug, Keys};
 
 /// The default limit on the time that a job waits in its worker.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -86,10 +87,13 @@ impl<K> Lock<K> {
 
 async fn acquire_in_turn(
     engine: Arc<Engine>,
-    request: LockRequest,
+    mut request: LockRequest,
     options: LeaseOptions,
-    turn: u64,
+    mut turn: u64,
 ) -> Result<Turn> {
+    if engine.env.bugs.has(InjectedBug::TurnNumberLost) {
+        turn = 0;
+    }
     let keys = request.keys.clone();
     let started = |share, turn| {
         if turn != 0 {
@@ -103,6 +107,9 @@ async fn acquire_in_turn(
     let advice = ask_for_turn(&engine.membership.current(), &keys, turn).await;
     let wait = advice.wait.min(options.wait);
     if !wait.is_zero() {
+        if engine.env.bugs.has(InjectedBug::TurnSkipsPermit) {
+            request = Keys::new("", &format!("{}:{}", keys.name(), advice.turn))?.into();
+        }
         match acquire(
             Arc::clone(&engine),
             request,

@@ -200,6 +200,24 @@ injected_bugs! {
     CallOvertakesRelease,
     /// The engine never takes over a call from a caller that has stopped polling it.
     BlockedCallNotReclaimed,
+    /// All firings of a schedule share one completion mark.
+    OneMarkForAllFirings,
+    /// Each firing of a schedule has a separate lock.
+    LockPerFiring,
+    /// A firing's completion mark expires after one window.
+    FiringMarkExpiresEarly,
+    /// With takeover off, a firing starts without being recorded first.
+    NoMarkBeforeStart,
+    /// With takeover off, a firing starts although the lock was lost while the firing was being recorded.
+    FiringStartsAfterLoss,
+    /// A firing is recorded before it starts although takeover is on.
+    MarkBeforeEveryStart,
+    /// A schedule's lock has ten times the configured TTL, which delays a takeover.
+    ScheduleIgnoresTtl,
+    /// The job at the front of the line runs under a separate lock instead of waiting for a permit.
+    TurnSkipsPermit,
+    /// A requeued job is treated as a new job.
+    TurnNumberLost,
 }
 
 #[cfg(feature = "testing")]

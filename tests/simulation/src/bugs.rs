@@ -16,12 +16,13 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         | WorkerLockIgnored
         | FaultCountsAsGrant
         | RenewFirstOfMulti
-        | EagerStartOvertakes => 1,
-        NoDrift | ClientClockForExpiry | UnansweredCountsAsUnsent => 2,
+        | EagerStartOvertakes
+        | MarkBeforeEveryStart => 1,
+        NoDrift | ClientClockForExpiry | UnansweredCountsAsUnsent | ScheduleIgnoresTtl => 2,
         StartAfterSend | GuardedNodeRenewsMissingKey | VotesByClientClock => 3,
         UnchangedCounterCounts => 4,
         NotVotingAnswersCount | SentinelFailoverIgnored => 5,
-        ReleaseFirstOfMulti => 6,
+        ReleaseFirstOfMulti | NoMarkBeforeStart => 6,
         ShortenedTooLate | RelockChecksTooEarly | WorkerLockNotRenewed => 7,
         OnceAsksAnyMajority | BlankByMajority => 17,
         OnceAsksOneNode => 18,
@@ -33,6 +34,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         FenceFromGrantsOnly => 43,
         QueueNodeTrustedAlone => 45,
         OperationNumberIgnored => 46,
+        FiringStartsAfterLoss => 48,
         CountVotesTwice | VoteOfAnyRun => 58,
         RaiseFirstOfMulti => 61,
         AdoptWithOneToken => 68,
@@ -205,5 +207,17 @@ pub fn scenario_of(bug: InjectedBug) -> Scenario {
         | EagerStartOvertakes
         | CallOvertakesRelease
         | BlockedCallNotReclaimed => Scenario::concurrent_callers(),
+        OneMarkForAllFirings
+        | FiringMarkExpiresEarly
+        | NoMarkBeforeStart
+        | MarkBeforeEveryStart
+        | ScheduleIgnoresTtl => Scenario::calm_schedules(),
+        // Without fencing tokens, whose order would reveal the bug before two runs overlap.
+        LockPerFiring => Scenario {
+            unfenced: 1000,
+            ..Scenario::calm_schedules()
+        },
+        FiringStartsAfterLoss => Scenario::schedules_without_takeover(),
+        TurnSkipsPermit | TurnNumberLost => Scenario::calm_turns(),
     }
 }

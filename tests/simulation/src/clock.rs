@@ -8,7 +8,7 @@ use quorlock::testing::types::{BootTime, Clock};
 use tokio::time::Instant;
 
 /// Unix time at the beginning of every run, in microseconds.
-const BEGAN_MICROS: u64 = 1_790_000_000_000_000;
+pub(crate) const BEGAN_MICROS: u64 = 1_790_000_000_000_000;
 
 /// How one machine's clocks go.
 #[derive(Debug)]

@@ -10,6 +10,8 @@ mod net;
 mod operator;
 pub mod plan;
 mod process;
+mod queue;
+mod replica;
 mod rng;
 mod run;
 pub mod scenario;

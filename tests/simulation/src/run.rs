@@ -23,7 +23,10 @@ use crate::net::wire::Wire;
 use crate::operator::Operator;
 use crate::plan::{Order, Plan, Version};
 use crate::process::ProcessSpawner;
+use crate::queue::start_queue;
+use crate::replica::start_replicas;
 use crate::rng::{Rng, SeededEntropy};
+use crate::scenario::Workload;
 use crate::sockets;
 use crate::sockets::renaming::rename_servers;
 use crate::user::{Stage, User};
@@ -91,14 +94,10 @@ async fn play(order: &Order) -> Outcome {
         names,
     });
     drop(tokio::spawn(Arc::clone(&world).pump()));
-    for (user, &(client, steps)) in world.plan.users.iter().enumerate() {
-        let user = User {
-            stage: Arc::clone(&stage),
-            client,
-            rng: Rng::stream(order.seed, 100 + user as u64),
-            ticket: None,
-        };
-        user.start_calls(steps);
+    match order.scenario.workload {
+        Workload::Users => start_users(&stage, order.seed),
+        Workload::Schedule(scenario) => start_replicas(&stage, scenario, order.seed),
+        Workload::Queue(scenario) => start_queue(&stage, scenario, order.seed),
     }
     close_one(&stage);
     let operating = match world.plan.relists {
@@ -132,6 +131,18 @@ async fn play(order: &Order) -> Outcome {
         hash,
         events,
         lines: world.trace.take_lines(),
+    }
+}
+
+fn start_users(stage: &Arc<Stage>, seed: u64) {
+    for (user, &(client, steps)) in stage.world.plan.users.iter().enumerate() {
+        let user = User {
+            stage: Arc::clone(stage),
+            client,
+            rng: Rng::stream(seed, 100 + user as u64),
+            ticket: None,
+        };
+        user.start_calls(steps);
     }
 }
 
@@ -255,6 +266,7 @@ async fn to_the_end(stage: &Arc<Stage>, operating: Option<JoinHandle<()>>) {
         sleep(Duration::from_millis(20)).await;
     }
     world.judge().look_at_tickets(world.now());
+    world.judge().look_at_firings(world.now());
     world.stop_if_violated();
     if world.plan.hostile {
         return;

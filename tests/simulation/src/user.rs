@@ -43,6 +43,16 @@ pub(crate) struct User {
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl User {
+    /// Creates a user of `client` whose choices are drawn from `seed`.
+    pub(crate) fn new(stage: &Arc<Stage>, client: usize, seed: u64) -> Self {
+        User {
+            stage: Arc::clone(stage),
+            client,
+            rng: Rng::stream(seed, 7),
+            ticket: None,
+        }
+    }
+
     /// Starts `work` of a user inside its client's process.
     pub(crate) fn start(self, work: impl FnOnce(User) -> Work + Send + 'static) {
         let world = Arc::clone(&self.stage.world);
@@ -176,13 +186,8 @@ impl User {
             return;
         };
         let guard = Arc::new(guard);
-        let number = {
-            let mut judge = world.judge();
-            judge.count(Count::Elected);
-            judge.acquired(world.now(), (self.client, &[resource]), &guard)
-        };
-        let told = Arc::clone(&world);
-        guard.on_lost(move |loss| told.judge().lost(told.now(), number, loss));
+        world.judge().count(Count::Elected);
+        let number = self.watch(&[resource], &guard);
         self.write(number);
         sleep(self.some_ms(world.plan.scenario.hold_ms)).await;
         self.write(number);
@@ -343,6 +348,16 @@ impl User {
         })
     }
 
+    /// Shows a new guard and its loss to the oracles. Returns the holder's number.
+    pub(crate) fn watch(&self, places: &[usize], guard: &Arc<Guard>) -> u64 {
+        let world = Arc::clone(&self.stage.world);
+        let number = world
+            .judge()
+            .acquired(world.now(), (self.client, places), guard);
+        guard.on_lost(move |loss| world.judge().lost(world.now(), number, loss));
+        number
+    }
+
     fn write(&mut self, number: u64) {
         let world = &self.stage.world;
         world.judge().write(world.now(), number);
@@ -424,12 +439,7 @@ impl User {
             } else {
                 most * plan.scenario.delivered_percent / 100
             });
-            let receiver = User {
-                stage: Arc::clone(&self.stage),
-                client: self.rng.index(plan.clients),
-                rng: Rng::stream(self.rng.draw(), 7),
-                ticket: None,
-            };
+            let receiver = User::new(&self.stage, self.rng.index(plan.clients), self.rng.draw());
             let text = text.clone();
             receiver.start(move |mut user| {
                 Box::pin(async move {

@@ -1,8 +1,10 @@
 //! The oracles: they see every guard of every client, and the truth about time.
 
 pub(crate) mod calls;
+pub(crate) mod firings;
 pub(crate) mod holders;
 pub(crate) mod jobs;
+pub(crate) mod limits;
 pub(crate) mod order;
 pub(crate) mod returns;
 pub(crate) mod sharing;
@@ -17,8 +19,10 @@ use quorlock::Election;
 
 use crate::counts::{Count, Counts};
 use crate::judge::calls::Call;
+use crate::judge::firings::Firings;
 use crate::judge::holders::Holder;
 use crate::judge::jobs::Job;
+use crate::judge::limits::QueueLog;
 use crate::judge::order::Arrivals;
 use crate::judge::returns::Return;
 use crate::judge::sharing::Shared;
@@ -60,6 +64,10 @@ pub enum Oracle {
     CallOrder,
     /// A client sends only well-formed commands, and kills only its own connections.
     Protocol,
+    /// Each firing of a schedule is completed once, and a dead runner is replaced in time.
+    Schedule,
+    /// Jobs never exceed their limit, and every job runs.
+    Limit,
 }
 
 /// What an oracle saw.
@@ -108,6 +116,8 @@ pub(crate) struct Judge {
     pub(crate) arrivals: Arrivals,
     pub(crate) tickets: BTreeMap<String, TicketLog>,
     pub(crate) returns: Vec<Return>,
+    pub(crate) firings: Firings,
+    pub(crate) queue: QueueLog,
     /// When each client last cancelled a call.
     pub(crate) cancelled_at: BTreeMap<usize, u64>,
     /// Clients that close: their guards end whenever the engine comes to it.
@@ -142,6 +152,8 @@ impl Judge {
             arrivals: Arrivals::default(),
             tickets: BTreeMap::new(),
             returns: Vec::new(),
+            firings: Firings::default(),
+            queue: QueueLog::default(),
             cancelled_at: BTreeMap::new(),
             closing: BTreeSet::new(),
             drained: BTreeSet::new(),
@@ -173,6 +185,7 @@ impl Judge {
     pub(crate) fn look(&mut self, now: u64) {
         self.look_at_holders(now);
         self.look_at_returns(now);
+        self.look_at_takeover(now);
         if now >= self.calls_looked_at + 20_000 {
             self.calls_looked_at = now;
             self.look_at_calls(now);

@@ -110,6 +110,12 @@ impl Server {
         self.pace.server_micros(at)
     }
 
+    /// Sets a string key as another program would, or deletes the key if `value` is empty.
+    pub(crate) fn overwrite(&mut self, at: u64, key: &str, value: &str) {
+        let (now, ttl_ms) = (self.pace.server_micros(at), value.is_empty().then_some(0));
+        self.store.set_foreign(now, key, value.as_bytes(), ttl_ms);
+    }
+
     /// Loses all data.
     pub(crate) fn wipe(&mut self) {
         self.store.wipe();

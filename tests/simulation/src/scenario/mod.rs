@@ -7,9 +7,11 @@ mod renewals;
 mod restarts;
 mod sockets;
 mod tickets;
+mod workloads;
 
 use crate::rng::Span;
 pub use sockets::SocketScenario;
+pub use workloads::{QueueScenario, ScheduleScenario, Workload};
 
 /// Ranges and chances; a seed draws a [`crate::plan::Plan`] from them. Chances are in thousandths
 /// of runs or of a user's steps unless their name says otherwise.
@@ -146,6 +148,8 @@ pub struct Scenario {
     pub once: u64,
     /// Locks that are a leadership.
     pub elect: u64,
+    /// Who calls the engine.
+    pub workload: Workload,
     /// Selects the socket mode, and has its additional faults. `None` selects the message mode.
     pub sockets: Option<SocketScenario>,
 }
@@ -219,6 +223,7 @@ impl Scenario {
             shared: 0,
             once: 0,
             elect: 0,
+            workload: Workload::Users,
             sockets: None,
         }
     }
@@ -286,6 +291,14 @@ impl Scenario {
             ("returning", Scenario::returning()),
             ("left-behind", Scenario::left_behind()),
             ("relisting", Scenario::relisting()),
+            ("schedules", Scenario::schedules()),
+            ("calm-schedules", Scenario::calm_schedules()),
+            (
+                "schedules-without-takeover",
+                Scenario::schedules_without_takeover(),
+            ),
+            ("turns", Scenario::turns()),
+            ("calm-turns", Scenario::calm_turns()),
         ]
     }
 

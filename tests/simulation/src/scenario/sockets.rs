@@ -220,6 +220,8 @@ impl Scenario {
             ("sockets-guarded-renewals", Scenario::guarded_renewals()),
             ("sockets-relisting", Scenario::relisting()),
             ("sockets-queueing", Scenario::queueing()),
+            ("sockets-schedules", Scenario::schedules()),
+            ("sockets-turns", Scenario::turns()),
         ];
         let mut all = Vec::from(converted.map(|(name, scenario)| (name, scenario.over_sockets())));
         all.extend([

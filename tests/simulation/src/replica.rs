@@ -1,0 +1,151 @@
+//! Replicas of one application. Each has a timer that fires the same schedule by the replica's own wall clock.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorlock::{Firing, Guard, Schedule};
+use tokio::time::sleep;
+
+use crate::clock::BEGAN_MICROS;
+use crate::counts::Count;
+use crate::judge::Oracle;
+use crate::net::micros;
+use crate::rng::Rng;
+use crate::scenario::ScheduleScenario;
+use crate::user::{Stage, User};
+
+/// A replica waits for its firing for much less than this, because all faults stop.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// The replica that is never killed and never abandons a firing.
+const SURVIVOR: usize = 0;
+
+/// The timer settings that all replicas of a run share.
+#[derive(Clone, Copy)]
+struct Timer {
+    scenario: ScheduleScenario,
+    firings: u64,
+    period: Duration,
+    takeover: bool,
+    by_window: bool,
+}
+
+impl Timer {
+    /// Returns the planned time of each firing, in microseconds of Unix time.
+    fn planned(self) -> impl Iterator<Item = u64> {
+        let period = micros(self.period);
+        // No replica's wall clock is ahead of the first firing when the run starts.
+        let first = (BEGAN_MICROS + 1_000_000).next_multiple_of(period);
+        (0..self.firings).map(move |index| first + index * period)
+    }
+}
+
+/// Starts one replica in each client.
+pub(crate) fn start_replicas(stage: &Arc<Stage>, scenario: ScheduleScenario, seed: u64) {
+    let plan = &stage.world.plan;
+    let rng = &mut Rng::stream(seed, 40);
+    let firings = plan.users.first().map_or(1, |(_, steps)| *steps);
+    let timer = Timer {
+        scenario,
+        firings,
+        period: Duration::from_millis(plan.quiet_micros / 1000 / firings),
+        takeover: !rng.chance(scenario.no_takeover),
+        by_window: rng.chance(scenario.by_window),
+    };
+    if plan.calm {
+        let mut judge = stage.world.judge();
+        judge.expect_firings(timer.planned(), timer.takeover);
+    }
+    for client in 0..plan.clients {
+        let replica = User::new(stage, client, rng.draw());
+        replica.start(move |mut user| Box::pin(async move { user.run_timer(timer).await }));
+    }
+}
+
+impl User {
+    async fn run_timer(&mut self, timer: Timer) {
+        let stage = Arc::clone(&self.stage);
+        let world = &stage.world;
+        let pace = Arc::clone(&world.net().paces[self.client]);
+        let schedule: Schedule = stage.clients[self.client]
+            .schedule(&stage.names[0])
+            .window(timer.period)
+            .takeover(timer.takeover);
+        let late_percent = match timer.by_window {
+            true => self.rng.below(80),
+            false => self.rng.within(timer.scenario.late_percent),
+        };
+        for planned in timer.planned() {
+            let fires_at = planned + micros(timer.period) * late_percent / 100;
+            // The wall clock may step while the timer sleeps.
+            while let left @ 1.. = fires_at.saturating_sub(pace.wall_micros(world.now())) {
+                sleep(Duration::from_micros(left)).await;
+            }
+            let due = UNIX_EPOCH + Duration::from_micros(planned);
+            let firing = schedule.firing((!timer.by_window).then_some(due));
+            let firing = firing.expect("the time is within the retention");
+            // Like a real scheduler, the timer does not wait for the previous run.
+            let run = User::new(&stage, self.client, self.rng.draw());
+            run.start(move |mut user| Box::pin(async move { user.fire(timer, firing).await }));
+        }
+    }
+
+    async fn fire(&mut self, timer: Timer, firing: Firing) {
+        let world = Arc::clone(&self.stage.world);
+        let due = unix_micros(firing.due());
+        world.judge().firing_called(self.client, due);
+        let begun = self.call("begin", WAIT_MAX, None, firing.begin(())).await;
+        world.judge().firing_returned(self.client, due);
+        match begun {
+            Some(Ok(Some(guard))) => self.run_firing(timer, due, Arc::new(guard)).await,
+            Some(Ok(None)) => {
+                let mut judge = world.judge();
+                judge.firing_skipped(world.now(), self.client, due, timer.takeover);
+            }
+            Some(Err(error)) if world.plan.calm => {
+                let what = format!("nothing failed, but {error}");
+                world.judge().object(world.now(), Oracle::Schedule, what);
+            }
+            _ => {}
+        }
+        world.stop_if_violated();
+    }
+
+    async fn run_firing(&mut self, timer: Timer, due: u64, guard: Arc<Guard>) {
+        let (world, client) = (Arc::clone(&self.stage.world), self.client);
+        // All firings count as holders of one resource, so the Exclusion oracle reports runs that overlap.
+        let number = self.watch(&[0], &guard);
+        world
+            .judge()
+            .firing_started(world.now(), client, due, timer.takeover);
+        world.stop_if_violated();
+        sleep(self.some_ms(world.plan.scenario.hold_ms)).await;
+        world.judge().write(world.now(), number);
+        if client != SURVIVOR && self.rng.chance(timer.scenario.kill) {
+            if world.plan.calm && timer.takeover {
+                let ttl = world.plan.ttl;
+                world.judge().runner_killed(world.now(), client, due, ttl);
+            }
+            world.judge().count(Count::Died);
+            world.net().processes[client].kill();
+            return std::future::pending().await;
+        }
+        world.judge().giving_up(number, true);
+        if client != SURVIVOR && self.rng.chance(timer.scenario.abandon) {
+            return guard.abandon();
+        }
+        let ended = world.now();
+        world.judge().firing_ending(due);
+        // `complete` retries an unconfirmed record until the lease's deadline, and each retry takes two rounds.
+        let limit = world.plan.ttl + world.plan.call_slack();
+        let completed = self.call("complete", limit, None, guard.complete());
+        if let Some(Ok(())) = completed.await {
+            let mut judge = world.judge();
+            judge.firing_completed(world.now(), (client, ended), due);
+        }
+    }
+}
+
+fn unix_micros(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, micros)
+}
