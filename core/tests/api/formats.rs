@@ -4,12 +4,14 @@
 //! `QUORLOCK_BLESS=1` fills in new rows. A row that is there already never changes: `docs/internals/wire-format.md` says how a
 //! format is changed.
 
+use std::time::Duration;
+
 use quorlock::Ticket;
 use quorlock::testing::config::NodeAddress;
 use quorlock::testing::node::MemoryStore;
 use quorlock::testing::protocol::{
     Capabilities, Claim, ClientId, Command, MarkerOp, MarkerUpdate, QueuePosition, Release, Reply,
-    SpentTicket, WaiterId, Wake,
+    SpentTicket, TurnAction, WaiterId, Wake,
 };
 use quorlock::testing::quorum::NodeRanking;
 use quorlock::testing::types::{
@@ -216,6 +218,31 @@ fn stored(row: &Row) -> Value {
             server.acquire(&door, 1);
             let done = SpentTicket::once(owner(1), 10_000);
             server.release(&door, 1, 0, Some(done));
+        }
+        "a schedule's firing that has run" => {
+            server.acquire(&door, 1);
+            let done = SpentTicket {
+                ticket: TicketId::firing(NOW / 1000),
+                ..SpentTicket::once(owner(1), 10_000)
+            };
+            server.release(&door, 1, 0, Some(done));
+        }
+        "a schedule's firing that is recorded before it starts" => {
+            server.run(Command::MarkDone {
+                keys: key("{user42}:cart"),
+                mark: TicketId::firing(NOW / 1000),
+                ms: 10_000,
+            });
+        }
+        "the turns of a mutex and a semaphore" => {
+            let job_time = TurnAction::End(Duration::from_millis(1500));
+            let (ask, start) = (TurnAction::Ask(0), TurnAction::Start(NOW / 1000 + 1));
+            for keys in [door, slots("pool", 1, &[]), slots("{user42}:pool", 1, &[])] {
+                for action in [ask, ask, job_time, start] {
+                    let keys = keys.clone();
+                    server.run(Command::Turn { keys, action });
+                }
+            }
         }
         "several names" => {
             let names = Keys::multi("app:", &["{a}:1", "{a}:2"]).expect("valid");

@@ -23,10 +23,14 @@ mod reenter;
 mod relisting;
 mod runtimes;
 mod rwlock;
+#[cfg(feature = "testing")]
+mod schedule;
 mod semaphore;
 #[cfg(feature = "testing")]
 mod slow_nodes;
 mod terms;
 mod tickets;
+#[cfg(feature = "testing")]
+mod turns;
 #[cfg(feature = "testing")]
 mod vectors;

@@ -7,7 +7,8 @@ use futures_util::FutureExt;
 use quorlock::testing::Parts;
 use quorlock::testing::config::Settings;
 use quorlock::testing::node::{
-    ConnectionState, Mailbox, MemoryNode, MemoryServer, Node, Responder, Submission, VoteStatus,
+    ConnectionState, Mailbox, MemoryNode, MemoryServer, MemoryStore, Node, Responder, Submission,
+    VoteStatus,
 };
 use quorlock::testing::protocol::{Capabilities, Command, FenceStatus, Marker, MarkerState, Reply};
 use quorlock::testing::quorum::NodeRanking;
@@ -26,16 +27,23 @@ const NODES: [&str; 3] = ["memory://0", "memory://1", "memory://2"];
 /// How long a waiter keeps its position without polling the queue node.
 const HEARTBEAT: Duration = Duration::from_millis(600);
 
-struct VirtualClock(Instant);
+/// The Unix time at which every test starts: 08:00 UTC on 15 January 2027.
+pub(crate) const WALL_START: Duration = Duration::from_secs(1_800_000_000);
+
+struct VirtualClock {
+    started: Instant,
+    /// When the wall clock was last set, and the Unix time that it was set to.
+    wall: Mutex<(Instant, Duration)>,
+}
 
 impl Clock for VirtualClock {
     fn now(&self) -> BootTime {
-        BootTime::default() + self.0.elapsed()
+        BootTime::default() + self.started.elapsed()
     }
 
     fn wall_micros(&self) -> u64 {
-        let start = Duration::from_secs(1_800_000_000);
-        u64::try_from((start + self.0.elapsed()).as_micros()).expect("fits")
+        let (set_at, set_to) = *self.wall.lock().expect("no panic");
+        u64::try_from((set_to + set_at.elapsed()).as_micros()).expect("fits")
     }
 
     fn max_sleep(&self) -> Duration {
@@ -44,7 +52,7 @@ impl Clock for VirtualClock {
 }
 
 /// What happens to one request.
-enum Delivery {
+pub(crate) enum Delivery {
     Normal,
     /// The node executes the request immediately, and its reply arrives after this delay.
     LateReply(Duration),
@@ -138,7 +146,7 @@ impl Node for FaultyNode {
     }
 }
 
-struct Servers {
+pub(crate) struct Servers {
     clock: Arc<VirtualClock>,
     all: [Arc<MemoryServer>; 3],
     /// The nodes whose grants carry no fencing counter for clients created from now on.
@@ -148,8 +156,11 @@ struct Servers {
 }
 
 impl Servers {
-    fn start() -> Servers {
-        let clock = Arc::new(VirtualClock(Instant::now()));
+    pub(crate) fn start() -> Servers {
+        let clock = Arc::new(VirtualClock {
+            started: Instant::now(),
+            wall: Mutex::new((Instant::now(), WALL_START)),
+        });
         let all = NODES.map(|_| MemoryServer::new(clock.clone()));
         Servers {
             clock,
@@ -159,19 +170,29 @@ impl Servers {
         }
     }
 
-    fn healthy_client(&self) -> Client {
+    /// Sets the wall clock of all clients to `elapsed` after [`WALL_START`]. The servers' clocks do not change.
+    pub(crate) fn set_wall_clock(&self, elapsed: Duration) {
+        *self.clock.wall.lock().expect("no panic") = (Instant::now(), WALL_START + elapsed);
+    }
+
+    /// Calls `with` with each server's data and its Unix time in microseconds.
+    pub(crate) fn each_store<T>(&self, with: impl Fn(&mut MemoryStore, u64) -> T) -> [T; 3] {
+        self.all.each_ref().map(|server| server.with_store(&with))
+    }
+
+    pub(crate) fn healthy_client(&self) -> Client {
         self.client(|_, _| Delivery::Normal)
     }
 
     /// Returns a client with default settings whose requests pass through `network`.
-    fn client(
+    pub(crate) fn client(
         &self,
         network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,
     ) -> Client {
         self.client_with(Settings::default(), network)
     }
 
-    fn client_with(
+    pub(crate) fn client_with(
         &self,
         settings: Settings,
         network: impl Fn(usize, &Command) -> Delivery + Send + Sync + 'static,

@@ -27,6 +27,7 @@ pub fn locks(server: &Server) -> Vec<String> {
         ":writequeue",
         ":sharedbeats",
         ":operations",
+        ":turns",
     ];
     found.retain(|key| !waiting.iter().any(|mark| key.ends_with(mark)));
     found

@@ -10,6 +10,7 @@ mod rig;
 mod shared;
 mod step;
 mod target;
+mod turns;
 
 use quorlock::testing::protocol::{
     Capabilities, Claim, Command, CompareDelete, QueuePosition, Release, Renewal, SpentTicket,

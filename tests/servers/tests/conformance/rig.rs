@@ -278,6 +278,11 @@ fn blur(reply: &mut Reply) -> Option<u64> {
             slots.flatten().max().or(view.ttl_ms.take())
         }
         Reply::DoneFor(Some(left_ms)) => Some(std::mem::take(left_ms)),
+        Reply::Turn(status) => {
+            // The numbers of a new line start at the server's time.
+            status.turn = status.turn.min(CLOCK_SCORE_MIN);
+            u64::try_from(std::mem::take(&mut status.since_end).as_millis()).ok()
+        }
         Reply::Marker(marker) => Some(std::mem::take(&mut marker.left_ms)),
         Reply::RwLockHolders(sharers) => {
             let sum = sharers.holders.iter().map(|sharer| sharer.ttl_ms).sum();

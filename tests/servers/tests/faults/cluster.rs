@@ -11,6 +11,7 @@ use quorlock_test_support::{
 };
 
 use crate::rig::{LONG, nothing_held, patient, value, within};
+use crate::turns::{check_schedules, check_turns};
 
 /// Servers of one cluster; the first ones have the slots, in equal parts.
 pub(crate) struct Cluster {
@@ -238,6 +239,8 @@ fn every_lock_lives_on_one_server_of_the_cluster() {
                 "{error}"
             );
         }
+        check_turns(&client, &cluster.servers, "");
+        check_schedules(&client);
         let health = client.health().expect("a report");
         assert_eq!(health.nodes[0].mode.as_deref(), Some("cluster"));
         let warnings: Vec<_> = health.warnings.iter().map(Warning::name).collect();

@@ -50,6 +50,7 @@ mod sharing;
 mod stalls;
 mod stored;
 mod trial_lock;
+mod turns;
 mod unheard;
 mod waiting;
 mod weakness;

@@ -1,0 +1,241 @@
+//! Turns of requeued jobs on embedded nodes. Time is virtual.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorlock::testing::config::Settings;
+use quorlock::testing::protocol::Command;
+use quorlock::testing::types::Keys;
+use quorlock::{AcquireOptions, Guard, Lock, Semaphore, Turn};
+use tokio::time::{Instant, advance, sleep};
+
+use crate::slow_nodes::{Delivery, Servers};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(240);
+
+fn worker(servers: &Servers, limit: u32) -> Semaphore {
+    servers.healthy_client().semaphore("customer", limit)
+}
+
+fn hint_key() -> String {
+    let keys = Keys::semaphore("", "customer", 1, 1);
+    keys.expect("valid").turns()
+}
+
+async fn acquired<K>(lock: &Lock<K>, turn: Option<u64>) -> Guard {
+    match lock.acquire_in_turn(turn, ()).await.expect("responds") {
+        Turn::Acquired(guard) => guard,
+        later => panic!("{later:?}"),
+    }
+}
+
+async fn later<K>(lock: &Lock<K>, turn: Option<u64>) -> (u64, Duration) {
+    match lock.acquire_in_turn(turn, ()).await.expect("responds") {
+        Turn::Later { turn, delay } => (turn, delay),
+        acquired => panic!("{acquired:?}"),
+    }
+}
+
+/// Runs one job of length `job_time` while a second job is requeued. Returns the guard of the second job.
+async fn measure<K>(lock: &Lock<K>, job_time: Duration) -> Guard {
+    let guard = acquired(lock, None).await;
+    let (turn, _) = later(lock, None).await;
+    sleep(job_time).await;
+    guard.release().await.expect("held");
+    acquired(lock, Some(turn)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn hint_is_stored_on_one_node_and_only_after_a_job_was_requeued() {
+    let servers = Servers::start();
+    let lock = worker(&servers, 1);
+    let copies = || {
+        let stored = servers.each_store(|store, now| store.contents(now).remove(&hint_key()));
+        stored.into_iter().flatten().count()
+    };
+    acquired(&lock, None).await.release().await.expect("held");
+    assert_eq!(copies(), 0);
+    measure(&lock, SECOND).await.release().await.expect("held");
+    assert_eq!(copies(), 1);
+    advance(301 * SECOND).await;
+    assert_eq!(copies(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_keep_their_place_and_later_jobs_get_longer_delays() {
+    let servers = Servers::start();
+    let (ours, theirs) = (worker(&servers, 1), worker(&servers, 1));
+    let _running = measure(&ours, SECOND).await;
+    let (front, _) = later(&ours, None).await;
+    let mut line = Vec::new();
+    for lock in [&ours, &theirs].repeat(3) {
+        line.push(later(lock, None).await);
+    }
+    for (place, &(turn, delay)) in (1..).zip(&line) {
+        assert_eq!(turn, front + u64::from(place));
+        assert!(delay <= SECOND * place, "{line:?}");
+        assert_eq!(later(&theirs, Some(turn)).await, (turn, delay));
+    }
+    assert!(line.is_sorted_by_key(|(_, delay)| *delay), "{line:?}");
+    assert!(line[5].1 > 2 * line[1].1, "{line:?}");
+    // A number that the line never issued counts as a new job.
+    for (place, unknown) in (7..).zip([1, u64::MAX]) {
+        assert_eq!(later(&ours, Some(unknown)).await.0, front + place);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_front_job_waits_in_its_worker_and_for_at_most_its_wait() {
+    let servers = Servers::start();
+    let patient = Settings {
+        wait: 60 * SECOND,
+        ..Settings::default()
+    };
+    let client = servers.client_with(patient, |_, _| Delivery::Normal);
+    let lock = client.semaphore("customer", 1);
+    let running = measure(&lock, 5 * SECOND).await;
+    let timed = async |turn, options: AcquireOptions| {
+        let started = Instant::now();
+        match lock.acquire_in_turn(turn, options).await.expect("responds") {
+            Turn::Later { turn, .. } => (turn, started.elapsed().as_millis() / 100),
+            acquired => panic!("{acquired:?}"),
+        }
+    };
+    let (front, tenths) = timed(None, AcquireOptions::new()).await;
+    assert_eq!(tenths, 20);
+    let short = AcquireOptions::new().wait(SECOND / 2);
+    assert_eq!(timed(Some(front), short).await, (front, 5));
+    assert_eq!(timed(None, AcquireOptions::new()).await, (front + 1, 0));
+
+    let newcomer = worker(&servers, 1);
+    let release_and_compete = async {
+        sleep(SECOND).await;
+        running.release().await.expect("held");
+        later(&newcomer, None).await
+    };
+    let (guard, _) = tokio::join!(acquired(&lock, Some(front)), release_and_compete);
+    assert!(guard.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlog_runs_in_order_with_few_requeues_and_busy_permits() {
+    const JOBS: usize = 20;
+    let servers = Servers::start();
+    let workers = [(); 3].map(|()| worker(&servers, 2));
+    let (started, order) = (Instant::now(), RefCell::new(Vec::new()));
+    let job = async |job: usize| {
+        sleep(Duration::from_millis(job as u64)).await;
+        let (mut stored, mut requeues) = (None, 0);
+        loop {
+            let lock = &workers[(job + requeues) % workers.len()];
+            match lock.acquire_in_turn(stored, ()).await.expect("responds") {
+                Turn::Acquired(guard) => {
+                    order.borrow_mut().push(job);
+                    sleep(SECOND).await;
+                    guard.release().await.expect("held");
+                    return requeues;
+                }
+                Turn::Later { turn, delay } => {
+                    (stored, requeues) = (Some(turn), requeues + 1);
+                    sleep(delay).await;
+                }
+            }
+        }
+    };
+    let requeues: usize = join_all((0..JOBS).map(job)).await.into_iter().sum();
+    let (elapsed, order) = (started.elapsed(), order.into_inner());
+    assert!((10 * SECOND..11 * SECOND).contains(&elapsed), "{elapsed:?}");
+    // This is the worst case: all jobs arrive together, no job time is known, and a worker is always free.
+    assert!(requeues <= 5 * JOBS, "{requeues} requeues");
+    // Before the first job has ended, no job waits in a worker, so any returning job can take the first free permits.
+    for (place, job) in order.iter().enumerate() {
+        assert!(place <= job + 4, "{order:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn line_restarts_if_its_front_jobs_never_return() {
+    let lock = worker(&Servers::start(), 1);
+    let _running = acquired(&lock, None).await;
+    for _ in 0..20 {
+        later(&lock, None).await;
+    }
+    let (last, delay) = later(&lock, None).await;
+    assert!(delay > SECOND, "{delay:?}");
+    sleep(16 * SECOND).await;
+    assert_eq!(later(&lock, Some(last)).await, (last + 1, DELAY_MIN));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_hint_node_costs_only_a_short_delay() {
+    let failures: [fn() -> Delivery; 3] = [
+        || Delivery::Stalled,
+        || Delivery::LostReply,
+        || Delivery::LateReply(600 * SECOND),
+    ];
+    for failure in failures {
+        let client = Servers::start().client(move |_, command| match command {
+            Command::Turn { .. } => failure(),
+            _ => Delivery::Normal,
+        });
+        let lock = client.semaphore("customer", 1);
+        let (started, running) = (Instant::now(), acquired(&lock, None).await);
+        let (turn, delay) = later(&lock, Some(7)).await;
+        assert_eq!(turn, 7);
+        assert!((SECOND / 2..=SECOND * 3 / 2).contains(&delay), "{delay:?}");
+        running.release().await.expect("held");
+        assert!(acquired(&lock, Some(turn)).await.is_held());
+        assert!(started.elapsed() < 2 * SECOND, "{:?}", started.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_hint_neither_grants_nor_withholds_a_permit() {
+    let (large, infinite) = ("9".repeat(19), "9".repeat(400));
+    let values = [
+        Some(String::new()),
+        Some("garbage".to_owned()),
+        Some("1 2 3".to_owned()),
+        Some("-1 -1 -1 -1 -1 -1 -1".to_owned()),
+        Some("5 9 7 0 0 0 0".to_owned()),
+        Some("4000000000000 1 0 32 900000000000000 0 9000000000000".to_owned()),
+        Some([large.as_str(); 7].join(" ")),
+        Some([infinite.as_str(); 7].join(" ")),
+        // A key of another type.
+        None,
+    ];
+    for value in values {
+        let servers = Servers::start();
+        let lock = worker(&servers, 1);
+        let running = acquired(&lock, None).await;
+        servers.each_store(|store, now| match &value {
+            Some(value) => store.set_foreign(now, &hint_key(), value.as_bytes(), None),
+            None => store.set_other_type(now, &hint_key(), None),
+        });
+        let (turn, delay) = later(&lock, None).await;
+        assert!((DELAY_MIN..=DELAY_MAX).contains(&delay), "{value:?}");
+        // Bindings store the number as a double.
+        assert!(turn < 1 << 53, "{value:?}");
+        running.release().await.expect("held");
+        assert!(acquired(&lock, Some(turn)).await.is_held(), "{value:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_lock_type_measures_its_jobs() {
+    async fn check<K>(lock: &Lock<K>) {
+        let _running = measure(lock, SECOND).await;
+        let started = Instant::now();
+        later(lock, None).await;
+        // The front job waits for one and a half times the mean.
+        assert_eq!(started.elapsed().as_millis() / 100, 15, "{}", lock.name());
+    }
+    let client = Servers::start().healthy_client();
+    check(&client.mutex("mutex")).await;
+    check(&client.semaphore("semaphore", 1)).await;
+    check(&client.multi(["b", "a"])).await;
+    check(&client.rwlock("rwlock").write()).await;
+}

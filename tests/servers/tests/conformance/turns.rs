@@ -1,0 +1,69 @@
+//! The script that maintains the line of requeued jobs.
+
+use std::time::Duration;
+
+use quorlock::testing::protocol::{Command, Reply, TurnAction};
+
+use crate::rig::{ABLE, Rig};
+use crate::step::*;
+
+const POOL: &str = "pool#2#1";
+
+fn turn(action: TurnAction) -> Step {
+    let keys = keys(POOL);
+    Step::Run(Command::Turn { keys, action })
+}
+
+fn store(value: &'static str) -> Step {
+    Step::Set(keys(POOL).turns(), value, Some(LONG_MS))
+}
+
+/// Asks every target, and returns the turn number, the position, the samples and the mean in milliseconds.
+fn ask(rig: &mut Rig, number: u64) -> (u64, u32, u32, u128) {
+    match rig.step(&turn(TurnAction::Ask(number))) {
+        Some(Reply::Turn(at)) => (at.turn, at.position, at.samples, at.mean.as_millis()),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn line_of_requeued_jobs() {
+    let rig = &mut Rig::new("turns", ABLE);
+    let end = |ms| turn(TurnAction::End(Duration::from_millis(ms)));
+    let start = |number| turn(TurnAction::Start(number));
+    // Reports do not create a line.
+    rig.run([end(700), start(1)]);
+    let (_, position, samples, _) = ask(rig, 0);
+    assert_eq!((position, samples), (1, 0));
+    assert_eq!(ask(rig, 0).1, 2);
+
+    // Times in the future count as now.
+    rig.run([store("103 100 90 0 0 9000000000000 9000000000000")]);
+    assert_eq!(ask(rig, 0), (104, 4, 0, 0));
+    assert_eq!(ask(rig, 102), (102, 2, 0, 0));
+    rig.run([end(1000), end(2000), start(101)]);
+    assert_eq!(ask(rig, 104), (104, 3, 2, 1500));
+    // Void and unknown numbers do not advance the line, and are replaced.
+    rig.run([start(90), start(999)]);
+    assert_eq!(ask(rig, 90), (105, 4, 2, 1500));
+    assert_eq!(ask(rig, u64::MAX), (106, 5, 2, 1500));
+    // A job that was overtaken is at the front.
+    assert_eq!(ask(rig, 95), (95, 1, 2, 1500));
+
+    // The front jobs were last seen long ago, so the line restarts and keeps its mean.
+    rig.run([store("150 100 90 32 64000 0 0")]);
+    assert_eq!(ask(rig, 140), (151, 1, 32, 64));
+    rig.run([end(96)]);
+    assert_eq!(ask(rig, 151), (151, 1, 32, 65));
+
+    // A later version may append fields.
+    rig.run([store("103 100 90 1 5000 9000000000000 9000000000000 more")]);
+    assert_eq!(ask(rig, 0), (104, 4, 1, 5));
+    for damaged in ["garbage", "1 2 3", "99999999999999999999 1 0 1 1 0 0"] {
+        rig.run([store(damaged), end(5), start(1)]);
+        let (_, position, samples, _) = ask(rig, 0);
+        assert_eq!((position, samples), (1, 0), "{damaged}");
+    }
+    rig.run([Step::SetHash(keys(POOL).turns())]);
+    assert_eq!(rig.step(&turn(TurnAction::Ask(0))), None);
+}
