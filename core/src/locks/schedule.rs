@@ -89,7 +89,8 @@ impl Schedule {
 
     /// Sets whether another replica runs a firing again if its runner dies or loses the lock. Default: `true`.
     ///
-    /// With `false`, a firing is recorded before its job starts. The job then never starts twice, but it may not finish.
+    /// With `false`, a firing is recorded before its job starts. The job then never starts twice, but it may not
+    /// finish.
     #[must_use]
     pub fn takeover(self, takeover: bool) -> Self {
         Schedule { takeover, ..self }

@@ -33,7 +33,7 @@ const DAMAGED_HINTS: &[&str] = &[
     "7 7 7 32 10000000 0 0",
 ];
 
-/// What became of one delivery.
+/// The result of one delivery.
 enum Delivery {
     Ran,
     Requeued { turn: u64, delay: Duration },
