@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest import mock
 
@@ -16,7 +17,8 @@ from dramatiq.broker import MessageProxy
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.middleware import SkipMessage
 from quorlock import AsyncClient, Client, QuorumUnavailableError
-from quorlock.integrations import _jobs, arq, rq
+from quorlock.integrations import _jobs, arq, celery, rq
+from quorlock.integrations import dramatiq as dramatiq_adapter
 from quorlock.integrations._jobs import Delivery
 from quorlock.integrations._requeue import Turn, stored_turn
 from quorlock.integrations.celery import locked_task
@@ -162,6 +164,45 @@ def test_the_delay_grows_during_an_outage(queue: str, memory: list[str]) -> None
         delays = [job.deliver() or 0 for _ in range(10)]
     assert 0 < delays[0] <= (2 if queue == "rq" else 0.2)
     assert 2.5 <= delays[-1] <= 5
+
+
+@pytest.mark.parametrize("queue", ["celery", "celery batch", "arq", "dramatiq"])
+def test_a_job_that_cannot_be_requeued_sleeps_briefly_and_keeps_its_turn(
+    queue: str, memory: list[str]
+) -> None:
+    job = QUEUES[queue.split()[0]](memory)
+    sleep = mock.AsyncMock() if queue == "arq" else mock.Mock()
+    patch = mock.patch.object
+    batch = mock.Mock(is_eager=False, timelimit=None, delivery_info={})
+    celery_sleep = patch(celery, "time", sleep=sleep)
+    patches: dict[str, list[Any]] = {
+        "celery": [celery_sleep, patch(celery.LockedTask, "_requeue", return_value=False)],
+        "celery batch": [
+            celery_sleep,
+            patch(celery, "batch_request", return_value=batch),
+            patch(celery.LockedTask, "_is_message", return_value=False),
+        ],
+        "arq": [patch(arq, "asyncio", wraps=asyncio, sleep=sleep), patch(arq._Run, "retries", False)],
+        "dramatiq": [
+            patch(dramatiq_adapter, "time", sleep=sleep),
+            patch(QuorlockMiddleware, "_requeue", return_value=False),
+        ],
+    }
+    passed: list[int | None] = []
+    turns, turn_options = [Turn(40, 240.0), Turn(41, 0.5)], Delivery.turn_options
+
+    def reject_twice(delivery: Delivery) -> dict[str, Any]:
+        passed.append(delivery.turn)
+        if turns:
+            raise _jobs.LockHeld(requeue=True, turn=turns.pop(0))
+        return turn_options(delivery)
+
+    with contextlib.ExitStack() as stack:
+        for each in (*patches[queue], patch(Delivery, "turn_options", reject_twice)):
+            stack.enter_context(each)
+        assert job.deliver() is None
+    assert sleep.call_args_list == [mock.call(5), mock.call(0.5)]
+    assert passed == [None, 40, 41]
 
 
 def test_a_damaged_turn_counts_as_none() -> None:

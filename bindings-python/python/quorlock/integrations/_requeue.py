@@ -66,6 +66,14 @@ def requeue_delay(
     return _random.uniform(longest / 2, longest)
 
 
+def worker_pause(busy_delay: float, delay: float) -> float:
+    """Returns the seconds to sleep in the worker for a job that cannot be requeued for `delay`.
+
+    A turn can be minutes away, and the job could time out in that time although its lock is free.
+    """
+    return min(delay, busy_delay)
+
+
 def requeue_count(stored: Any) -> int:
     """Returns the count that is stored in a job, or 0 if it is missing or invalid."""
     return max(stored, 0) if isinstance(stored, int) else 0

@@ -63,7 +63,13 @@ from quorlock.integrations._jobs import (
     publish_async,
 )
 from quorlock.integrations._permits import adopt_with_permit_async
-from quorlock.integrations._requeue import BACKOFF, check_delay, requeue_delay, stored_turn
+from quorlock.integrations._requeue import (
+    BACKOFF,
+    check_delay,
+    requeue_delay,
+    stored_turn,
+    worker_pause,
+)
 from quorlock.locked import _is_plain
 from quorlock.ticket import Ticket
 
@@ -294,7 +300,15 @@ def locked_job(
             ticket = await _newest_ticket(ctx, first or "")
             tried = job_policy.after_attempts(ctx["job_try"] - 1)
             if lock is not None and limit is not None:
-                return await adopt_with_permit_async(ticket, lock(*call), tried, delivery)
+                try:
+                    return await adopt_with_permit_async(ticket, lock(*call), tried, delivery)
+                except JobRejected:
+                    raise
+                except Exception:
+                    # arq does not retry a failed job, so no worker will adopt the ticket.
+                    with contextlib.suppress(QuorlockError):
+                        await abandon_async(client, ticket)
+                    raise
             return await adopt_ticket_async(client, ticket, tried, delivery)
 
         async def call_directly(ctx: Any, args: Any, kwargs: Any) -> Any:
@@ -354,7 +368,7 @@ def locked_job(
                         await ctx["redis"].decr(retry_key_prefix + ctx["job_id"])
                         raise Retry(defer=defer) from None
                     pause = requeue_delay(delay, next(attempts), rejection.turn)
-                await asyncio.sleep(pause)
+                await asyncio.sleep(worker_pause(delay, pause))
             async with guard:
                 with job_scope(guard, ctx["job_id"]):
                     try:

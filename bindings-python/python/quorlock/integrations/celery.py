@@ -94,6 +94,7 @@ from quorlock.integrations._requeue import (
     requeue_count,
     requeue_delay,
     stored_turn,
+    worker_pause,
 )
 
 if TYPE_CHECKING:
@@ -425,7 +426,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
                     return None
                 delivery = replace(delivery, turn=rejection.turn_number)
                 delay = requeue_delay(self.quorlock_busy_delay, next(attempts), rejection.turn)
-            time.sleep(delay)
+            time.sleep(worker_pause(self.quorlock_busy_delay, delay))
 
     def _acquire_for_message(self, lock: Lock | None) -> Guard | None:
         """Returns the guard for the current request, or `None` to skip the task.
@@ -475,7 +476,7 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
             changes = {FIELD: ticket, REQUEUES: requeues, TURN: delivery.turn}
             if self._requeue(delay, _headers(request, changes)):
                 raise Ignore
-            time.sleep(delay)
+            time.sleep(worker_pause(self.quorlock_busy_delay, delay))
 
     def _requeue(self, delay: float, headers: dict[str, Any]) -> bool:
         """Resends the current task without counting a retry. Returns False if the broker fails."""

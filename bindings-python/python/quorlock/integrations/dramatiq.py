@@ -84,6 +84,7 @@ from quorlock.integrations._requeue import (
     requeue_count,
     requeue_delay,
     stored_turn,
+    worker_pause,
 )
 
 if TYPE_CHECKING:
@@ -340,7 +341,7 @@ class QuorlockMiddleware(Middleware):
                         message.options[TURN] = rejection.turn.number
                     delay = requeue_delay(self._busy_delay, requeues, rejection.turn)
                     if not self._requeue(broker, message, delay):
-                        time.sleep(delay)
+                        time.sleep(worker_pause(self._busy_delay, delay))
                         continue
                 message.options[_SKIPPED] = True
                 # Otherwise `Results` would overwrite the result of another delivery with `None`.

@@ -41,7 +41,7 @@ from rq.utils import parse_timeout
 from quorlock._events import logger
 from quorlock._quorlock import seconds_of
 from quorlock.client import Client
-from quorlock.errors import InvalidArgumentError, invalid
+from quorlock.errors import InvalidArgumentError, QuorlockError, invalid
 from quorlock.integrations._calls import (
     acquire_for_call,
     call_locked,
@@ -353,6 +353,12 @@ def locked_job(
                 # RQ stores the return value, so keep the result of the delivery that completed the job.
                 done: R | None = job.return_value()
                 return done
+            except Exception:
+                if ticket is not None and limit is not None and (is_inline or not job.retries_left):
+                    # RQ will not retry the job, so no worker will adopt the ticket.
+                    with contextlib.suppress(QuorlockError):
+                        abandon(client, ticket)
+                raise
             with guard, job_scope(guard, job.id):
                 if job.meta.pop(REQUEUES, None) is not None:
                     job.save_meta()  # type: ignore[no-untyped-call]
