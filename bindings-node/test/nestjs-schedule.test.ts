@@ -5,11 +5,11 @@ import assert from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
 import { test, type TestContext } from 'node:test'
 
-import { Module, type INestApplicationContext, type Type } from '@nestjs/common'
+import { Module, type INestApplicationContext, type Provider, type Type } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Cron, CronExpression, Interval, ScheduleModule } from '@nestjs/schedule'
 import { CronTime } from 'cron'
-import { Client, InvalidArgumentError, NotHeldError } from 'quorlock'
+import { Client, InvalidArgumentError, NotHeldError, Schedule } from 'quorlock'
 import {
   currentDue,
   currentGuard,
@@ -23,15 +23,15 @@ import { memory } from './nodes.js'
 
 const HOUR_MS = 3_600_000
 
-/** Starts an application with one provider. Its timers run only if `hasTimers` is true. */
+/** Starts an application with the given providers. Its timers run only if `hasTimers` is true. */
 async function start(
   t: TestContext,
-  provider: Type,
+  providers: Type | Provider[],
   { nodes = memory(), hasTimers = false } = {},
 ): Promise<INestApplicationContext> {
   @Module({
     imports: [QuorlockModule.forRoot({ nodes }), ...(hasTimers ? [ScheduleModule.forRoot()] : [])],
-    providers: [provider],
+    providers: [providers].flat(),
   })
   class App {}
   const app = await NestFactory.createApplicationContext(App, {
@@ -159,6 +159,105 @@ test('startup fails if two methods have the same key', async (t) => {
     second(): void {}
   }
   await assert.rejects(start(t, Jobs), /both Jobs\.first and Jobs\.second/)
+})
+
+test('startup fails if two providers inherit one scheduled method', async (t) => {
+  const Base = jobs(Cron('0 3 * * *'))
+  class Orders extends Base {}
+  class Users extends Base {}
+  await assert.rejects(start(t, [Orders, Users]), /both Orders\.run and Users\.run/)
+  await start(t, [Orders, { provide: 'alias', useExisting: Orders }])
+})
+
+test('an override can repeat the key of the method that it overrides', async (t) => {
+  class Child extends jobs(Cron('0 3 * * *')) {
+    @Scheduled('job')
+    override run(): Promise<Date> {
+      return Promise.resolve(new Date(0))
+    }
+  }
+  assert.deepEqual(await (await start(t, Child)).get(Child).run(), new Date(0))
+})
+
+test('an overridden method does not reserve its key', async (t) => {
+  const Base = jobs(Cron('0 3 * * *'))
+  class Child extends Base {
+    @Scheduled('child')
+    override run(): Promise<Date> {
+      return Promise.resolve(new Date(0))
+    }
+  }
+  await assert.doesNotReject(start(t, [Base, Child]))
+})
+
+test('two clients can use the same key', async (t) => {
+  class Jobs {
+    @Scheduled('job')
+    first(): Promise<string> {
+      return Promise.resolve('first')
+    }
+
+    @Scheduled({ key: 'job', client: 'other' })
+    second(): Promise<string> {
+      return Promise.resolve('second')
+    }
+  }
+  @Module({
+    imports: [
+      QuorlockModule.forRoot({ nodes: memory() }),
+      QuorlockModule.forRoot({ name: 'other', nodes: memory() }),
+    ],
+    providers: [Jobs],
+  })
+  class App {}
+  const app = await NestFactory.createApplicationContext(App, {
+    logger: false,
+    abortOnError: false,
+  })
+  t.after(() => app.close())
+  assert.deepEqual([await app.get(Jobs).first(), await app.get(Jobs).second()], ['first', 'second'])
+})
+
+test('early and late calls of a @Cron method share the firing of the planned time', async (t) => {
+  const timers: [string, { timeZone?: string; utcOffset?: number }, string?][] = [
+    ['59 59 23 * * *', {}],
+    ['58 * * * * *', {}],
+    ['@daily', { timeZone: 'Asia/Kathmandu' }],
+    ['59 59 23 * * *', { timeZone: 'America/St_Johns' }],
+    ['59 59 23 * * *', { timeZone: 'UTC+3' }],
+    ['59 59 23 * * *', { utcOffset: -210 }],
+    // The last second before daylight saving time starts, and before it ends.
+    ['59 59 1 * * *', { timeZone: 'Europe/Berlin' }, '2030-03-30T12:00Z'],
+    ['59 59 2 * * *', { timeZone: 'Europe/Berlin' }, '2030-10-26T12:00Z'],
+  ]
+  for (const [expression, zone, from] of timers) {
+    const cronTime = new CronTime(expression, zone.timeZone, zone.utcOffset as undefined)
+    const next = from ? cronTime.getNextDateFrom(new Date(from), zone.timeZone) : cronTime.sendAt()
+    const planned = next.toMillis()
+    const dues: unknown[] = []
+    const Jobs = jobs(Cron(expression, zone as object), { retentionMs: 48 * HOUR_MS })
+    const instance = (await start(t, Jobs)).get(Jobs)
+    // The engine reads the real clock and would reject the distant dates, so those cases check the argument.
+    const run = from
+      ? t.mock.method(Schedule.prototype, 'run', () => Promise.resolve(false))
+      : undefined
+    for (const delayMs of [-1000, -1, 0, 1, 1000, 2000, 58_999]) {
+      const now = t.mock.method(Date, 'now', () => planned + delayMs)
+      dues.push(await instance.run())
+      now.mock.restore()
+    }
+    if (run) {
+      const passed = run.mock.calls.map((call) => (call.arguments[0] as { due: number }).due)
+      assert.deepEqual(new Set(passed), new Set([planned]), expression)
+      run.mock.restore()
+    } else assert.deepEqual(dues.filter(Boolean), [new Date(planned)], expression)
+  }
+})
+
+test('a direct call long after the planned time uses the current window', async (t) => {
+  const Jobs = jobs(Cron(`30 0 ${(new Date().getHours() + 12) % 24} * * *`))
+  const due = await (await start(t, Jobs)).get(Jobs).run()
+  assert.equal(due.getTime() % 60_000, 0)
 })
 
 test('a misplaced decorator or an invalid option is rejected when the class is defined', () => {

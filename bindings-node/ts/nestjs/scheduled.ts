@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 
+import type { Client } from '../client.js'
 import { rejectGeneratorFunction } from '../deferred-results.js'
 import { AbortError, invalid, NotHeldError } from '../errors.js'
 import * as input from '../input.js'
@@ -14,7 +15,7 @@ import { checkMethod, injectedClient } from './injected.js'
 import { copyMetadata } from './locked.js'
 import { checkAtStartup } from './schedule-check.js'
 import { shutdownOf } from './shutdown.js'
-import { hasTimer, windowOf } from './timers.js'
+import { hasTimer, plannedTimeOf, windowOf } from './timers.js'
 import { InjectQuorlock } from './tokens.js'
 
 /** Options of {@link Scheduled}. */
@@ -94,14 +95,16 @@ export function Scheduled(
     InjectQuorlock(client)(target, injected)
 
     const location = { target, property, decorator: 'Scheduled' } as const
+    const clientOf = (self: object): Client => injectedClient(self, injected, client, location)
+    // The timer's metadata is on the outermost wrapper, which another decorator may create later.
+    const outermost = (): object => Reflect.get(target, property) as object
+    let plannedTime: (() => number | undefined) | undefined
     const schedules = new WeakMap<object, Schedule>()
     const scheduleOf = (self: object): Schedule => {
       let schedule = schedules.get(self)
       if (schedule === undefined) {
-        // The timer's metadata is on the outermost wrapper, which another decorator may have created.
-        const outermost = Reflect.get(target, property) as object
-        schedule = injectedClient(self, injected, client, location).schedule(name, {
-          windowMs: windowOf(outermost, label, windowMs),
+        schedule = clientOf(self).schedule(name, {
+          windowMs: windowOf(outermost(), label, windowMs),
           takeover,
           retentionMs,
         })
@@ -111,7 +114,7 @@ export function Scheduled(
     }
 
     async function scheduled(this: object, ...args: never[]): Promise<unknown> {
-      const owner = injectedClient(this, injected, client, location)
+      const owner = clientOf(this)
       if (holdersOf(owner, 'mutex', [name]).length > 0) {
         throw invalid(
           'scheduled.key',
@@ -122,10 +125,12 @@ export function Scheduled(
       const { signal } = shutdown
       if (signal.aborted) return undefined
       const schedule = scheduleOf(this)
+      plannedTime ??= plannedTimeOf(outermost(), windowMs)
+      const firing = { ...acquire, inspectResult, signal, due: plannedTime() }
       const call = { hasStarted: false, result: undefined as unknown }
       try {
         await shutdown.run(name, () =>
-          schedule.run({ ...acquire, inspectResult, signal }, (guard, _signal, due) => {
+          schedule.run(firing, (guard, _signal, due) => {
             call.hasStarted = true
             const holder = new Holder(guard, { self: this, property, method })
             const work = holder.withFrameName(
@@ -144,13 +149,14 @@ export function Scheduled(
     descriptor.value = scheduled as unknown as typeof method
     // An outer decorator may read `target[property]` before TypeScript updates the prototype.
     Object.defineProperty(target, property, descriptor)
-    checkAtStartup(target, { label, scheduleOf })
+    checkAtStartup(target, { property, clientOf, scheduleOf })
   }
 }
 
 /**
- * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the start of its window. A replica
- * that takes over gets the same time, so you can use it as an idempotency key.
+ * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the planned time for `@Cron()`,
+ * and otherwise the start of the window. A replica that takes over gets the same time, so you can use it as an
+ * idempotency key.
  *
  * @throws {NotHeldError} if called outside a `@Scheduled()` method
  */

@@ -1,5 +1,5 @@
 /**
- * Chooses and checks the window of a `@Scheduled()` method, from the method's `@Cron()` or `@Interval()` decorator.
+ * Derives the window and the planned times of a `@Scheduled()` method from its `@Cron()` or `@Interval()` decorator.
  *
  * It reads only the metadata that those decorators store, so `@nestjs/schedule` is not a dependency.
  */
@@ -7,15 +7,16 @@
 import 'reflect-metadata'
 
 import { invalid } from '../errors.js'
+import { latestMatchMs, shortestGapMs, timesOfDay, type CronZone } from './cron-times.js'
 
 const HOUR_MS = 3_600_000
 /** The engine's default window. */
 const WINDOW_MS = 60_000
+/** A timer may fire this early, or a tenth of the window if that is less. The engine allows the same. */
+const EARLY_MAX_MS = 1000
 
-/** The second, minute and hour fields of the `cron` package's presets. The other presets fire at most once per hour. */
-const PRESETS: Readonly<Record<string, string>> = {
-  '@secondly': '* * * * * *',
-  '@minutely': '0 * * * * *',
+interface CronOptions extends CronZone {
+  readonly cronTime: unknown
 }
 
 /** Returns true if `method` has `@Cron()`, `@Interval()` or `@Timeout()`. */
@@ -36,8 +37,7 @@ export function windowOf(
   const field = 'scheduled.window_ms'
   const interval = Reflect.getMetadata('SCHEDULE_INTERVAL_OPTIONS', method) as
     { timeout: number } | undefined
-  const cron = Reflect.getMetadata('SCHEDULE_CRON_OPTIONS', method) as
-    { cronTime: unknown } | undefined
+  const cron = cronOf(method)
   if (interval !== undefined) {
     if (windowMs === undefined || windowMs === interval.timeout) return interval.timeout
     throw invalid(
@@ -47,7 +47,7 @@ export function windowOf(
   }
   // A `Date` instead of an expression fires only once.
   if (typeof cron?.cronTime !== 'string') return windowMs
-  const gapMs = shortestGapMs(cron.cronTime)
+  const gapMs = shortestGapMs(timesOfDay(cron.cronTime))
   const window = windowMs ?? WINDOW_MS
   const timer = `${label} has @Cron('${cron.cronTime}')`
   if (window > gapMs && gapMs <= HOUR_MS) {
@@ -68,38 +68,22 @@ export function windowOf(
 }
 
 /**
- * Returns the shortest time between two firings of a cron expression, assuming that it fires on consecutive days.
- * Returns `Infinity` for an invalid expression, which `@nestjs/schedule` reports.
+ * Returns a function that computes the planned time of the current firing of `method`, in Unix milliseconds.
+ *
+ * The function returns `undefined` if `method` has no cron expression, or if no firing was planned within the last
+ * window, as in a direct call. The engine then rounds the clock down to the window.
  */
-function shortestGapMs(expression: string): number {
-  const source = expression.trim().toLowerCase()
-  const fields = (PRESETS[source] ?? source).split(/\s+/)
-  if (fields.length === 5) fields.unshift('0')
-  if (fields.length !== 6) return Infinity
-  const [second = '', minute = '', hour = ''] = fields
-  const [seconds, minutes] = [valuesOf(second, 59), valuesOf(minute, 59)]
-  const times = valuesOf(hour, 23).flatMap((h) =>
-    minutes.flatMap((m) => seconds.map((s) => h * 3600 + m * 60 + s)),
-  )
-  let previous = (times.at(-1) ?? 0) - 86_400
-  let gap = Infinity
-  for (const time of times) [gap, previous] = [Math.min(gap, time - previous), time]
-  return gap * 1000
+export function plannedTimeOf(method: object, windowMs = WINDOW_MS): () => number | undefined {
+  const cron = cronOf(method)
+  if (typeof cron?.cronTime !== 'string') return () => undefined
+  const times = timesOfDay(cron.cronTime)
+  return () => {
+    const untilMs = Date.now() + Math.min(EARLY_MAX_MS, Math.floor(windowMs / 10))
+    return latestMatchMs(times, cron, untilMs - windowMs, untilMs)
+  }
 }
 
-/** Returns the values from 0 to `max` that a cron field matches, in ascending order. */
-function valuesOf(field: string, max: number): number[] {
-  const ranges = field.split(',').map((part) => {
-    const [, from, to, step] =
-      /^(\d+)(?:-(\d+))?(?:\/(\d+))?$/.exec(part.replace('*', `0-${max}`)) ?? []
-    // A step without an end, as in `5/20`, continues to the maximum.
-    return [
-      Number(from),
-      Number(to ?? (step === undefined ? from : max)),
-      Number(step ?? 1),
-    ] as const
-  })
-  return Array.from({ length: max + 1 }, (_, value) => value).filter((value) =>
-    ranges.some(([from, to, step]) => value >= from && value <= to && (value - from) % step === 0),
-  )
+/** Returns the arguments of the `@Cron()` decorator of `method`. */
+function cronOf(method: object): CronOptions | undefined {
+  return Reflect.getMetadata('SCHEDULE_CRON_OPTIONS', method) as CronOptions | undefined
 }
