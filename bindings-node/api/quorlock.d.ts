@@ -1588,8 +1588,9 @@ export interface ScheduledOptions extends ScheduleOptions, InspectOptions, Omit<
  */
 export declare function Scheduled(options: ScheduledOptions | string): <M extends (...args: never[]) => unknown>(target: object, property: string | symbol, descriptor: TypedPropertyDescriptor<M>) => void;
 /**
- * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the start of its window. A replica
- * that takes over gets the same time, so you can use it as an idempotency key.
+ * Returns the time that identifies the firing of the enclosing `@Scheduled()` method: the planned time for `@Cron()`,
+ * and otherwise the start of the window. A replica that takes over gets the same time, so you can use it as an
+ * idempotency key.
  *
  * @throws {NotHeldError} if called outside a `@Scheduled()` method
  */
