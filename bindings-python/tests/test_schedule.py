@@ -7,6 +7,7 @@ import functools
 import inspect
 import io
 import struct
+import subprocess
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -148,6 +149,90 @@ def test_returned_future_keeps_the_lock(client: Client, due: datetime) -> None:
         schedule.run(nothing, due, wait=0)
     future.set_result(None)
     eventually(lambda: schedule.is_done(due))
+
+
+@pytest.mark.parametrize(
+    ("finish", "is_repeated"),
+    [
+        (lambda future, guard: future.set_exception(OSError()), False),
+        (lambda future, guard: future.set_exception(SystemExit()), True),
+        (lambda future, guard: future.cancel(), True),
+        (lambda future, guard: (guard.abandon(), future.set_exception(OSError())), True),
+    ],
+    ids=["exception", "shutdown", "cancelled", "abandoned"],
+)
+def test_returned_future_is_repeated_only_if_it_was_interrupted(
+    client: Client, due: datetime, finish: Any, is_repeated: bool
+) -> None:
+    schedule = client.schedule("report")
+    future: Future[None] = Future()
+    guards: list[Guard] = []
+
+    def work(guard: Guard, due: datetime) -> Future[None]:
+        guards.append(guard)
+        return future
+
+    assert schedule.run(work, due)
+    finish(future, guards[0])
+    assert schedule.run(nothing, due, wait=30) is is_repeated
+
+
+def test_returned_process_that_fails_counts_as_a_run(client: Client, due: datetime) -> None:
+    schedule = client.schedule("report")
+    processes: list[subprocess.Popen[bytes]] = []
+
+    def work(guard: Guard, due: datetime) -> object:
+        processes.append(subprocess.Popen(["sh", "-c", "read line; exit 3"], stdin=subprocess.PIPE))
+        guard.keep_until(processes[0])
+        return processes[0]
+
+    assert schedule.run(work, due)
+    processes[0].communicate()
+    assert not schedule.run(nothing, due, wait=30)
+
+
+def test_returned_task_that_fails_counts_as_a_run(async_client: AsyncClient, due: datetime) -> None:
+    async def main() -> None:
+        future: asyncio.Future[None] = asyncio.Future()
+
+        async def work(guard: AsyncGuard, due: datetime) -> object:
+            return future
+
+        schedule = async_client.schedule("report")
+        assert await schedule.run(work, due)
+        future.set_exception(OSError())
+        assert not await schedule.run(nothing_async, due, wait=30)
+        assert isinstance(future.exception(), OSError)
+
+    asyncio.run(main())
+
+
+def test_run_under_its_own_mutex_is_rejected(client: Client) -> None:
+    job = client.scheduled("report", wait=5)(lambda: "ran")
+    with pytest.raises(InvalidArgumentError, match="deadlock"):
+        client.locked("report")(job)()
+    with client.mutex("report"), pytest.raises(InvalidArgumentError, match="deadlock"):
+        job()
+    assert client.locked("other")(job)() == "ran"
+
+
+def test_async_run_under_its_own_mutex_is_rejected(async_client: AsyncClient) -> None:
+    @async_client.scheduled("report", wait=5)
+    async def job() -> str:
+        return "ran"
+
+    async def main() -> None:
+        with pytest.raises(InvalidArgumentError, match="deadlock"):
+            await async_client.locked("report")(job)()
+        async with async_client.mutex("report"):
+            with pytest.raises(InvalidArgumentError, match="deadlock"):
+                await job()
+            # Another task can wait, because this block does not wait for that task.
+            task = asyncio.create_task(job())
+            await asyncio.sleep(0)
+        assert await task == "ran"
+
+    asyncio.run(main())
 
 
 def clock_change(direction: int) -> datetime:

@@ -153,7 +153,7 @@ class Holding:
 
         Returns immediately. The guard stays valid after its `with` block ends, and the lock is released
         in the background when the future is done. If the future fails or is cancelled, the job does not
-        count as done.
+        count as done. For a schedule, a future that fails with an `Exception` still counts as a run.
 
         Args:
             future: A future or task of `concurrent.futures` or `asyncio`, a pool's `AsyncResult`,

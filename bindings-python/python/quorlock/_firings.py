@@ -5,14 +5,15 @@ from __future__ import annotations
 import gc
 import inspect
 import sys
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 
+from quorlock import _open_blocks, _scopes
 from quorlock._events import logger
 from quorlock._functions import calls_as, reject_task
 from quorlock._keys import wrapped_by
 from quorlock.errors import invalid
-from quorlock.locked import _is_plain
+from quorlock.locked import _excludes, _is_plain
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,6 +57,22 @@ def log_unrecorded(name: str, due: datetime, error: Exception) -> None:
         due.isoformat(),
         error,
     )
+
+
+def reject_nested(client: Any, name: str, wait: object) -> None:
+    """Rejects a run that would wait for a mutex that its own caller holds."""
+    # Without a wait there is no deadlock, and the run fails with ordinary contention.
+    if wait in (0, timedelta(0)):
+        return
+    mutex = client.mutex(name)
+    guards = (*_scopes.own(), *_open_blocks.enclosing())
+    if any(guard is not None and _excludes(guard, mutex) for guard in guards):
+        raise invalid(
+            "name",
+            f"the mutex {name!r} is already held by an enclosing call or `with` block, so waiting "
+            "would deadlock. A schedule acquires the mutex that has its name. Remove the outer "
+            "lock, or rename the schedule",
+        )
 
 
 def require_name(name: object) -> None:

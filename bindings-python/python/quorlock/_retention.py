@@ -74,6 +74,11 @@ class Hold:
         self._retention = retention
         self._token = token
 
-    def finish(self, succeeded: bool) -> None:
-        """Reports the end of the work. Only the first call counts."""
-        self._retention.finish(self.guard, self._token, succeeded)
+    def finish(self, succeeded: bool, *, has_run: bool = False) -> None:
+        """Reports the end of the work. Only the first call counts.
+
+        `has_run` means that the work was not cancelled or interrupted. A schedule records such work
+        even if it failed, or every replica would repeat the failure in turn.
+        """
+        is_done = succeeded or (has_run and self.guard.due is not None)
+        self._retention.finish(self.guard, self._token, is_done)

@@ -63,15 +63,18 @@ def hold_until_done(future: Any, hold: Hold) -> None:
     """Finishes `hold` when `future` is done."""
 
     def on_done(_: object) -> None:
-        succeeded = False
+        succeeded = has_run = False
         try:
-            # asyncio's `exception()` would suppress the log entry for an unretrieved exception.
-            error = future._exception if asyncio.isfuture(future) else None
-            succeeded = not future.cancelled() and error is None and future.exception() is None
+            if not future.cancelled():
+                # asyncio's `exception()` would suppress the log entry for an unretrieved exception.
+                error = future._exception if asyncio.isfuture(future) else None
+                if error is None:
+                    error = future.exception()
+                succeeded, has_run = error is None, isinstance(error, Exception)
         except Exception:
             pass
         finally:
-            hold.finish(succeeded)
+            hold.finish(succeeded, has_run=has_run)
 
     try:
         future.add_done_callback(on_done)
@@ -104,13 +107,18 @@ def hold_while_running(polled: list[tuple[Poll, Any]], hold: Hold) -> None:
 
     def watch() -> None:
         outcomes: list[bool | None] = []
+        has_run = False
         try:
             for poll, work in polled:
                 while (outcome := _poll_safely(poll, work)) is None and hold.guard.loss is None:
                     time.sleep(_POLL_SECONDS)
                 outcomes.append(outcome)
+            # A pool result that is still not ready was cancelled by terminating its pool.
+            has_run = None not in outcomes and all(
+                work.ready() for poll, work in polled if poll is _poll_pool_result
+            )
         finally:
-            hold.finish(len(outcomes) == len(polled) and all(outcomes))
+            hold.finish(len(outcomes) == len(polled) and all(outcomes), has_run=has_run)
 
     threading.Thread(target=watch, name="quorlock-result", daemon=True).start()
 

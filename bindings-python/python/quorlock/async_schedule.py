@@ -66,6 +66,7 @@ class AsyncSchedule:
         _firings.require_work(work, is_async=True)
         callback_of("on_lost", on_lost)
         flag_of("inspect_result", inspect_result)
+        _firings.reject_nested(self._client, self._name, wait)
         firing = _firings.firing_of(self._native, due)
         due = _firings.due_of(firing)
         native = await self._client._ready().run(firing.begin(wait=wait, ttl=ttl, hold_max=hold_max))

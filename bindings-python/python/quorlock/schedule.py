@@ -98,12 +98,14 @@ class Schedule:
             QuorumUnavailableError: Too few nodes responded, either before the run or when it was
                 recorded.
             InvalidArgumentError: An argument is invalid. For example, `due` has no time zone, or is
-                more than `retention` in the past or future. `field` names the argument.
+                more than `retention` in the past or future. `field` names the argument. Also raised
+                if an enclosing call or `with` block holds the schedule's mutex, unless `wait` is zero.
             ClientClosedError: The client was closed.
         """
         _firings.require_work(work, is_async=False)
         callback_of("on_lost", on_lost)
         flag_of("inspect_result", inspect_result)
+        _firings.reject_nested(self._client, self._name, wait)
         firing = _firings.firing_of(self._native, due)
         due = _firings.due_of(firing)
         native = self._client._run(firing.begin, wait=wait, ttl=ttl, hold_max=hold_max)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import time
+import sys
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
@@ -11,7 +12,6 @@ import pytest
 from celery import Celery, beat
 from celery.schedules import BaseSchedule, crontab, schedule, solar
 from quorlock import Client, InvalidArgumentError
-from quorlock.integrations import _celery_beat
 from quorlock.integrations._celery_due import aligned, due_of
 from quorlock.integrations.celery import PersistentScheduler, Scheduler
 from servers import eventually
@@ -124,18 +124,53 @@ def test_held_lock_does_not_block_the_loop(fleet: Fleet, client: Client) -> None
     assert len(fleet.sent) == 2
 
 
-def test_only_the_latest_firing_is_sent_after_a_long_outage(
-    fleet: Fleet, client: Client, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+def test_every_firing_is_sent_after_a_long_outage(
+    fleet: Fleet, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scheduler = fleet.beat(crontab(minute=0))
+    clock = SimpleNamespace(monotonic=lambda: fleet.now.timestamp())
+    monkeypatch.setattr("quorlock.integrations._celery_beat.time", clock)
     with client.mutex(LOCK):
         for _ in range(3):
             fleet.advance(HOUR, scheduler)
-        monkeypatch.setattr(_celery_beat, "_BACKLOG_SECONDS", 0)
-        time.sleep(0.02)
+    fleet.advance(MINUTE)
     eventually(lambda: scheduler.tick() > 60)
+    assert len(fleet.sent) == 3
+
+
+@pytest.mark.parametrize("when", [crontab(minute=0), 3600], ids=["crontab", "interval"])
+def test_unsent_firings_are_sent_once_after_a_restart(
+    fleet: Fleet, client: Client, tmp_path: Path, when: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("celery._state._tls.current_app", fleet.app)
+    options = {"kind": PersistentScheduler, "schedule_filename": str(tmp_path / "beat")}
+    scheduler = fleet.beat(when, **options)
+    with client.mutex(LOCK):
+        for _ in range(2):
+            fleet.advance(HOUR, scheduler)
+        # After SIGTERM, Celery closes the scheduler twice.
+        scheduler.close()
+        scheduler.close()
+    assert fleet.sent == []
+    for _ in range(2):
+        restarted = fleet.beat(when, **options)
+        eventually(lambda restarted=restarted: restarted.tick() > 60)
+        restarted.close()
+        assert len(fleet.sent) == 2
+
+
+def test_firing_survives_a_stop_while_beat_connects_to_the_broker(
+    fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("celery._state._tls.current_app", fleet.app)
+    options = {"kind": PersistentScheduler, "schedule_filename": str(tmp_path / "beat")}
+    scheduler = fleet.beat(crontab(minute=0), **options)
+    scheduler._ensure_connected = sys.exit
+    with pytest.raises(SystemExit):
+        fleet.advance(HOUR, scheduler)
+    scheduler.close()
+    fleet.beat(crontab(minute=0), **options).close()
     assert len(fleet.sent) == 1
-    assert caplog.text.count("a newer firing is due") == 2
 
 
 def test_firing_older_than_the_retention_is_skipped(

@@ -62,10 +62,10 @@ class Fleet:
         lines = (self._directory / "events").read_text().split("\n")[:-1]
         return [Event(kind, int(pid), int(firing)) for kind, pid, firing in map(str.split, lines)]
 
-    def wait_until_settled(self) -> None:
-        """Waits until every replica has fired, and each has an outcome for its firings up to now."""
+    def wait_until_settled(self, firing: int = 0) -> None:
+        """Waits until every replica has reached `firing`, and has an outcome for its firings so far."""
         pids = {replica.pid for replica in self.replicas}
-        eventually(lambda: pids <= {event.pid for event in self.events()}, 60)
+        eventually(lambda: pids <= {event.pid for event in self.events() if event.firing >= firing}, 60)
         calls = {event[1:] for event in self.events() if event.pid in pids}
         # Beat retries after an error, whereas APScheduler's call is over.
         outcomes = {"recorded", "skipped"} | ({"raised"} if self._main.__name__ != "beat" else set())
@@ -118,7 +118,8 @@ def test_no_firing_is_completed_twice_or_missed(
             firings = sorted({event.firing for event in fleet.events()})
             if len(firings) >= FIRINGS and len(fleet.killed) >= len(KILL_POINTS):
                 break
-        fleet.wait_until_settled()
+        # A beat with a backlog may not have attempted the last firing yet.
+        fleet.wait_until_settled(firings[-1])
     finally:
         fleet.close()
 

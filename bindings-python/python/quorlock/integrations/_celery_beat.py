@@ -36,9 +36,8 @@ _DEFAULT_RETENTION = timedelta(days=1)
 _POLL_SECONDS = 0.25
 # After an error, the delay before the next attempt doubles up to this limit.
 _RETRY_MAX_SECONDS = 10.0
-# How long an unsent firing is kept once its entry has a newer one. This limits the burst of tasks
-# after an outage, and still covers a takeover.
-_BACKLOG_SECONDS = 60.0
+# The key in the schedule file for the due times of the unsent firings, by entry name.
+_UNSENT_KEY = "quorlock_unsent"
 
 
 class _Firing(NamedTuple):
@@ -47,7 +46,6 @@ class _Firing(NamedTuple):
     entry: Any
     producer: Any
     due: datetime
-    queued_at: float
 
 
 @dataclass
@@ -83,6 +81,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._client = _client_of(app)
         self._retention = _retention_of(app, self._client)
         self._backlogs: dict[str, _Backlog] = {}
+        self._reserved: dict[str, Any] = {}
         super().__init__(app, *args, **kwargs)
 
     def setup_schedule(self) -> None:
@@ -107,23 +106,28 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         return is_due, delay
 
     def reserve(self, entry: Any) -> Any:
-        """Stores and returns the entry for the next firing."""
-        following = super().reserve(entry)
+        """Returns the entry for the next firing. `apply_entry` stores that entry.
+
+        Beat connects to the broker between the two calls, and can be stopped while it waits. The
+        stored entry must then still be due.
+        """
+        following = self._reserved[entry.name] = next(entry)
         following.last_run_at = aligned(following.schedule, following.last_run_at)
         return following
 
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
         """Sends the entry's task unless another beat has sent it. Never waits for another beat."""
-        # Use the time that `reserve` has just stored. The clock may have reached the next firing since.
-        stored = self.schedule.get(entry.name, entry)
-        now = entry.default_now() if stored is entry else stored.last_run_at
+        # Use the time that `reserve` has read. The clock may have reached the next firing since.
+        following = self._reserved.pop(entry.name, None)
+        now = entry.default_now() if following is None else following.last_run_at
         try:
-            firing = _Firing(entry, producer, due_of(entry, now), time.monotonic())
+            self._queue(_Firing(entry, producer, due_of(entry, now)))
         except InvalidArgumentError as error:
             logger.error("beat did not send %r: %s", entry.name, error)
-            return
-        self._backlogs.setdefault(entry.name, _Backlog()).firings.append(firing)
-        self._advance(entry.name)
+        if following is not None:
+            self.schedule[entry.name] = following
+        if entry.name in self._backlogs:
+            self._advance(entry.name)
 
     def tick(self, *args: Any, **kwargs: Any) -> float:
         """Runs one iteration of beat, and retries one unsent firing. Returns the seconds to sleep."""
@@ -134,14 +138,15 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         wake_at = min([wake_at, *(backlog.retry_at for backlog in self._backlogs.values())])
         return float(max(0.0, wake_at - time.monotonic()))
 
+    def _queue(self, firing: _Firing) -> None:
+        self._backlogs.setdefault(firing.entry.name, _Backlog()).firings.append(firing)
+
     def _advance(self, name: str) -> None:
         """Makes one attempt to send the oldest firing of an entry, if its retry time has come."""
         backlog = self._backlogs[name]
         firings = backlog.firings
         if time.monotonic() < backlog.retry_at:
             return
-        while len(firings) > 1 and time.monotonic() - firings[0].queued_at > _BACKLOG_SECONDS:
-            _log_skipped(firings.popleft(), "it could not be sent in time, and a newer firing is due")
         try:
             self._send(firings[0])
         except (LockContendedError, LockTimeoutError):
@@ -163,8 +168,11 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if isinstance(entry.schedule, schedules.schedule):
             retention = max(retention, min(2 * entry.schedule.run_every, RETENTION_MAX))
         if datetime.now(timezone.utc) - firing.due > retention:
-            _log_skipped(
-                firing, "it is older than quorlock_beat_retention, so another beat may have sent it"
+            logger.warning(
+                "beat skipped the firing of %r at %s: it is older than quorlock_beat_retention, so "
+                "another beat may have sent it",
+                entry.name,
+                firing.due.isoformat(),
             )
             return
         failure: Exception | None = None
@@ -200,9 +208,38 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[misc]
     """A `Scheduler` that stores the last run times in a file, like Celery's default scheduler.
 
-    After a restart, it sends the latest firing that it missed, unless another beat has sent that
-    firing. Each beat needs a separate file.
+    After a restart, it sends the firings that were unsent when it stopped, and the latest firing that
+    it missed. It skips those that another beat has sent. Each beat needs a separate file.
     """
+
+    _store: Any
+    _is_open = False
+
+    def setup_schedule(self) -> None:
+        """Loads the entries, and the firings that were unsent when beat stopped."""
+        super().setup_schedule()
+        unsent = self._store.get(_UNSENT_KEY, {})
+        for name, entry in self.schedule.items():
+            for due in unsent.get(name, ()):
+                self._queue(_Firing(entry, None, due))
+        self._is_open = True
+
+    def sync(self) -> None:
+        """Writes the unsent firings to the file, and then the last run times."""
+        # Celery also calls this method during the setup, and after it has closed the file.
+        if self._is_open:
+            self._store[_UNSENT_KEY] = {
+                name: [firing.due for firing in backlog.firings]
+                for name, backlog in self._backlogs.items()
+            }
+        super().sync()
+
+    def close(self) -> None:
+        """Writes and closes the file."""
+        try:
+            super().close()
+        finally:
+            self._is_open = False
 
 
 def _client_of(app: Any) -> Client:
@@ -227,9 +264,3 @@ def _retention_of(app: Any, client: Client) -> timedelta:
     except InvalidArgumentError as error:
         raise invalid("quorlock_beat_retention", error.message) from None
     return timedelta(seconds=seconds)
-
-
-def _log_skipped(firing: _Firing, reason: str) -> None:
-    logger.warning(
-        "beat skipped the firing of %r at %s: %s", firing.entry.name, firing.due.isoformat(), reason
-    )
