@@ -315,6 +315,7 @@ async fn acquire(
         (Some(firing), ..) => {
             if arguments.lock.wait.is_none() {
                 reject_permanent_data_key(client, key).await?;
+                schedule::wait_for_quorum(firing).await?;
             }
             firing.begin(schedule::options(arguments)).await
         }

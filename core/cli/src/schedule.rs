@@ -3,13 +3,19 @@
 //! A firing is one planned run of a timer. Every machine's timer starts `quorlock run`, and only one of them runs the
 //! command for that firing. The other machines wait, so that one of them can take over.
 
-use quorlock::{AcquireOptions, Client, Firing};
+use std::time::Duration;
+
+use quorlock::{AcquireOptions, Client, ErrorKind, Firing};
+use tokio::time::{Instant, sleep};
 
 use crate::arguments::Run;
 use crate::exit;
 use crate::failure::Failure;
 use crate::locked_command::Outcome;
 use crate::output;
+
+/// How long the nodes may be unavailable when the process starts. It equals the default wait of other locks.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the firing that this process was started for, or `None` without `--scheduled`. Does no I/O.
 pub(crate) fn firing(client: &Client, arguments: &Run) -> Result<Option<Firing>, Failure> {
@@ -38,6 +44,22 @@ pub(crate) fn options(arguments: &Run) -> AcquireOptions {
     match arguments.lock.wait {
         Some(wait) => options.wait(wait),
         None => options,
+    }
+}
+
+/// Fails if no quorum responds within [`OUTAGE_MAX`]. Without this check, wrong node URLs would be reported only after
+/// the retention, and a cron job would leave a waiting process for each firing.
+pub(crate) async fn wait_for_quorum(firing: &Firing) -> Result<(), Failure> {
+    let deadline = Instant::now() + OUTAGE_MAX;
+    loop {
+        match firing.is_done().await {
+            Err(error)
+                if error.kind() == ErrorKind::QuorumUnavailable && Instant::now() < deadline =>
+            {
+                sleep(Duration::from_millis(250)).await;
+            }
+            result => return Ok(result.map(drop)?),
+        }
     }
 }
 

@@ -57,7 +57,7 @@ pub fn first_seed(bug: InjectedBug) -> u64 {
         TtlNotRecorded => 4252,
         LateRenewalIgnored => 33,
         OldConnectionNotKilled => 23,
-        ReplacedServerNotRechecked => 22,
+        ReplacedServerNotRechecked => 64,
         _ => 0,
     }
 }

@@ -178,3 +178,21 @@ fn invalid_flags_are_rejected_with_a_reason() {
         assert!(ran.err.contains(message), "{flags}: {ran:?}");
     }
 }
+
+#[test]
+fn unreachable_nodes_are_reported_long_before_the_retention_ends() {
+    let socket = format!("unix://{}/no-server.sock", env!("CARGO_TARGET_TMPDIR"));
+    let mut command = crate::rig::bare();
+    command.args([
+        "run",
+        "report",
+        "--scheduled",
+        "--nodes",
+        &socket,
+        "--",
+        "echo",
+        "ran",
+    ]);
+    let result = crate::rig::ran(command.output().expect("it starts"));
+    assert_eq!((result.code, &result.out[..]), (Some(69), ""), "{result:?}");
+}
