@@ -594,3 +594,19 @@ test('jobs that wait in their worker for one lock keep their order', async (t) =
   await guard.release()
   await impatient.until(job.id, 'completed')
 })
+
+test('a key function that returns no string fails the job with its result and an example', async (t) => {
+  const line = new Line(t)
+  const processor = lockedProcessor<Order, unknown>(client, () => Promise.resolve(), {
+    whenUnlocked: 'lock',
+    key: (job) => Reflect.get(job, 'customer') as string,
+  })
+  const worker = line.work(processor)
+  const failed = new Promise<Error>((resolve) => {
+    worker.once('failed', (_job, error) => {
+      resolve(error)
+    })
+  })
+  await line.queue.add('pay', { amount: 5 } as Locked<Order>)
+  assert.match((await failed).message, /returned undefined, but must .*job\.data\.customer/)
+})

@@ -98,6 +98,9 @@ test('startup fails if the window does not fit the timer', async (t) => {
     [Cron('@secondly'), {}, /Set windowMs: 1000 /],
     [Cron('*/5 * * * *'), { windowMs: 600_000 }, /Set windowMs: 300000 /],
     [Cron('0 3 * * *'), { windowMs: 0 }, /windowMs/],
+    [Cron('*/10 * * * * *'), { windowMs: 10 }, /in milliseconds.*Set windowMs: 10000 /],
+    [Cron('0 3 * * *'), { windowMs: 60 }, /in milliseconds.*Set windowMs: 60000 /],
+    [Cron('0 3 * * *'), { windowMs: 3600 }, /in milliseconds and must be at least 5000/],
     [Cron('0 3 * * *'), { retentionMs: 0 }, /retentionMs/],
     [Interval(10_000), { windowMs: 60_000 }, /Remove windowMs/],
     [Interval('named', 10_000), { windowMs: 1000 }, /Remove windowMs/],
@@ -281,6 +284,48 @@ test('a misplaced decorator or an invalid option is rejected when the class is d
   for (const options of [{}, { key: 'job:{0}' }, { key: 'job', whenHeld: 'skip' }]) {
     assert.throws(() => Scheduled(options as ScheduledOptions), InvalidArgumentError)
   }
+})
+
+test('a missing key or missing parentheses are reported with an example', () => {
+  for (const args of [[], [{}], [{}, 'run', {}], [Object, 'run', {}]]) {
+    assert.throws(() => {
+      Reflect.apply(Scheduled, undefined, args)
+    }, /scheduled\.key: is required.*@Scheduled\(\{ key: 'report' \}\)/)
+  }
+})
+
+test('without QuorlockModule, Nest reports the error that the guide quotes', async () => {
+  @Module({ providers: [jobs(Cron('0 3 * * *'))] })
+  class App {}
+  await assert.rejects(
+    NestFactory.createApplicationContext(App, { logger: false, abortOnError: false }),
+    /Nest can't resolve dependencies of the Jobs.*the "Symbol\(quorlock\.client:\)" property is available in the current context/,
+  )
+})
+
+test('a timer runs under the lock if @Locked is above or below @Cron', async (t) => {
+  const events = new EventEmitter()
+  class Jobs {
+    @Locked('above')
+    @Cron('* * * * * *')
+    async above(): Promise<void> {
+      await this.report('above')
+    }
+
+    @Cron('* * * * * *')
+    @Locked('below')
+    async below(): Promise<void> {
+      await this.report('below')
+    }
+
+    async report(event: string): Promise<void> {
+      const resource = Promise.resolve().then(() => currentGuard().resource)
+      events.emit(event, await resource.catch(String))
+    }
+  }
+  const reports = Promise.all([once(events, 'above'), once(events, 'below')])
+  await start(t, Jobs, { hasTimers: true })
+  assert.deepEqual(await reports, [['above'], ['below']])
 })
 
 test('@Locked with the same key does not wait for itself in either order', async (t) => {

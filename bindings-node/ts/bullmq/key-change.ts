@@ -5,8 +5,8 @@
 import type { Job } from 'bullmq'
 
 import type { Client } from '../client.js'
-import { computedNameOf } from '../names.js'
 import { saveData } from './delivery.js'
+import { keyNameOf } from './key-name.js'
 import { withTicket, type JobLock, type Locked } from './locked-data.js'
 import { logToJob, warn } from './log.js'
 
@@ -49,7 +49,7 @@ export function hasKeyChanged<T>(job: Job<Locked<T>>, key: Key | undefined): boo
 
 /** Replaces the job's lock with the one that `key` now returns, which the job has yet to acquire. */
 export async function followKey<T>(job: Job<Locked<T>>, key: Key): Promise<void> {
-  const resource = computedNameOf('processor.key', key(job))
+  const resource = keyNameOf(job, key)
   const data = withTicket(job.data, null)
   await saveData(job, { ...data, quorlock: { ...data.quorlock, resource } })
 }

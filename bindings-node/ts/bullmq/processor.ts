@@ -30,7 +30,6 @@ import * as input from '../input.js'
 import { hold, type Lock } from '../lock.js'
 import { TTL_MAX_MS } from '../option-types.js'
 import type { AcquireOptions } from '../options.js'
-import { computedNameOf } from '../names.js'
 import { Ticket } from '../ticket.js'
 import {
   lockFromData,
@@ -51,6 +50,7 @@ import {
 import { checkClient } from './arguments.js'
 import { saveData } from './delivery.js'
 import { followKey, hasKeyChanged, markKeyed } from './key-change.js'
+import { keyNameOf } from './key-name.js'
 import { checkLimit, rejectPublishedPermit } from './limit.js'
 import { logToJob, warn } from './log.js'
 import { canRequeue, requeue, retryDelayMs } from './requeue.js'
@@ -436,7 +436,7 @@ async function tryAcquireKeyLock(
 ): Promise<Guard | null> {
   const [key, limit] = [keyOf(options), limitOf(options)]
   if (key === undefined) throw missingLockError(job)
-  const name = computedNameOf('processor.key', key(job))
+  const name = keyNameOf(job, key)
   if (hasLock(job, options)) await rejectPublishedPermit(client, job, name)
   const lock = limit === undefined ? client.mutex(name) : client.semaphore(name, limit)
   const { acquire, busyMs } = options

@@ -35,6 +35,13 @@ const SCHEDULED_OPTIONS: ReadonlySet<string> = new Set(
 
 const dueTimes = new AsyncLocalStorage<Date>()
 
+function missingKeyError(): Error {
+  return invalid(
+    'scheduled.key',
+    "is required. Pass a name for the schedule, as in @Scheduled({ key: 'report' }).",
+  )
+}
+
 /**
  * Runs the decorated method on one replica for each firing of its timer. Put it below `@Cron()` or `@Interval()` from
  * `@nestjs/schedule`. The other replicas wait, and one of them takes over if the runner dies. See {@link Schedule.run}.
@@ -63,12 +70,15 @@ export function Scheduled(
   property: string | symbol,
   descriptor: TypedPropertyDescriptor<M>,
 ) => void {
+  // Without parentheses, the decorator receives the class or its prototype, followed by the method's name.
+  if (arguments.length > 1) throw missingKeyError()
   const given = input.options<ScheduledOptions>(
     'scheduled',
     typeof options === 'string' ? { key: options } : options,
     SCHEDULED_OPTIONS,
   )
   const { key, client, windowMs, takeover, retentionMs, inspectResult, ...acquire } = given
+  if (key === undefined) throw missingKeyError()
   const name = nameOf('scheduled.key', key)
   if (/[{}]/.test(name)) {
     throw invalid(

@@ -14,6 +14,8 @@ const HOUR_MS = 3_600_000
 const WINDOW_MS = 60_000
 /** A timer may fire this early, or a tenth of the window if that is less. The engine allows the same. */
 const EARLY_MAX_MS = 1000
+/** The shortest window for a cron timer, unless it fires more often. This rejects up to an hour typed in seconds. */
+const CRON_WINDOW_MIN_MS = 5000
 
 interface CronOptions extends CronZone {
   readonly cronTime: unknown
@@ -55,6 +57,14 @@ export function windowOf(
       field,
       `${timer}, which fires as little as ${gapMs} ms apart. The window is ${window} ms, so firings would be ` +
         `dropped. Set windowMs: ${gapMs} in @Scheduled().`,
+    )
+  }
+  const minimumMs = Math.min(gapMs, CRON_WINDOW_MIN_MS)
+  if (window < minimumMs) {
+    throw invalid(
+      field,
+      `is in milliseconds and must be at least ${minimumMs}, because ${timer}. With ${window} ms, a replica whose ` +
+        `timer is late would run the firing again. Set windowMs: ${Math.min(gapMs, WINDOW_MS)} in @Scheduled().`,
     )
   }
   if (window > HOUR_MS) {
