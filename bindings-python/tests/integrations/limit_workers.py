@@ -37,14 +37,35 @@ if TYPE_CHECKING:
 
 PLACES, LIMIT, KEY = 3, 2, "customer:{customer}"
 TICKET_TTL = 600
+STEP_TIMEOUT = 60
 
 rq_job: Any = None
 
 
 @contextlib.contextmanager
+def running(
+    targets: list[Callable[[], object]], stop: Callable[[], object]
+) -> Generator[None, None, None]:
+    """Runs each target in a daemon thread, so that a stuck target cannot block the process exit."""
+    threads = [threading.Thread(target=target, daemon=True) for target in targets]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop()
+        for thread in threads:
+            thread.join(STEP_TIMEOUT)
+            assert not thread.is_alive(), f"{thread.name} did not stop"
+
+
+@contextlib.contextmanager
 def celery_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, None, None]:
-    with Client(nodes, node_timeout=5) as client:
+    # The client closes first, which interrupts any job that still waits for a lock.
+    with contextlib.ExitStack() as cleanup, Client(nodes, node_timeout=5) as client:
         app = Celery(broker=broker, set_as_current=False)
+        # Kombu's pools are global, and `app.close()` leaves their connections open.
+        cleanup.callback(app.pool.force_close_all, close_pool=False)
         app.conf.update(task_ignore_result=True, worker_hijack_root_logger=False)
 
         @app.task(  # type: ignore[untyped-decorator]
@@ -58,7 +79,11 @@ def celery_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publis
                 return job.delay(customer, number)
             return job.lock_and_apply(name, (customer, number), ticket_ttl=TICKET_TTL)
 
-        with start_worker(app, PLACES, "threads", perform_ping_check=False, shutdown_timeout=60):
+        with start_worker(
+            app, PLACES, "threads", perform_ping_check=False, shutdown_timeout=STEP_TIMEOUT
+        ) as worker:
+            # Terminating the worker does not stop the threads of its pool.
+            cleanup.callback(worker.pool.executor.shutdown, cancel_futures=True)
             yield publish
 
 
@@ -100,19 +125,14 @@ def rq_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, N
 
         def schedule() -> None:
             scheduler: Any = RQScheduler([queue], connection, logging_level="ERROR")
-            scheduler.acquire_locks()
-            while not stop.wait(0.05):
-                scheduler.enqueue_scheduled_jobs()
+            # The scheduler creates a separate connection pool.
+            with contextlib.closing(scheduler.connection.connection_pool):
+                scheduler.acquire_locks()
+                while not stop.wait(0.05):
+                    scheduler.enqueue_scheduled_jobs()
 
-        threads = [threading.Thread(target=run) for run in (schedule, *[consume] * PLACES)]
-        for thread in threads:
-            thread.start()
-        try:
+        with running([schedule, *[consume] * PLACES], stop.set):
             yield publish
-        finally:
-            stop.set()
-            for thread in threads:
-                thread.join()
 
 
 @contextlib.contextmanager
@@ -124,18 +144,26 @@ def arq_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, 
         await asyncio.to_thread(work, customer, number, ctx["job_try"] - 1, AsyncGuard.current())
 
     def run(step: Any) -> Any:
-        return asyncio.run_coroutine_threadsafe(step, loop).result()
+        return asyncio.run_coroutine_threadsafe(step, loop).result(STEP_TIMEOUT)
 
     async def start() -> arq.Worker:
         worker = arq.Worker(
             [arq.func(job, name="job", max_tries=1)],
-            redis_pool=await arq.create_pool(RedisSettings.from_dsn(broker)),
+            redis_pool=pool,
             max_jobs=PLACES,
             poll_delay=0.02,
             handle_signals=False,
         )
         worker.main_task = asyncio.ensure_future(worker.main())
         return worker
+
+    async def stop() -> None:
+        """Waits for the jobs. `Worker.close()` would cancel them and raise their CancelledError."""
+        assert worker.main_task is not None
+        worker.allow_pick_jobs = False
+        await asyncio.gather(*worker.tasks.values(), return_exceptions=True)
+        worker.main_task.cancel()
+        await asyncio.gather(worker.main_task, *worker.tasks.values(), return_exceptions=True)
 
     def publish(customer: str, number: int, name: str | None) -> object:
         if name is None:
@@ -146,17 +174,16 @@ def arq_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, 
             )
         )
 
-    thread = threading.Thread(target=loop.run_forever)
-    thread.start()
-    worker = run(start())
-    try:
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(loop.close)
+        cleanup.enter_context(running([loop.run_forever], lambda: loop.call_soon_threadsafe(loop.stop)))
+        cleanup.callback(lambda: run(loop.shutdown_default_executor()))
+        cleanup.callback(lambda: run(client.close()))
+        pool = run(arq.create_pool(RedisSettings.from_dsn(broker)))
+        cleanup.callback(lambda: run(pool.aclose(close_connection_pool=True)))
+        worker = run(start())
+        cleanup.callback(lambda: run(stop()))
         yield publish
-    finally:
-        run(worker.close())
-        run(client.close())
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        loop.close()
 
 
 @contextlib.contextmanager
@@ -181,8 +208,9 @@ def dramatiq_worker(url: str, nodes: list[str], work: Work) -> Generator[Publish
         try:
             yield publish
         finally:
-            worker.stop()
-            broker.client.close()
+            worker.stop(timeout=STEP_TIMEOUT * 1000)
+            # `client.close()` does not close a pool that was passed to the client.
+            broker.client.connection_pool.disconnect()
 
 
 WORKERS = {"celery": celery_worker, "rq": rq_worker, "arq": arq_worker, "dramatiq": dramatiq_worker}
