@@ -160,9 +160,9 @@ def arq_worker(broker: str, nodes: list[str], work: Work) -> Generator[Publish, 
     async def stop() -> None:
         """Waits for the jobs. `Worker.close()` would cancel them and raise their CancelledError."""
         assert worker.main_task is not None
-        worker.allow_pick_jobs = False
-        await asyncio.gather(*worker.tasks.values(), return_exceptions=True)
-        worker.main_task.cancel()
+        # `asyncio.wait_for`, which redis-py uses, can swallow a cancellation before Python 3.12.
+        while worker.main_task.cancel():
+            await asyncio.wait([worker.main_task], timeout=0.1)
         await asyncio.gather(worker.main_task, *worker.tasks.values(), return_exceptions=True)
 
     def publish(customer: str, number: int, name: str | None) -> object:
