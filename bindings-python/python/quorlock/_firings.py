@@ -35,7 +35,7 @@ def firing_of(schedule: NativeSchedule, due: object) -> NativeFiring:
         raise invalid(
             "due",
             "has no time zone, so replicas could disagree about the firing. "
-            "Pass a datetime with tzinfo, such as datetime.timezone.utc",
+            "Pass the planned time (not the current time) with a tzinfo, such as datetime.timezone.utc",
         )
     else:
         firing = schedule.firing(due.timestamp())

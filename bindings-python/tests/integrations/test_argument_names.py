@@ -66,3 +66,18 @@ def test_error_names_the_adapters_argument(
     assert str(error) == text
     expected = ("ticket_ttl", "detach.ttl_ms") if key == "a" else ("key", "name")
     assert (error.argument, error.field) == expected
+
+
+def test_locked_task_is_rejected_as_a_decorator() -> None:
+    with Client(["memory://"]) as client, pytest.raises(InvalidArgumentError, match="not a decorator"):
+        celery.locked_task(client, key="a")(print)
+
+
+def test_a_limit_outside_locked_task_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    def work() -> None: ...
+
+    app = Celery(broker="memory://", set_as_current=False)
+    with Client(["memory://"]) as client:
+        base = celery.locked_task(client, key="a")
+        app.task(work, name="misplaced", base=base, limit=2, shared=False, lazy=False)
+    assert "task misplaced: limit has no effect in app.task()" in caplog.text

@@ -243,7 +243,11 @@ class PersistentScheduler(Scheduler, beat.PersistentScheduler):  # type: ignore[
 
 
 def _client_of(app: Any) -> Client:
-    client = symbol_by_name(app.conf.get("quorlock_client"))
+    setting = app.conf.get("quorlock_client")
+    try:
+        client = symbol_by_name(setting)
+    except (AttributeError, ImportError) as error:
+        raise invalid("quorlock_client", f"cannot be imported: {error}") from error
     if not isinstance(client, Client):
         found = "is not set" if client is None else f"has type {type(client).__name__}"
         raise invalid(

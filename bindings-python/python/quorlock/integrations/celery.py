@@ -145,8 +145,13 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     quorlock_busy_delay: float
     quorlock_key: Any = None
 
-    def __new__(cls, *_args: Any, **_kwargs: Any) -> LockedTask:
+    def __new__(cls, *args: Any, **_kwargs: Any) -> LockedTask:
         """Creates the task with the application's task class and a locked `run`."""
+        if args and cls.run is Task.run and callable(args[0]):
+            raise invalid(
+                "locked_task",
+                "is not a decorator. Write @app.task(base=locked_task(client, key=...))",
+            )
         inherit_app_task_class(cls)
         task: LockedTask = super().__new__(cls)
         task.run = class_run(task)
@@ -162,6 +167,11 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
     def on_bound(cls, app: Celery) -> None:
         """Validates the key when the task is defined."""
         super().on_bound(app)
+        # Celery stores unknown options of `app.task()` as attributes, so this may be the user's own.
+        is_unlimited = cls.quorlock_key is not None and cls.quorlock_policy.limit is None
+        if is_unlimited and isinstance(vars(cls).get("limit"), int):
+            text = "task %s: limit has no effect in app.task(). Pass it to locked_task() instead"
+            logger.warning(text, cls.name)
         if cls.quorlock_key is not None and cls.run is not Task.run:
             lock_of(cls.quorlock_client, cls.quorlock_key, without_wrappers(cls.__new__(cls).run))
 
