@@ -243,8 +243,8 @@ pub struct CNodeHealth {
     /// An alias of `not_voting_ms`: the time until a node that restarted without its data counts towards a
     /// majority again, in milliseconds.
     pub guarded_ms: i64,
-    /// The time until a node that restarted without its data counts towards a majority again, in
-    /// milliseconds. -1 for any other node.
+    /// The time until a node that restarted without its data can vote again, in milliseconds. -1 for any
+    /// other node.
     pub not_voting_ms: i64,
 }
 
@@ -404,8 +404,8 @@ pub struct CNodeView {
     ///
     /// This field is only the number of entries. Read each entry with `quorlock_inspection_sharer`.
     pub sharer_count: usize,
-    /// The time until a node that restarted without its data counts towards a majority again, in
-    /// milliseconds. Until then, its keys do not count. -1 for any other node.
+    /// The time until a node that restarted without its data can vote again, in milliseconds. Until then,
+    /// its keys do not count. -1 for any other node.
     pub not_voting_ms: i64,
 }
 

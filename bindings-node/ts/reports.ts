@@ -196,8 +196,8 @@ export interface NodeView {
   /** The error that prevented reading this node. `null` if no error occurred. */
   readonly fault: Fault | null
   /**
-   * The time until a node that restarted without its data counts towards a majority again, in
-   * milliseconds. Until then, its keys do not count. `null` for any other node.
+   * The time until a node that restarted without its data can vote again, in milliseconds.
+   * Until then, its keys do not count. `null` for any other node.
    */
   readonly notVotingMs: number | null
 }
@@ -263,8 +263,8 @@ export interface NodeHealth {
    */
   readonly guardedMs: number | null
   /**
-   * The time until a node that restarted without its data counts towards a majority again, in
-   * milliseconds. `null` for any other node.
+   * The time until a node that restarted without its data can vote again, in milliseconds.
+   * `null` for any other node.
    */
   readonly notVotingMs: number | null
 }

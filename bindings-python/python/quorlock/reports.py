@@ -132,8 +132,7 @@ class NodeView:
 
     @property
     def not_voting(self) -> float | None:
-        """The time until a node that restarted without its data counts towards a majority again, in
-        seconds.
+        """The time until a node that restarted without its data can vote again, in seconds.
 
         Until then, its keys do not count. ``None`` for any other node.
         """
@@ -249,8 +248,7 @@ class NodeHealth:
 
     @property
     def not_voting(self) -> float | None:
-        """The time until a node that restarted without its data counts towards a majority again, in
-        seconds.
+        """The time until a node that restarted without its data can vote again, in seconds.
 
         ``None`` for any other node.
         """

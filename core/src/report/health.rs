@@ -88,8 +88,7 @@ report! {
         pub guarded: Option<Duration>,
     }
     computed {
-        /// The time until a node that restarted without its data counts towards a majority again. `None` for any other
-        /// node.
+        /// The time until a node that restarted without its data can vote again. `None` for any other node.
         not_voting: Option<Duration>,
     }
 }

@@ -97,7 +97,7 @@ report! {
         pub fault: Option<Fault>,
     }
     computed {
-        /// The time until a node that restarted without its data counts towards a majority again. Until then, its keys
+        /// The time until a node that restarted without its data can vote again. Until then, its keys
         /// do not count. `None` for any other node.
         not_voting: Option<Duration>,
     }
