@@ -23,6 +23,7 @@ use crate::credentials::NativeAsked;
 use crate::election::NativeElection;
 use crate::guard::NativeGuard;
 use crate::link::Link;
+use crate::schedule::NativeSchedule;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 /// The waker that makes `block_on` return, which ends the current turn.
@@ -158,6 +159,7 @@ pub extern "C" fn describe() {
         ("NativeClient", NativeClient::METHODS),
         ("NativeGuard", NativeGuard::METHODS),
         ("NativeElection", NativeElection::METHODS),
+        ("NativeSchedule", NativeSchedule::METHODS),
         ("NativeAsked", NativeAsked::METHODS),
     ];
     let mut all = napi::Object::new(Env);
