@@ -45,7 +45,7 @@ export declare function unpin(listener: Listener): void;
 export { giveBack, giveBackRemoved } from './removed-jobs.js';
 export type { JobLock, Locked } from './locked-data.js';
 export { lockedProcessor, type LockedProcessor, type LockedProcessorOptions, type LockedWork, type UnlockedProcessorOptions, } from './processor.js';
-export { addLocked, addWithGuard, type AddLockedOptions, type LockedQueue, type PublishOptions, } from './publish.js';
+export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js';
 
 // bullmq/locked-data.d.ts
 /**
@@ -264,11 +264,6 @@ export interface PublishOptions {
     /** The job options to pass to BullMQ's `queue.add`. */
     readonly job?: JobsOptions | undefined;
 }
-/** Options of {@link addLocked}. */
-export interface AddLockedOptions extends PublishOptions {
-    /** The options to pass to `mutex.tryAcquire`, which acquires the lock before the job is published. */
-    readonly acquire?: AcquireOptions | undefined;
-}
 /** The part of a BullMQ `Queue` that publishing uses. Its jobs have data of type `Locked<T>`. */
 export interface LockedQueue<T> {
     add(name: string, data: Locked<T>, options?: JobsOptions): Promise<Job<Locked<T>>>;
@@ -281,6 +276,8 @@ export interface LockedQueue<T> {
 /**
  * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
  * until the job finishes, provided that a worker starts it within `ttlMs`.
+ *
+ * In addition to the {@link PublishOptions}, `options.acquire` has the options to pass to `mutex.tryAcquire`.
  *
  * ```ts
  * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
@@ -297,7 +294,9 @@ export interface LockedQueue<T> {
  *   also prevent a new job from being added.
  * @throws {InvalidArgumentError | QuorumUnavailableError | ClientClosedError}
  */
-export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: AddLockedOptions): Promise<Job<Locked<T>> | null>;
+export declare function addLocked<T extends object>(queue: LockedQueue<T>, mutex: Mutex, name: string, data: T, options?: PublishOptions & {
+    readonly acquire?: AcquireOptions | undefined;
+}): Promise<Job<Locked<T>> | null>;
 /**
  * Publishes a job that carries a lock that you already hold. Do not use `guard` afterwards: the lock passes to the job,
  * or is released if publishing fails.

@@ -201,11 +201,16 @@ def test_a_dead_waiter_does_not_make_a_free_lock_look_held(r: redis.Redis) -> No
 
     # A live waiter reveals the name of the queue. The key is deleted between the waiter's first
     # attempt and its wait, so keep the name from the read that finds it.
-    queues = []
+    queues: list[Any] = []
+
+    def found_queue() -> bool:
+        queues.extend(r.keys("quorlock:*queue*"))
+        return bool(queues)
+
     with ThreadPoolExecutor() as pool:
         with Lock(r, "a", 60):
             waiter = pool.submit(wait_and_release)
-            eventually(lambda: queues.extend(r.keys("quorlock:*queue*")) or queues)
+            eventually(found_queue)
         waiter.result()
     (queue,) = queues
     assert isinstance(queue, bytes)

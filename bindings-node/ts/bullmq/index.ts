@@ -15,10 +15,4 @@ export {
   type LockedWork,
   type UnlockedProcessorOptions,
 } from './processor.js'
-export {
-  addLocked,
-  addWithGuard,
-  type AddLockedOptions,
-  type LockedQueue,
-  type PublishOptions,
-} from './publish.js'
+export { addLocked, addWithGuard, type LockedQueue, type PublishOptions } from './publish.js'

@@ -35,12 +35,6 @@ export interface PublishOptions {
   readonly job?: JobsOptions | undefined
 }
 
-/** Options of {@link addLocked}. */
-export interface AddLockedOptions extends PublishOptions {
-  /** The options to pass to `mutex.tryAcquire`, which acquires the lock before the job is published. */
-  readonly acquire?: AcquireOptions | undefined
-}
-
 const PUBLISH_OPTIONS: ReadonlySet<string> = new Set(['ttlMs', 'job', 'acquire'])
 
 /** The part of a BullMQ `Queue` that publishing uses. Its jobs have data of type `Locked<T>`. */
@@ -54,6 +48,8 @@ export interface LockedQueue<T> {
 /**
  * Acquires `mutex` without waiting, and publishes a job that carries the lock to its worker. The resource stays locked
  * until the job finishes, provided that a worker starts it within `ttlMs`.
+ *
+ * In addition to the {@link PublishOptions}, `options.acquire` has the options to pass to `mutex.tryAcquire`.
  *
  * ```ts
  * const job = await addLocked(queue, client.mutex(`payment:${order.id}`), 'charge', order, { ttlMs: 600_000 })
@@ -75,7 +71,7 @@ export async function addLocked<T extends object>(
   mutex: Mutex,
   name: string,
   data: T,
-  options: AddLockedOptions = {},
+  options: PublishOptions & { readonly acquire?: AcquireOptions | undefined } = {},
 ): Promise<Job<Locked<T>> | null> {
   checkMethods('mutex', mutex, ['tryAcquire'], 'a lock such as client.mutex(name)')
   checkJob(queue, name, data)

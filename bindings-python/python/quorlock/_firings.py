@@ -22,6 +22,16 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
+__all__ = [
+    "decorated",
+    "due_of",
+    "firing_of",
+    "log_unrecorded",
+    "reject_nested",
+    "require_name",
+    "require_work",
+]
+
 _EXAMPLE = '@client.scheduled("report")'
 
 
