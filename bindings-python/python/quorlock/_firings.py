@@ -22,16 +22,6 @@ if TYPE_CHECKING:
 
 __all__: list[str] = []
 
-__all__ = [
-    "decorated",
-    "due_of",
-    "firing_of",
-    "log_unrecorded",
-    "reject_nested",
-    "require_name",
-    "require_work",
-]
-
 _EXAMPLE = '@client.scheduled("report")'
 
 
@@ -85,7 +75,7 @@ def reject_nested(client: Any, name: str, wait: object) -> None:
         )
 
 
-def require_name(name: object) -> None:
+def require_name(name: Any) -> None:
     """Rejects `@client.scheduled` without parentheses, which passes the function as the name."""
     if callable(name) or isinstance(name, classmethod):
         raise invalid("name", f"is missing: write {_EXAMPLE}")
