@@ -317,11 +317,13 @@ class Delivery:
     """Seconds after which the job is interrupted, if that can be earlier than `limit`."""
     turn: int | None = None
     """The number of the turn that the job got when it was last requeued."""
+    turn_wait: float = _TURN_WAIT_SECONDS
+    """The maximum seconds that a job at the front of the line waits in its worker."""
 
     def turn_options(self) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring the job's lock in turn."""
         waits = [seconds * _TURN_WAIT_SHARE for seconds in (self.limit, self.soft_limit) if seconds]
-        return {**self.acquire_options(), "wait": min([_TURN_WAIT_SECONDS, *waits])}
+        return {**self.acquire_options(), "wait": min([self.turn_wait, *waits])}
 
     def acquire_options(self, ticket: Ticket | None = None) -> dict[str, Any]:
         """Returns the keyword arguments for acquiring or adopting the job's lock."""

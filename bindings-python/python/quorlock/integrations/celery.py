@@ -116,6 +116,10 @@ _VISIBILITY_SECONDS = 3600.0
 _RESTORE_INTERVAL_SECONDS, _RESTORE_THROTTLE = 10.0, 10.0
 
 
+# A Celery worker keeps the delayed tasks that it has fetched. A task that waits for its turn in a busy
+# worker therefore holds up tasks that an idle worker could run, so this wait is short.
+_TURN_WAIT_SECONDS = 0.45
+
 # Marks an eager task that was sent, for example by `delay()`, and not called by `apply()`.
 _SENT = f"{FIELD}_sent"
 
@@ -300,7 +304,10 @@ class LockedTask(Task):  # type: ignore[misc]  # Celery has no types
         poll_delay *= float(options.get("unacked_restore_throttle") or _RESTORE_THROTTLE)
         hard, soft = request.timelimit or (None, None)
         soft = soft or self.soft_time_limit
-        return Delivery(self._visibility_timeout() + poll_delay, hard or self.time_limit or soft, soft)
+        limit = hard or self.time_limit or soft
+        return Delivery(
+            self._visibility_timeout() + poll_delay, limit, soft, turn_wait=_TURN_WAIT_SECONDS
+        )
 
     def _visibility_timeout(self) -> float:
         options = self.app.conf.broker_transport_options or {}
